@@ -19,11 +19,11 @@ import numpy as np
 from chinwag.backend_interface import NetworkUnavailable, ProgressCallback, StoppingCriteria, TaskResult, TrainedAdapter, TrainingResult
 from chinwag.category_proposals import propose_frame_values
 from peer.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
-from peer.cli.model_loader import find_published_result
-from peer.cli.task_display import find_task, load_saved_task
+from peer.cli.models.loader import find_published_result
+from peer.cli.tasks.display import find_task, load_saved_task
 from peer.core.events import TaskId
 from peer.core.persisted_records import Saved
-from peer.core.task_revision_chain import TaskLineage
+from peer.core.tasks.revisions import TaskLineage
 from peer.daemon.data_sources import DataSources, build_training_mapping
 from peer.home.atomic_files import make_private_folder, write_atomic
 from peer.home.config import ConfigError, Home, TaskTable, load_config

@@ -15,11 +15,11 @@ import click
 import msgspec
 
 from peer.api_client import Control, ControlError, Exit
-from peer.cli.dataset_options import resolve_storable_source
+from peer.cli.datasets.options import resolve_storable_source
 from peer.cli.output import CommandOutput, GlobalOptions
-from peer.cli.vertical import check_all_joint, check_policy, parse_bucket, post_vertical
-from peer.cli.vertical_dispatch import select_vertical_task
-from peer.cli.vertical_display import format_offer, format_vertical_card, format_vertical_task
+from peer.cli.vertical.commands import check_all_joint, check_policy, parse_bucket, post_vertical
+from peer.cli.vertical.dispatch import select_vertical_task
+from peer.cli.vertical.display import format_offer, format_vertical_card, format_vertical_task
 from peer.formatting import escape_unprintable
 from peer.home.config import Home
 from peer.home.uploads import PendingUpload

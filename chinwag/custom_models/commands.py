@@ -11,9 +11,9 @@ from typing import Any, Final
 import click
 
 from peer.api_client import Control, ControlError, Exit
-from peer.cli.custom_models import format_custom_status
 from peer.cli.output import get_output
 from peer.cli.root_command import Command
+from peer.cli.tasks.custom_models import format_custom_status
 
 SETTING_OPTIONS: Final[dict[str, tuple[Any, str]]] = {
     "protocol": (click.Choice(["gossip", "synchronous", "robust"]), "Round protocol (default: synchronous from three devices up)."),

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from .data_profile_cache import cache_profile, load_profile
-from .dataset_options import extend_map_suggestion, resolve_storable_source, select_sheet, sheet_option
-from .datasets import format_profile
+from .datasets.commands import format_profile
+from .datasets.options import extend_map_suggestion, resolve_storable_source, select_sheet, sheet_option
+from .datasets.profile_cache import cache_profile, load_profile
 from .output import get_output
 from .root_command import Command
 
@@ -82,7 +82,7 @@ def _update_task_sources(home: Home, before: Config | None, config: Config) -> t
     from ..tabular.column_mapping import locate_columns
     from ..tabular.io.file_validation import source_label
     from ..tabular.io.table import read_table
-    from .task_display import load_saved_task
+    from .tasks.display import load_saved_task
 
     old, new = before.rows.source if before is not None else None, config.rows.source
     if old is None or new is None or old == new:

@@ -119,7 +119,7 @@ def _format_banner(out: CommandOutput, home: Home, config: Config) -> list[str]:
     from ..discovery.interfaces import choose_interfaces, read_interfaces
     from ..home.config import load_identity
     from ..home.store import read_saved
-    from .task_display import open_task
+    from .tasks.display import open_task
 
     identity = load_identity(home)
     used = [c for c in choose_interfaces(read_interfaces(), config.peer.interfaces) if c.is_used] if "mdns" in config.peer.discovery else []

@@ -8,15 +8,15 @@ from typing import Any
 import click
 
 from ..formatting import format_bytes
-from .custom_models import format_custom_status
 from .membership_diagnostics import find_membership_problems
-from .metric_display import format_assessment
+from .models.metric_display import format_assessment
 from .output import CommandOutput, format_duration, format_score, format_time, get_output, plural, truncate_text
 from .relay import format_broker_status as format_relay
 from .root_command import Command
 from .software_update import format_update_notice
-from .study_display import print_open_studies
-from .vertical_display import format_vertical_status
+from .studies.display import print_open_studies
+from .tasks.custom_models import format_custom_status
+from .vertical.display import format_vertical_status
 
 
 @click.command(cls=Command)

@@ -17,7 +17,7 @@ import click
 from ..formatting import escape_unprintable, format_bytes
 from .output import CommandOutput, format_duration, format_score, get_output, sparkline, truncate_text
 from .root_command import Command
-from .vertical import vertical_watch
+from .vertical.commands import vertical_watch
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -111,8 +111,8 @@ def render_dashboard(
     from rich.console import Group
     from rich.text import Text
 
-    from .custom_models import format_custom_status
     from .status import describe_connectivity
+    from .tasks.custom_models import format_custom_status
 
     head = Text.assemble(
         (escape_unprintable(status["name"]), "bold"),

@@ -23,14 +23,14 @@ from protocol.tasks import Task
 
 from .. import __version__
 from ..core.persisted_records import Saved
-from ..core.task_summary import decode_stored_task
+from ..core.tasks.summary import decode_stored_task
 from ..home.config import Home, load_config, load_identity
 from ..home.database import open_for_reading
 from ..home.store import Store
 from ..learning.errors import DataError
 from ..learning.models import fit
 from ..learning.stats.pooled_moments import NothingLearned
-from .model_loader import find_published_result
+from .models.loader import find_published_result
 
 
 def report_state(home: Home) -> dict[str, Any]:

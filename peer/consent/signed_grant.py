@@ -42,7 +42,7 @@ class SignedGrant:
     ) -> SignedGrant:
         """Sign the owner's consent terms for a task with the device's `key`, effective from Unix time `at`.
 
-        `card` is the task description that the owner saw (from `peer.core.task_summary`), and `name_of` maps a peer id to its display
+        `card` is the task description that the owner saw (from `peer.core.tasks.summary`), and `name_of` maps a peer id to its display
         name.
         """
         terms = grant.to_dict()

@@ -19,7 +19,7 @@ from .model_state.gossip_average import AveragedPart
 from .overlay.connection_table import Link, Links
 from .overlay.partial_view import Neighbour, View
 from .rounds.allreduce import STALL_TIMEOUT_S, AllReduceSchedule
-from .task_participation import Participation
+from .tasks.participation import Participation
 
 MIN_SCHEDULE_MEMBERS: Final = 3
 """Minimum number of members for a schedule. Two peers reach their mean in a single exchange."""

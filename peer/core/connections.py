@@ -29,12 +29,12 @@ from .audit_witnesses import AuditWitnesses
 from .egress import EgressGate
 from .events import Action, Address, Disconnect, LinkId, Notify, Seconds, Send
 from .exchange_coordinator import ExchangeCoordinator
-from .known_tasks import TaskTable
 from .overlay.connection_table import Link, Links
 from .overlay.membership import INVITER, Membership
 from .overlay.partial_view import View
 from .overlay.reputation import Reputation
 from .persisted_records import DeferredWrites
+from .tasks.table import TaskTable
 
 MAX_LINKS: Final = 64
 """Maximum number of open connections in both directions, sized for the sockets and buffers of a small device."""

@@ -26,7 +26,7 @@ from .events import Action, Persist, Seconds, TaskId
 from .model_state import Part, Snapshot
 from .persisted_records import KeepGrant, Saved
 from .privacy_budgets import PrivacyBudgets
-from .task_participation import Participation
+from .tasks.participation import Participation
 
 NO_TERMS = Grant()
 

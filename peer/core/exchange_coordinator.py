@@ -44,7 +44,7 @@ from .secagg.aggregate_dissemination import GroupSync
 from .secagg.sessions import SecAggCoordinator
 from .secagg.statistics import SecureStatistics
 from .secagg.sum_runner import SumRunner
-from .task_participation import Participation
+from .tasks.participation import Participation
 
 NO_RESULT_RETRY_MS: Final = 2_000
 """Retry delay in milliseconds given to a neighbour that requests a result before one exists."""

@@ -15,7 +15,7 @@ from .persisted_records import Saved
 from .protocol_extension import Extension, NodeContext
 from .software_distribution import Releases
 from .studies.coordinator import Studies
-from .task_lifecycle import TaskLifecycle
+from .tasks.lifecycle import TaskLifecycle
 from .vertical.coordinator import VerticalCoordinator
 
 EXTENSIONS: Final[list[type[Extension]]] = [

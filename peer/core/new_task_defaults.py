@@ -11,8 +11,8 @@ from protocol.secagg.cohort import MAX_COHORT_SIZE
 from protocol.tasks import DEFAULT_COLLUDERS, MAX_EXPECTED
 from protocol.versions import parse_version
 
-from .consent_text import join_names
 from .multi_model_task_options import count_required_clusters, has_submodels
+from .tasks.consent_text import join_names
 
 DEFAULT_UPDATES: Final = "batched"
 

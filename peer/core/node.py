@@ -57,7 +57,6 @@ from .egress import EgressGate
 from .events import Action, Address, Disconnect, Event, LinkId, Notify, Persist, Seconds, Send, TaskId, Trained
 from .exchange_coordinator import ExchangeCoordinator
 from .extension_registry import ExtensionRouter
-from .known_tasks import TaskTable
 from .overlay.connection_table import Link, Links
 from .overlay.dissemination import Dissemination
 from .overlay.membership import Membership
@@ -68,7 +67,8 @@ from .persisted_records import DeferredWrites, KeepGuest, Saved
 from .protocol_extension import NodeContext
 from .signed_document_sync import MAX_TASKS, CardSync
 from .status import StatusReporter
-from .task_summary import decode_stored_task
+from .tasks.summary import decode_stored_task
+from .tasks.table import TaskTable
 
 __all__ = ["HOUSEKEEPING_S", "MAX_ANSWERED", "MAX_DIALS", "MAX_LINKS", "MAX_TASKS", "TARGET_LINKS", "Node", "NodeConfig", "utc_minute"]
 

@@ -13,14 +13,14 @@ from .connections import ConnectionManager
 from .egress import EgressGate
 from .events import Action, Notify, Persist, Seconds, TaskId, merge_persists
 from .exchange_coordinator import ExchangeCoordinator
-from .known_tasks import TaskTable
 from .overlay.connection_table import Links
 from .overlay.membership import Membership
 from .overlay.partial_view import View
 from .persisted_records import EraseTask, KeepName, KeepPause, KeepTask
 from .signed_document_sync import CardSync
-from .task_participation import Participation
-from .task_summary import NEEDS_UPDATE
+from .tasks.participation import Participation
+from .tasks.summary import NEEDS_UPDATE
+from .tasks.table import TaskTable
 
 
 class OwnerCommands:

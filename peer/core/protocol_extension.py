@@ -21,13 +21,13 @@ if TYPE_CHECKING:
     from .egress import EgressGate
     from .events import ExtensionCommand, Trained
     from .exchange_coordinator import ExchangeCoordinator
-    from .known_tasks import TaskTable
     from .overlay.connection_table import Link, Links
     from .overlay.membership import Membership
     from .overlay.partial_view import View
     from .overlay.reputation import Reputation
     from .owner_commands import OwnerCommands
     from .persisted_records import Saved
+    from .tasks.table import TaskTable
 
 
 @dataclass(frozen=True, slots=True)

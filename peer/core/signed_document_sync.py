@@ -21,7 +21,6 @@ from ..consent.audit_log import CARD, AuditEntry
 from .connections import ConnectionManager
 from .egress import EgressGate
 from .events import Action, Notify, Persist, Seconds, TaskId
-from .known_tasks import TaskTable
 from .overlay.clone_detection import CloneVerdict
 from .overlay.connection_table import Link, Links
 from .overlay.dissemination import Dissemination
@@ -29,7 +28,8 @@ from .overlay.membership import Membership
 from .overlay.partial_view import View
 from .overlay.reputation import Reputation
 from .persisted_records import DeferredWrites, KeepRecord, KeepTask, Saved
-from .task_summary import check_size
+from .tasks.summary import check_size
+from .tasks.table import TaskTable
 
 LATEST_S: Final = 2**40
 """Largest timestamp in a signed document. Record sequence numbers follow the clock (SPEC 6.5.3), so no genuine one is higher."""

@@ -11,14 +11,14 @@ from .custom_models.training_run import CustomRun
 from .egress import EgressGate
 from .events import Seconds
 from .exchange_coordinator import ExchangeCoordinator
-from .known_tasks import TaskTable
 from .overlay.connection_table import Links
 from .overlay.membership import Membership
 from .overlay.partial_view import View
 from .secagg.differencing_checks import NO_LEDGER_STATUS
 from .secagg.sessions import supports_secagg
 from .secagg.training_status import describe_training
-from .task_participation import Participation
+from .tasks.participation import Participation
+from .tasks.table import TaskTable
 
 
 class StatusReporter:

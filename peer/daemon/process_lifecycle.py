@@ -30,7 +30,7 @@ from ..core.events import Event, Notify, TaskId, Trained
 from ..core.node import Node
 from ..core.persisted_records import KeepGuest
 from ..core.software_distribution import Releases
-from ..core.task_lifecycle import TaskLifecycle
+from ..core.tasks.lifecycle import TaskLifecycle
 from ..core.vertical.coordinator import VerticalCoordinator
 from ..home.config import Config, ConfigError, Home, TaskTable, load_config, save_identity
 from ..home.declined_tasks import DeclinedRequests

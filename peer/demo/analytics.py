@@ -17,7 +17,7 @@ from ..analytics.study_api_client import StudyClient
 from ..api_client import READ_TIMEOUT_S, Control, ControlError, Exit
 from ..cli.open_web_page import has_display, open_browser
 from ..cli.output import CommandOutput
-from ..cli.study_display import format_terms, print_answer
+from ..cli.studies.display import format_terms, print_answer
 from .peer_processes import NAMES, READY_TIMEOUT_S, DemoNetwork
 
 COLUMNS: Final = {"age": "age", "sex": "sex", "bmi": "bmi", "bp": "bp", "glucose": "s6"}

@@ -23,7 +23,7 @@ from protocol.wire import WireError
 
 from ..api_client import ControlError, Exit, check_task_supported
 from ..core.events import AcceptTask, AddTask, LeaveTask, PauseSharing, ResumeSharing, RowsChanged, SetGrant
-from ..core.task_summary import check_size
+from ..core.tasks.summary import check_size
 from ..home.audit_log import read_audit_log
 from ..home.database import StoreError
 from . import static

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from peer.core.events import Notify, Seconds
-from peer.core.model_score_tracker import compute_noise_margin, compute_reference_score
+from peer.core.tasks.score_tracker import compute_noise_margin, compute_reference_score
 from peer.learning.models import fit
 from protocol.exchange import Epoch
 from scenarios.sim.host import SimulatedHost

@@ -9,7 +9,7 @@ from protocol.custom_models.task_definition import MAX_PARAMETERS, MAX_ROBUST_PA
 
 from ...consent.grants import DenialReason
 from ...formatting import format_bytes
-from ..task_summary import UnsupportedTaskOffer
+from ..tasks.summary import UnsupportedTaskOffer
 from .checkpoints import Checkpoint
 
 if TYPE_CHECKING:

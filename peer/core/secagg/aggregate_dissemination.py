@@ -19,7 +19,7 @@ from protocol.secagg.groups import GROUPS, are_in_group
 from ..events import Action, LinkId, Seconds, TaskId
 from ..overlay.connection_table import Link, Links
 from ..overlay.dissemination import FANOUT
-from ..task_participation import Participation
+from ..tasks.participation import Participation
 from .statistics import SecureStatistics
 
 Fetch = Callable[[Participation, str, Link, Seconds], list[Action]]

@@ -10,7 +10,7 @@ from protocol.secagg.cohort import ParticipantState
 from protocol.secagg.differencing_protection import ACTIVE, Terms
 
 from ..events import Action, Seconds, TaskId
-from ..task_participation import Participation
+from ..tasks.participation import Participation
 from .statistics import SecureStatistics
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from ...privacy.sampler import RandomBytes
 from ..events import TaskId
 from ..persisted_records import StoreValue
 from ..privacy_budgets import BudgetExceeded, PrivacyBudgets
-from ..task_participation import Participation
+from ..tasks.participation import Participation
 from .trainer_jobs import Failed
 from .training_run import TaskRun
 

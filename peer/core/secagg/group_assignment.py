@@ -16,7 +16,7 @@ from protocol.secagg.groups import GROUPS, ROOT_GROUP, are_in_group, assign_grou
 from ..events import Seconds, TaskId
 from ..overlay.connection_table import Links
 from ..overlay.partial_view import Neighbour, View, is_unresponsive
-from ..task_participation import Participation
+from ..tasks.participation import Participation
 from .statistics import SecureStatistics
 
 REFRESH_INTERVAL_S: Final = 5.0

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from protocol.identity import PeerId
 
-from ..task_participation import Participation
+from ..tasks.participation import Participation
 from .statistics import SecureStatistics
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from protocol.secagg.session import CohortReady
 
 from ..events import Action, Persist, TaskId, Train, Trained
 from ..persisted_records import Saved, StoreValue
-from ..task_participation import Participation
+from ..tasks.participation import Participation
 from .contribution_history import NEITHER
 from .statistics import SecureStatistics
 

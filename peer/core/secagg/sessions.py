@@ -28,7 +28,7 @@ from ..events import Action, LinkId, Notify, Persist, Seconds, Send, TaskId, Tra
 from ..overlay.connection_table import Link, Links
 from ..overlay.partial_view import View
 from ..persisted_records import Saved
-from ..task_participation import CATCH_UP_FETCHES, EPOCH_SLACK_S, Participation
+from ..tasks.participation import CATCH_UP_FETCHES, EPOCH_SLACK_S, Participation
 from .differencing_checks import NO_LEDGER_STATUS, LedgerTasks, get_scope_status
 from .differential_privacy import NoisyTasks
 from .group_assignment import GroupAssigner

@@ -12,7 +12,7 @@ from protocol.tensors import Arrays
 
 from ...learning.secagg.multi_step_algorithm import Step
 from ..events import Train, Trained
-from ..task_participation import Participation
+from ..tasks.participation import Participation
 from .model_weights import SecureWeights
 from .statistics import SecureEvaluation, SecureStatistics
 from .trainer_jobs import Failed, Finished, StepJobs

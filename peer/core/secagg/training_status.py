@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ...learning.stats.standardization import describe_unit_mismatch
-from ..task_participation import Participation
+from ..tasks.participation import Participation
 from .statistics import SecureStatistics
 from .training_run import TaskRun
 

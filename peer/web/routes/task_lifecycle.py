@@ -16,10 +16,10 @@ from protocol.tasks import TASK, Task, open_task
 from protocol.wire import WireError
 
 from ...api_client import ControlError, Exit, check_task_supported
-from ...core.consent_text import join_names
 from ...core.events import AddTask, ExtensionCommand, TaskId
-from ...core.task_lifecycle import TaskLifecycle
-from ...core.task_summary import check_size, describe
+from ...core.tasks.consent_text import join_names
+from ...core.tasks.lifecycle import TaskLifecycle
+from ...core.tasks.summary import check_size, describe
 from ..requests import RequestModel
 from ..responses import ResponseModel, TaskNamed
 from ..routing import json_route, read_json_body, resolve_task, submit_command

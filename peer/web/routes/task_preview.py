@@ -17,10 +17,10 @@ from protocol.tasks import Task
 from protocol.wire import WireError
 
 from ...api_client import ControlError, Exit
-from ...core.consent_text import describe_removal, describe_update_policies, list_disclosures, list_published
 from ...core.multi_model_task_options import parse_clusters
 from ...core.new_task_defaults import TaskChoices, TaskPlan, plan_task
-from ...core.task_summary import check_size
+from ...core.tasks.consent_text import describe_removal, describe_update_policies, list_disclosures, list_published
+from ...core.tasks.summary import check_size
 from ...home.config import ConfigError, TaskTable, load_default_privacy
 from ...learning.multi_model_tasks.consent_text import describe_structure
 from ...learning.trees.privacy_limits import TREE_ADVICE, suggest_tree_model

@@ -18,7 +18,7 @@ NODE, VIEW, MEMBERSHIP, TLS, TRANSPORT = (
     "peer/links/tls.py",
     "peer/links/transport.py",
 )
-EXCHANGING, PARTICIPATION = "peer/core/exchange_coordinator.py", "peer/core/task_participation.py"
+EXCHANGING, PARTICIPATION = "peer/core/exchange_coordinator.py", "peer/core/tasks/participation.py"
 WITNESSES = "peer/core/audit_witnesses.py"
 STATISTICS, AVERAGED = "peer/core/model_state/statistics.py", "peer/core/model_state/gossip_average.py"
 

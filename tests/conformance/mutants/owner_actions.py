@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from .mutant import Mutant
 
-EXCHANGING, PARTICIPATION = "peer/core/exchange_coordinator.py", "peer/core/task_participation.py"
+EXCHANGING, PARTICIPATION = "peer/core/exchange_coordinator.py", "peer/core/tasks/participation.py"
 STATISTICS, AVERAGED = "peer/core/model_state/statistics.py", "peer/core/model_state/gossip_average.py"
 MERGING, TENSORS, CANDIDATES = "protocol/merge_rules.py", "protocol/tensors.py", "peer/discovery/discovered_peers.py"
 DATASET, WEIGHTS, DRIFT = (
@@ -143,7 +143,7 @@ DISCOVERY_MUTANTS = (
 NOTICES = (
     Mutant(
         "outdated-notice-is-kept",
-        "peer/core/task_announcements.py",
+        "peer/core/tasks/notices.py",
         "(notice.sequence, card) <=",
         "(notice.sequence, card) ==",
         ("12.1.2",),

@@ -21,7 +21,7 @@ NODE, EXCHANGING, TLS = "peer/core/node.py", "peer/core/exchange_coordinator.py"
 STATISTICS, AVERAGED, PARTICIPATION = (
     "peer/core/model_state/statistics.py",
     "peer/core/model_state/gossip_average.py",
-    "peer/core/task_participation.py",
+    "peer/core/tasks/participation.py",
 )
 
 PACKED = '__import__("msgpack").packb({name: %s for name in message.__slots__})'

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from peer.cli import data_profile_cache
+from peer.cli.datasets import profile_cache as data_profile_cache
 from peer.core.events import TaskId
 from peer.core.persisted_records import KeepTask
 from peer.home.config import Home, TaskTable, load_config, load_identity, save_config

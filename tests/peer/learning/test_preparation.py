@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from sklearn.impute import SimpleImputer
 from sklearn.preprocessing import MinMaxScaler, OneHotEncoder
 
-from peer.core.consent_text import describe_disclosure, describe_withdrawal, disclosure_summary
+from peer.core.tasks.consent_text import describe_disclosure, describe_withdrawal, disclosure_summary
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
 from peer.learning.fitted_models import Model

@@ -6,8 +6,8 @@ import shlex
 
 import pytest
 
-from peer.cli.dataset_options import parse_mapping
-from peer.core.task_summary import describe
+from peer.cli.datasets.options import parse_mapping
+from peer.core.tasks.summary import describe
 from peer.learning.errors import DataError
 from peer.tabular.loader import read_rows
 

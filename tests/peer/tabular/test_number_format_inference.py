@@ -8,8 +8,8 @@ import shlex
 import numpy as np
 import pytest
 
-from peer.cli.dataset_options import parse_mapping
-from peer.core.task_summary import describe
+from peer.cli.datasets.options import parse_mapping
+from peer.core.tasks.summary import describe
 from peer.learning.errors import DataError
 from peer.tabular.dataset_profile import profile_source
 from peer.tabular.io.number_formats import parse_formatted_number

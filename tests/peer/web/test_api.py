@@ -32,7 +32,7 @@ from peer.core.events import (
     SetGrant,
     TaskId,
 )
-from peer.core.task_summary import NEEDS_UPDATE
+from peer.core.tasks.summary import NEEDS_UPDATE
 from peer.daemon.core_event_loop import MonotonicWallClock
 from peer.daemon.event_stream import EventRing
 from peer.home.audit_log import read_audit_log

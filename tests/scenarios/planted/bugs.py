@@ -21,7 +21,7 @@ from peer.core.model_state.statistics import StatisticsPart
 from peer.core.model_state.weights import WeightsPart
 from peer.core.overlay.connection_table import Links
 from peer.core.persisted_records import Apply
-from peer.core.task_participation import Participation
+from peer.core.tasks.participation import Participation
 from protocol.exchange import Exchanges
 from protocol.messages import Aborted, Done
 from scenarios.sim.simulator import Simulation

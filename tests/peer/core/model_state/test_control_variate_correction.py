@@ -14,7 +14,7 @@ from peer.core.model_state import Part, Snapshot, TaskContext
 from peer.core.model_state.control_variate_correction import DriftPart
 from peer.core.model_state.weights import FULL_RATE_EXCHANGES, RETRAIN_EXCHANGES, WeightsPart
 from peer.core.persisted_records import HoldState, KeepResult
-from peer.core.task_state_factory import create_parts
+from peer.core.tasks.state_factory import create_parts
 from peer.learning.local_statistics import StateRefused, validate
 from peer.learning.training.control_variate_drift import MAX_CONTROL_NORM, compute_correction, local_drift, measure_change
 from protocol.exchange import Epoch, Offer, Refusal

@@ -7,12 +7,12 @@ from typing import Any
 
 import numpy as np
 
-from peer.cli.model_loader import find_published_result
+from peer.cli.models.loader import find_published_result
 from peer.core.events import TaskId
 from peer.core.model_state import TaskContext
 from peer.core.model_state.weights import WeightsPart
 from peer.core.persisted_records import HoldState, KeepResult, Saved
-from peer.core.task_state_factory import create_parts
+from peer.core.tasks.state_factory import create_parts
 from peer.learning.fitted_models import Classifier
 from peer.learning.models import fit
 from protocol.exchange import Epoch

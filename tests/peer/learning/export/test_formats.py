@@ -151,7 +151,7 @@ def test_sklearn_pipeline_accepts_raw_categories(made: Model, make_file: Callabl
 
 
 def test_formats_match_cli_choices() -> None:
-    from peer.cli.model import FORMATS as OFFERED
+    from peer.cli.models.commands import FORMATS as OFFERED
 
     assert EXPORT_FORMATS == OFFERED
 

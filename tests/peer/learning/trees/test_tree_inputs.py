@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from peer.api_client import ControlError
-from peer.cli.tree_options import edit_card
+from peer.cli.tasks.tree_options import edit_card
 from peer.daemon.data_sources import build_open_settings
 from peer.home.config import Config, Home, PeerTable, TaskTable, save_config
 from peer.learning.encoded_dataset import Rows

@@ -1,0 +1,1 @@
+"""The commands with which an owner controls and audits what this device discloses."""

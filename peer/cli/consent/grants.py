@@ -1,0 +1,143 @@
+"""The `chinwag grants` and `grant` commands, which show and restrict the owner's consent for each task."""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime, timedelta
+from typing import Any
+
+import click
+
+from ...api_client import Control, ControlError, Exit, match_tasks, quote_segment
+from ..membership import DurationOption
+from ..output import CommandOutput, format_duration, format_time, get_output
+from ..root_command import Command
+from ..vertical.dispatch import list_accepted_vertical_tasks
+from ..vertical.display import format_vertical_grant
+
+
+@click.command(cls=Command, short_help="List the sharing permissions of each task.")
+def grants() -> None:
+    """List the grant for each accepted task: its purpose, the data that it shares, with which devices, when and how often."""
+    out = get_output()
+    response = Control.of(out.home).get("/grants")
+    lines = [line for grant in response["grants"] for line in _format_grant(out, grant)]
+    if vertical := list_accepted_vertical_tasks(out):
+        response["vertical"] = vertical
+        lines += [line for task in vertical for line in format_vertical_grant(out, task)]
+    out.print_result(response, *(lines or ["This device takes part in no task, so it shares nothing derived from its rows."]))
+    if response["grants"]:
+        out.next("chinwag grant TASK --hours 22:00-06:00", "to restrict a grant; chinwag leave TASK to end it")
+
+
+def _format_grant(out: CommandOutput, grant: dict[str, Any]) -> list[str]:
+    columns = ", ".join(grant["columns"])
+    fields = {
+        "for": grant["about"] or "(no description)",
+        "reads": columns,
+        "leaves": grant["leaves"],
+        "terms": describe_terms(grant),
+    }
+    if grant.get("shut"):
+        fields["now"] = f"nothing leaves: {grant['shut']}"
+    return [out.strong(grant["name"]), *(f"  {label:<8}{text}" for label, text in fields.items())]
+
+
+def describe_terms(grant: dict[str, Any]) -> str:
+    """Describe in one sentence with whom, when and for how long the owner allows a task to share data."""
+    if not grant.get("is_whole", True):
+        return f"nothing leaves: the stored grant differs from the one you approved; renew it: chinwag grant {grant['name']} --no-terms"
+    recipients = (
+        "with " + " and ".join(p["name"] or p["id"][:8] for p in grant["only"]) + " only" if grant["only"] else "with all participants"
+    )
+    when = "at any time" if grant["hours"] is None else "between {} and {}".format(*grant["hours"])
+    limits = f", every {format_duration(grant['every_s'])} at most" if grant["every_s"] else ""
+    limits += ", not on battery" * bool(grant.get("not_on_battery")) + ", not over a metered connection" * bool(grant.get("not_metered"))
+    if (publisher := grant.get("publish")) is not None:
+        limits += f", and predictions are published at {publisher['broker']} under {publisher['topic']}"
+    end = grant["until"] if grant["until"] is not None else grant["ends"]
+    return f"{recipients}, {when}{limits}, until {format_time(end) if end is not None else 'you leave the task'}"
+
+
+class HoursOption(click.ParamType):  # type: ignore[type-arg]  # generic only in click 8.4 and later
+    """A click parameter type for a daily time window such as 22:00-06:00."""
+
+    name = "hours"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> list[str]:
+        if parsed := re.fullmatch(r"(\d{1,2}:\d\d)\s*[-–]\s*(\d{1,2}:\d\d)", str(value).strip()):
+            return [parsed[1], parsed[2]]
+        self.fail(f"{value!r} is not a time window; write 22:00-06:00", param, ctx)
+
+
+class DeadlineOption(click.DateTime):
+    """A click parameter type for a local date and time. A date without a time means the end of that day."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> datetime:
+        parsed: datetime = super().convert(value, param, ctx)
+        try:
+            return (parsed + timedelta(days=":" not in str(value))).astimezone()
+        except (OverflowError, OSError, ValueError):
+            self.fail(f"{value!r} is out of range", param, ctx)
+
+
+@click.command(cls=Command, short_help="Restrict when and with whom a task shares.")
+@click.argument("task")
+@click.option("--only", multiple=True, metavar="PEER", help="Share only with this device. May be repeated.")
+@click.option("--hours", type=HoursOption(), help="Share only during these hours in local time, e.g. 22:00-06:00.")
+@click.option("--every", type=DurationOption(), help="Share at most once per interval, e.g. 90s, 10m, 2h or 1d.")
+@click.option("--until", type=DeadlineOption(["%Y-%m-%d", "%Y-%m-%d %H:%M"]), help="Stop sharing at this time, or at the end of this day.")
+@click.option("--not-on-battery", is_flag=True, help="Do not share while on battery power.")
+@click.option("--not-metered", is_flag=True, help="Do not share over a metered connection.")
+@click.option("--no-terms", is_flag=True, help="Remove all existing terms first.")
+def grant(
+    task: str,
+    only: tuple[str, ...],
+    hours: list[str] | None,
+    every: int | None,
+    until: datetime | None,
+    not_on_battery: bool,
+    not_metered: bool,
+    no_terms: bool,
+) -> None:
+    """Set the terms under which this device shares data for TASK. Terms that you omit are unchanged.
+
+    The terms apply from the next exchange. While they forbid sharing, this device does not contribute, but its model still makes
+    predictions. To end a grant permanently, run `chinwag leave TASK`.
+    """
+    out = get_output()
+    control = Control.of(out.home)
+    terms: dict[str, Any] = {}
+    if until is not None:
+        terms["until"] = until.timestamp()
+    if every is not None:
+        terms["every_s"] = every
+    named = (("hours", hours), ("only", only), ("not_on_battery", not_on_battery), ("not_metered", not_metered))
+    terms |= {name: value for name, value in named if value}
+    if not terms and not no_terms:
+        raise ControlError("Specify at least one term.", f"chinwag grant {task} --hours 22:00-06:00", Exit.USAGE)
+    before = fetch_grant(control, task)
+    if before is not None and not no_terms:
+        terms = extract_terms(before) | terms
+    control.post(f"/tasks/{quote_segment(task)}/grant", terms)
+    updated = fetch_grant(control, task)
+    assert updated is not None
+    out.print_result(updated, *_format_grant(out, updated))
+
+
+def extract_terms(grant: dict[str, Any]) -> dict[str, Any]:
+    """Convert a task's consent record, as returned by the REST API, to a request body that sets the same data-sharing limits."""
+    terms = {name: grant[name] for name in ("until", "hours", "every_s", "not_on_battery", "not_metered", "publish") if name in grant}
+    return terms | {"only": [peer["id"] for peer in grant["only"]] if grant["only"] else None}
+
+
+def fetch_grant(control: Control, task: str) -> dict[str, Any] | None:
+    """Fetch the owner's consent terms for a task, given its name or a current or former id. Return None if there are none."""
+    # Resolve the task exactly as the daemon does, or an update could overwrite terms that were never read.
+    matches = match_tasks(control.get("/tasks")["tasks"], task)
+    return find_grant(control.get("/grants")["grants"], matches[0]["id"] if matches else task)
+
+
+def find_grant(candidates: list[dict[str, Any]], task: str) -> dict[str, Any] | None:
+    """Return the consent record of the task with the given name, id or id prefix, or None if there is none."""
+    return next((g for g in candidates if task in (g["name"], g["id"]) or (len(task) >= 6 and g["id"].startswith(task))), None)

@@ -1,0 +1,60 @@
+"""The `chinwag pause` and `resume` commands, which suspend and restore all sharing."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import click
+
+from ..output import format_time, get_output
+from ..root_command import Command
+
+
+@click.command(cls=Command, short_help="Pause all sharing.")
+def pause() -> None:
+    """Stop sharing anything derived from this device's rows until `chinwag resume`. The pause persists across restarts.
+
+    The other devices continue without this device's rows. Its models remain available for predictions.
+    """
+    out = get_output()
+    since = _update_pause(out.home, "/pause", lambda since: time.time() if since is None else since)
+    out.print_result(
+        {"paused_since": since}, f"Sharing is paused since {format_time(since or 0.0)}: nothing derived from this device's rows leaves it."
+    )
+    out.next("chinwag resume", "to continue sharing")
+
+
+@click.command(cls=Command, short_help="Resume sharing after a pause.")
+def resume() -> None:
+    """Resume all tasks that were active before `chinwag pause`."""
+    out = get_output()
+    _update_pause(out.home, "/resume", lambda since: None)
+    out.print_result({"paused_since": None}, "Sharing has resumed.")
+
+
+def _update_pause(home: Path, route: str, change: Callable[[float | None], float | None]) -> float | None:
+    """Pause or resume data sharing through the daemon, or directly in its database if it is stopped.
+
+    Return the Unix time at which the pause began, or None if sharing is active.
+    """
+    from ...api_client import Control, ControlError, Exit
+
+    try:
+        answer: float | None = Control.of(home).post(route)["paused_since"]
+        return answer
+    except ControlError as error:
+        if error.exit != Exit.NOT_RUNNING or not (home / "identity").exists():
+            raise
+    from ...core.events import Seconds
+    from ...core.persisted_records import KeepPause
+    from ...home.store import Store
+
+    store = Store(home)
+    try:
+        since = change(store.load().paused_since)
+        store.commit((KeepPause(Seconds(since) if since is not None else None),))
+    finally:
+        store.close()
+    return since

@@ -1,0 +1,1 @@
+"""The commands that inspect and manage local datasets and their privacy budgets."""

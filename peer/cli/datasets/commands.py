@@ -1,0 +1,252 @@
+"""The `chinwag data` commands, which profile a local dataset and map its columns to those of a task."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from ..output import CommandOutput, align_columns, get_output, plural
+from ..root_command import Command, Group
+from ..tasks.display import find_task, format_acceptance, format_task_card, require_consent
+from ..vertical.commands import offer
+from .options import (
+    ColumnValueParam,
+    accept_task,
+    add_dataset_options,
+    build_dataset_fields,
+    column_type_option,
+    load_mapping,
+    parse_mapping,
+    resolve_source,
+    select_sheet,
+    sheet_option,
+    value_map_option,
+)
+from .profile_cache import load_profile
+
+if TYPE_CHECKING:
+    from ...tabular.column_profile import ColumnReport
+    from ...tabular.dataset_profile import DataReport
+
+MAX_CATEGORIES_SHOWN: Final = 5
+"""Maximum number of categories listed per column, so that each column fits on one line of the report."""
+
+
+local_unit_option = click.option(
+    "--unit", "units", type=ColumnValueParam("COLUMN=UNIT"), multiple=True, help="Unit of a column in the local file, e.g. temp=°F."
+)
+
+
+@click.group(cls=Group)
+def data() -> None:
+    """Inspect local data and map it to a task."""
+
+
+data.add_command(offer)
+
+
+@data.command(cls=Command)
+@click.argument("file", required=False)
+@click.option("--target", help="Column to predict.")
+@click.option("--task", "name", help="Also check that the data is compatible with this task.")
+@column_type_option
+@value_map_option
+@sheet_option
+def check(
+    file: str | None,
+    target: str | None,
+    name: str | None,
+    kinds: tuple[tuple[str, str], ...],
+    meanings: tuple[tuple[str, str], ...],
+    sheet: str | None,
+) -> None:
+    """Summarize a data file without sharing any of it.
+
+    FILE may also be a folder or a quoted glob pattern. It defaults to the file given to init.
+    """
+    from ...api_client import ControlError, Exit
+    from ...home.config import Home, load_config
+
+    out = get_output()
+    if file is None:
+        config = load_config(Home(out.home))
+        file, target = config.rows.source, target or config.rows.target
+        if file is None:
+            raise ControlError("Specify the file to check.", "chinwag data check FILE", Exit.USAGE)
+    source = resolve_source(select_sheet(out, file, sheet) or file)
+    profile = load_profile(out, source, target, dict(kinds), dict(meanings))
+    lines = format_profile(out, profile)
+    row_count = _count_usable_rows(out.home, name, source) if name is not None else None
+    if row_count is not None:
+        lines.append(f"It fits the task {name}: {plural(row_count, 'row')}.")
+    out.print_result(asdict(profile) | ({"task": name, "fits": True} if row_count is not None else {}), *lines)
+
+
+@data.command("map", cls=Command)
+@click.argument("task")
+@click.argument("texts", metavar="THEIRS=OURS...", nargs=-1)
+@local_unit_option
+@click.option("--cluster", metavar="NAME", help="Also declare this device's cluster, as in `chinwag task accept`.")
+@add_dataset_options
+def map_columns(
+    task: str,
+    cluster: str | None,
+    texts: tuple[str, ...],
+    units: tuple[tuple[str, str], ...],
+    source: str | None,
+    sheet: str | None,
+    test: str | None,
+    holdout: float | None,
+    is_sure: bool,
+) -> None:
+    """Map the columns of TASK to those of the local file.
+
+    temp=Temp_C reads the task's column temp from the local column Temp_C. color_green=0 sets a column to 0 in every row. fault:Yes=1
+    maps the local value Yes in the column fault to the task's value 1. chol=NA declares a column that the file lacks as missing.
+
+    temp:-200=-200 defines how a value in a numeric column is read: as a number, or as missing (NA). A single example such as 1.476=1476
+    sets the number format of the whole column.
+
+    --unit temp=°F declares the local unit of temp. Its values are converted to the task's unit. If Chinwag does not know the
+    conversion, add the factor: --unit 'glucose=mmol/L*18.016'.
+
+    The mapping is saved in config.toml. THEIRS= with an empty right side removes an entry.
+    """
+    from ...api_client import Control, ControlError, Exit, check_task_supported
+    from ..tasks.accept import find_proposal, format_proposal, send_proposal
+
+    if not texts and not units:
+        raise click.UsageError("Specify a column mapping (THEIRS=OURS) or a unit (--unit).")
+    out = get_output()
+    source = select_sheet(out, source, sheet)
+    try:
+        control = Control.of(out.home)
+        task_info = find_task(control.get("/tasks")["tasks"], task)
+    except ControlError as error:
+        if error.exit != Exit.NOT_RUNNING or cluster is not None:
+            raise
+        card = _load_task_card(out.home, task)
+        saved = _save_mapping(
+            out.home, task, parse_mapping(texts, card) | _parse_units(units, card), build_dataset_fields(source, test, holdout)
+        )
+        out.print_result({"task": task, "map": saved}, f"Saved in config.toml; the daemon uses it when it starts: {_format_mapping(saved)}")
+        return
+    check_task_supported(task_info)
+    updates = parse_mapping(texts, task_info) | _parse_units(units, task_info)
+    mapping, fields = _merge_mappings(load_mapping(out.home, task_info), updates), build_dataset_fields(source, test, holdout)
+    fields |= {} if cluster is None else {"cluster": cluster}
+    if task_info["decision"] != "accepted":
+        proposal = find_proposal(control, task_info, fields.get("source"), mapping)
+        out.print_info(*format_task_card(out, task_info), "", *format_proposal(task_info, proposal))
+        require_consent(out, is_sure, "Take part in this task with these columns?")
+        send_proposal(control, task_info, proposal)
+    answer = accept_task(out, control, task_info["id"], task_info["name"], fields, mapping, updates)
+    out.print_result(
+        answer | {"map": mapping}, f"{task_info['name']}: {_format_mapping(mapping)}", *format_acceptance(answer.get("report") or {})
+    )
+
+
+def format_profile(out: CommandOutput, profile: DataReport) -> list[str]:
+    """Format a dataset profile as a summary line, a table of columns, and any problems and notes."""
+    target = f", target '{profile.target}'" if profile.target else ""
+    if profile.classes:
+        target += f" ({plural(len(profile.classes), 'class', 'classes')}: {_format_class_counts(profile.classes)})"
+    lines = [out.strong(f"{plural(profile.rows, 'row')}, {plural(len(profile.columns), 'column')}{target}.")]
+    missing = [f"{c.name} {_format_percent(c.missing, profile.rows)}" for c in profile.columns if c.missing]
+    lines.append(f"Missing: {', '.join(missing)}." if missing else "No missing values.")
+    features = [c for c in profile.columns if c.name != profile.target][:12]
+    cells = [
+        [c.name, c.holds, _describe_values(c, profile.units.get(c.name)), f"{_format_distinct(c.distinct)} different"] for c in features
+    ]
+    lines += [f"  {line}" for line in align_columns(cells)]
+    if len(profile.columns) - 1 > len(features):
+        lines.append(f"  and {len(profile.columns) - len(features) - bool(profile.target)} more columns")
+    return [*lines, *(out.bad("! ") + text for text in profile.problems), *profile.notes]
+
+
+def _format_class_counts(classes: dict[str, int]) -> str:
+    items = [f"{name} {count:,}" for name, count in list(classes.items())[:10]]
+    return ", ".join(items) + (" …" if len(classes) > 10 else "")
+
+
+def _format_percent(part: int, total: int) -> str:
+    per_cent = 100 * part / total
+    return f"{per_cent:.0f} %" if per_cent >= 1 else "under 1 %"
+
+
+def _describe_values(column: ColumnReport, unit: str | None) -> str:
+    """Describe a column's numeric range, categories or date parts, or return "left out" if it is not usable as a feature."""
+    if column.low is not None:
+        return f"{column.low:g} to {column.high:g}{f' {unit}' if unit else ''}"
+    if not column.is_usable:
+        return "left out"
+    texts = [text or "(missing)" for text in column.texts] or list(column.parts)
+    return ", ".join(texts[:MAX_CATEGORIES_SHOWN]) + (" …" if len(texts) > MAX_CATEGORIES_SHOWN else "")
+
+
+def _format_distinct(count: int) -> str:
+    from protocol.tasks import MAX_CLASSES
+
+    return f"more than {MAX_CLASSES}" if count > MAX_CLASSES else str(count)
+
+
+def _count_usable_rows(home: Path, name: str | None, source: str) -> int:
+    """Return the number of rows in `source` that the task can use. Raise DataError if the file is incompatible with the task."""
+    from ...home.config import Home, load_config
+    from ...tabular.loader import read_rows
+    from ..tasks.display import load_saved_task
+
+    task_id, task, _ = load_saved_task(home, name)
+    tables = load_config(Home(home)).tasks
+    table = tables.get(task_id.hex()[:16]) or tables.get(task.name)
+    return len(read_rows(task, source, table.map if table else {}))
+
+
+def _parse_units(units: Iterable[tuple[str, str]], task: Mapping[str, Any] | None) -> dict[str, str]:
+    """Convert the measurement units given with --unit to a dict of per-column settings. Raise ControlError for an unknown column."""
+    from ...tabular.unit_conversion import UNIT_KEY_SUFFIX
+
+    return {column + UNIT_KEY_SUFFIX: unit for column, unit in parse_mapping((f"{column}={unit}" for column, unit in units), task).items()}
+
+
+def _load_task_card(home: Path, name: str) -> dict[str, Any] | None:
+    """Return a stored task definition in its REST representation, or None if this device has not received it."""
+    from ...api_client import ControlError
+    from ...core.tasks.summary import describe
+    from ..tasks.display import load_saved_task
+
+    try:
+        task_id, task, _ = load_saved_task(home, name)
+    except ControlError:
+        return None
+    return describe(task_id, task)
+
+
+def _merge_mappings(before: dict[str, str], updates: dict[str, str]) -> dict[str, str]:
+    return {theirs: ours for theirs, ours in (before | updates).items() if ours}
+
+
+def _save_mapping(home: Path, task: str, updates: dict[str, str], fields: dict[str, Any]) -> dict[str, str]:
+    """Save a task's column mapping changes and dataset options to config.toml, and return the merged mapping.
+
+    This is used while the daemon is stopped.
+    """
+    import msgspec
+
+    from ...home.config import Home, TaskTable, load_config, save_config
+
+    folder = Home(home)
+    config = load_config(folder)
+    table = config.tasks.get(task, TaskTable())
+    mapping = _merge_mappings(dict(table.map), updates)
+    table = msgspec.structs.replace(table, map=mapping, **fields)
+    save_config(folder, msgspec.structs.replace(config, tasks={**config.tasks, task: table}))
+    return mapping
+
+
+def _format_mapping(mapping: dict[str, str]) -> str:
+    return ", ".join(f"{theirs} is {ours}" for theirs, ours in mapping.items()) or "all columns are matched by name"

@@ -1,0 +1,278 @@
+"""Options shared by the commands that select a local dataset, and the request that accepts a task with that dataset."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, nullcontext, suppress
+from functools import wraps
+from pathlib import Path
+from threading import Thread
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from ..output import CommandOutput
+from ..tasks.evaluation_options import add_evaluation_options, get_evaluation_fields
+from .profile_cache import is_large
+
+if TYPE_CHECKING:
+    from ...api_client import Control
+
+LAYOUT_OPTIONS: Final = {
+    "sheet": ("NAME", "Worksheet, database table or archive member to read."),
+    "header": ("LINE|NAMES|none", "Line number of the header, comma-separated column names, or none to number the columns."),
+    "pivot": ("ENTITY,TIME,VALUE", "Pivot a long table to one column per entity. Several key columns may replace TIME."),
+    "carry": ("ID", "Copy baseline values from the first row of each ID to its other rows."),
+}
+
+
+def sheet_option(command: Any) -> Any:
+    """Add the options that select a worksheet and reshape its table to a click command.
+
+    The command receives --sheet, --header, --pivot and --carry combined in one `sheet` string.
+    """
+
+    @wraps(command)
+    def combine(*args: Any, sheet: str | None, header: str | None, pivot: str | None, carry: str | None, **kwargs: Any) -> Any:
+        from ...tabular.io.source_spec import join_options
+
+        return command(*args, sheet=join_options(sheet or "", {"header": header, "pivot": pivot, "carry": carry}) or None, **kwargs)
+
+    for name, (metavar, text) in reversed(LAYOUT_OPTIONS.items()):
+        click.option(f"--{name}", metavar=metavar, help=text)(combine)
+    return combine
+
+
+def select_sheet(out: CommandOutput, source: str | None, sheet: str | None) -> str | None:
+    """Return `source` qualified with the worksheet name and layout options, if `sheet` is given.
+
+    The workbook defaults to the configured data file. Raise ControlError if a sheet is given and there is no workbook.
+    """
+    from ...api_client import ControlError, Exit
+    from ...home.config import Home, load_config
+    from ...tabular.io.file_validation import join_sheet_source
+
+    if sheet is None:
+        return source
+    source = source or load_config(Home(out.home)).rows.source
+    if source is None:
+        raise ControlError(
+            "Specify the workbook or data file that the option applies to.", out.settings.extend_command("--data", "FILE"), Exit.USAGE
+        )
+    return join_sheet_source(source, sheet)
+
+
+def add_dataset_options(command: Any) -> Any:
+    """Add the options that select the local dataset for a task: --data, --sheet, --test, --holdout and --yes."""
+    for option in (
+        add_evaluation_options,
+        click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation."),
+        click.option("--holdout", type=click.FloatRange(0, 1, max_open=True), help="Fraction of rows held out for scoring (default: 0.2)."),
+        click.option("--test", metavar="FILE", help="Test data, used only for scoring."),
+        sheet_option,
+        click.option("--data", "source", metavar="FILE", help="Local data file (default: the file given to init)."),
+    ):
+        command = option(command)
+    return command
+
+
+class ColumnValueParam(click.ParamType):  # type: ignore[type-arg]
+    """A click parameter type that parses COLUMN=VALUE into a tuple."""
+
+    name = "pair"
+
+    def __init__(self, form: str) -> None:
+        self.form = form
+
+    def get_metavar(self, param: click.Parameter, ctx: click.Context) -> str:
+        return self.form
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> tuple[str, str]:
+        if isinstance(value, tuple):
+            return value
+        column, equals, text = str(value).rpartition("=")
+        if not equals or not column or not text:
+            self.fail(f"{value!r} is not of the form {self.form}", param, ctx)
+        return column, text
+
+
+class ColumnTypeParam(ColumnValueParam):
+    """A click parameter type for COLUMN=KIND, where KIND must be a known column type."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> tuple[str, str]:
+        from ...tabular.column_types import COLUMN_TYPES
+
+        column, kind = super().convert(value, param, ctx)
+        if kind not in COLUMN_TYPES:
+            self.fail(f"{column} cannot be {kind!r}; there are: {', '.join(COLUMN_TYPES)}", param, ctx)
+        return column, kind
+
+
+column_type_option = click.option(
+    "--kind",
+    "kinds",
+    type=ColumnTypeParam("COLUMN=KIND"),
+    multiple=True,
+    help="Override the inferred type of a column: number, duration, yes/no, category, date, identifier or text.",
+)
+
+
+value_map_option = click.option(
+    "--map",
+    "meanings",
+    type=ColumnValueParam("COLUMN:TEXT=MEANING"),
+    multiple=True,
+    help="Interpret TEXT in COLUMN as MEANING, as in `chinwag data map`. NA means a missing value.",
+)
+
+
+def build_dataset_fields(source: str | None, test: str | None, holdout: float | None) -> dict[str, Any]:
+    """Return the given dataset and evaluation options as JSON fields of the request to join a task. Paths are made absolute."""
+    fields = {
+        "source": resolve_storable_source(source) if source else None,
+        "test": resolve_storable_source(test) if test else None,
+        "holdout": holdout,
+        **get_evaluation_fields(),
+    }
+    return {key: value for key, value in fields.items() if value is not None}
+
+
+def accept_task(
+    out: CommandOutput,
+    control: Control,
+    task_id: str,
+    name: str,
+    fields: dict[str, Any],
+    mapping: dict[str, str] | None,
+    new: dict[str, str],
+) -> dict[str, Any]:
+    """Ask the daemon to load the local dataset and join a task, and return its response.
+
+    Raise ControlError, with a suggested fix, if the data is incompatible with the task.
+    """
+    from ...api_client import READ_TIMEOUT_S, ControlError
+    from ...home.config import Home, load_config
+
+    source = fields.get("source") or load_config(Home(out.home)).rows.source
+    try:
+        with _show_read_progress(out, control, source) if source and is_large(source) else nullcontext():
+            return control.post(
+                f"/tasks/{task_id}/accept", fields | ({} if mapping is None else {"map": mapping}), timeout_s=READ_TIMEOUT_S
+            )
+    except ControlError as error:
+        error.next = extend_map_suggestion(error.next, name, fields, new)
+        raise
+
+
+@contextmanager
+def _show_read_progress(out: CommandOutput, control: Control, source: str) -> Iterator[None]:
+    """Display the daemon's progress in reading a large file, using its event stream."""
+    from ...api_client import ControlError
+
+    with out.progress(f"the daemon is reading {Path(source).name}") as on_progress:
+
+        def follow() -> None:
+            with suppress(ControlError):
+                for event in control.events():
+                    if event.kind == "task.reading":
+                        on_progress(event.facts["per_cent"] / 100)
+
+        on_progress(0.0)
+        Thread(target=follow, daemon=True).start()
+        yield
+
+
+def extend_map_suggestion(next: str | None, name: str, fields: dict[str, Any], new: dict[str, str]) -> str | None:
+    """Complete the command that an error message suggests (`next`) with the dataset options and column mappings that the user typed.
+
+    Commands other than `chinwag data map` are returned unchanged.
+    """
+    prefix = shlex.join(["chinwag", "data", "map", name]) + " "
+    if not next or not next.startswith(prefix):
+        return next
+    values = {"data" if key == "source" else key.replace("_", "-"): value for key, value in fields.items()}
+    options = [f"--{key}={value}" for key, value in values.items() if not isinstance(value, bool)]
+    # Boolean fields are privacy waivers, which `chinwag data map` does not take.
+    flags = [f"--{key}" if value else f"--no-{key}" for key, value in values.items() if isinstance(value, bool)]
+    advice = f"   then run: {shlex.join(['chinwag', 'task', 'accept', name, *flags])}" if flags else ""
+    rest = next.removeprefix(prefix)
+    arguments = [*options, *(word for theirs, ours in new.items() if (word := _format_map_argument(theirs, ours, rest)))]
+    return prefix + "".join(shlex.quote(word) + " " for word in arguments) + rest + advice
+
+
+def _format_map_argument(theirs: str, ours: str, rest: str) -> str:
+    """Format a `chinwag data map` argument as TASK_COLUMN=LOCAL_COLUMN or --unit=COLUMN=UNIT.
+
+    Return "" for a unit that the other arguments (`rest`) already specify.
+    """
+    from ...tabular.unit_conversion import UNIT_KEY_SUFFIX
+
+    column = theirs.removesuffix(UNIT_KEY_SUFFIX)
+    if column == theirs:
+        return f"{theirs}={ours}"
+    return "" if any(f"--unit {mark}{column}=" in rest for mark in ("", "'")) else f"--unit={column}={ours}"
+
+
+def resolve_source(source: str) -> str:
+    """Return the absolute path of a data file, because the daemon has a different working directory.
+
+    Names of built-in datasets (`sklearn:NAME`) are returned unchanged.
+    """
+    return source if source.startswith("sklearn:") else str(Path(source).expanduser().absolute())
+
+
+def resolve_storable_source(source: str) -> str:
+    """Return a data file's absolute path in a form that can be saved in config.toml.
+
+    Raise ControlError if the path is not valid UTF-8, so that the command fails before it changes anything.
+    """
+    from ...api_client import ControlError, Exit
+
+    path = resolve_source(source)
+    try:
+        path.encode()
+    except UnicodeEncodeError:
+        sentence = f"The path {path} is not valid UTF-8, so it cannot be saved in config.toml."
+        raise ControlError(sentence, "rename the file or its folder, then run the command again", Exit.USAGE) from None
+    return path
+
+
+def parse_mapping(texts: Iterable[str], task: Mapping[str, Any] | None = None) -> dict[str, str]:
+    """Parse TASK_COLUMN=LOCAL_COLUMN arguments into a dictionary.
+
+    An argument with several "=" signs is split according to the task's column names. Raise UsageError if an argument has no "=", and
+    ControlError if the task has no such column.
+    """
+    return dict(_parse_mapping_entry(text, task) for text in texts)
+
+
+def _parse_mapping_entry(text: str, task: Mapping[str, Any] | None) -> tuple[str, str]:
+    from ...api_client import ControlError, Exit
+
+    splits = [(text[:i], text[i + 1 :]) for i, letter in enumerate(text) if letter == "="]
+    if not splits or not splits[0][0]:
+        raise click.UsageError(f"{text!r} is not of the form THEIRS=OURS: the task's column, then this device's.")
+    if task is None:
+        return splits[0]
+    known = {c.get("source") or c["name"] for c in task["columns"]} | {task["target"], *task.get("extra_targets", ())}
+    if fitting := [split for split in splits if split[0] in known]:
+        return fitting[0]
+    if task["classes"] and text.startswith(f"{task['target']}:"):
+        return next((split for split in splits if split[1] in task["classes"]), splits[0])
+    if any(text.startswith(f"{column}:") for column in known):
+        return splits[-1]
+    import difflib
+
+    near = difflib.get_close_matches(splits[0][0], known, 1)
+    hint = f"; did you mean {near[0]!r}?" if near else "."
+    raise ControlError(f"The task {task['name']} has no column {splits[0][0]!r}{hint}", f"chinwag task show {task['name']}", Exit.SCHEMA)
+
+
+def load_mapping(home: Path, task: dict[str, Any]) -> dict[str, str]:
+    """Return the column mapping saved for `task` in config.toml."""
+    from ...home.config import Home, load_config
+
+    tables = load_config(Home(home)).tasks
+    table = tables.get(task["id"][:16]) or tables.get(task["name"])
+    return dict(table.map) if table else {}

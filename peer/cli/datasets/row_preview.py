@@ -1,0 +1,60 @@
+"""Preview of three local rows as a task will interpret them, so that the owner can spot parsing errors that validation missed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from ..output import align_columns
+
+if TYPE_CHECKING:
+    from protocol.tasks import Task
+
+PREVIEW_ROWS: Final = 3
+"""Number of rows previewed: the first, middle and last. The last row reveals a totals line below the table."""
+
+MAX_COLUMNS_SHOWN: Final = 24
+"""Maximum number of columns in the preview."""
+
+
+def format_row_preview(
+    task: Task, source: str, mapping: Mapping[str, str], on_progress: Callable[[float], None] | None = None
+) -> list[str]:
+    """Format sample rows with one line per column. Raise DataError if the file does not fit the task.
+
+    `on_progress` receives the fraction of the file that has been read.
+    """
+    from ...tabular.loader import read_rows
+    from ...tabular.row_display import decode_row
+
+    rows = read_rows(task, source, mapping, on_progress=on_progress)
+    indices = sorted({0, len(rows) // 2, len(rows) - 1})[:PREVIEW_ROWS]
+    samples = [decode_row(task, rows, i) for i in indices]
+    origins = list(dict.fromkeys(column.origin for column in task.columns))
+    names = [*origins[:MAX_COLUMNS_SHOWN], *([task.target.name] if task.has_target else [])]
+    lines = [[name, *(row[name] for row in samples)] for name in names]
+    more = [f"  and {len(origins) - MAX_COLUMNS_SHOWN} more columns"] if len(origins) > MAX_COLUMNS_SHOWN else []
+    return [f"{len(indices)} of your rows, as the task sees them:", *(f"  {line}" for line in align_columns(lines)), *more]
+
+
+def draft_from_card(card: Mapping[str, Any]) -> Task:
+    """Build an unsigned `Task` from a task definition returned by the REST API."""
+    from protocol.task_drafts import draft_task
+    from protocol.tasks import Column, Settings, Target
+
+    def lists_to_tuples(values: Mapping[str, Any]) -> dict[str, Any]:
+        return {name: tuple(value) if isinstance(value, list) else value for name, value in values.items()}
+
+    columns = tuple(Column(**lists_to_tuples(column)) for column in card["columns"])
+    if card.get("extra_targets"):  # A file may lack any of the targets, so preview only the features.
+        return draft_task(columns, Target("", ()), "standard-scaling", name=card["name"], **_build_secagg_fields(card))
+    settings = Settings(**lists_to_tuples(card["settings"])) if card.get("settings") else None
+    target = Target(card["target"], tuple(card["classes"]), *card.get("target_range", ()))
+    return draft_task(columns, target, card["model"], card["alpha"], name=card["name"], settings=settings, **_build_secagg_fields(card))
+
+
+def _build_secagg_fields(card: Mapping[str, Any]) -> dict[str, Any]:
+    from protocol.tasks import Thresholds
+
+    fields = {"privacy": "sums", "thresholds": Thresholds(**card["thresholds"])} if card.get("privacy") == "sums" else {}
+    return fields | {name: card[name] for name in ("updates", "is_extensible") if card.get(name)}

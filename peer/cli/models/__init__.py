@@ -1,0 +1,1 @@
+"""The commands that apply, evaluate, compare, export and publish trained models."""

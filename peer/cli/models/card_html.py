@@ -1,0 +1,96 @@
+"""Rendering of a model card as a self-contained HTML page without scripts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from html import escape
+from typing import Any, Final
+
+from ...pages import html_layout
+from ..output import format_score, plural
+from ..tasks.display import MODEL_TITLES, describe_source_columns, get_alpha_label
+
+MAX_COLUMNS_SHOWN: Final = 100
+"""Maximum number of numeric columns listed on the page. The JSON model card lists all of them."""
+
+STYLE: Final = """
+h1 + p { margin-bottom: 8px; } .big { font-size: 2rem; font-weight: 600; margin-bottom: 8px; }
+tbody th, .columns td:not(:first-child, :nth-child(3)) { white-space: nowrap; } .facts td { overflow-wrap: anywhere; }
+.columns td:first-child { overflow-wrap: anywhere; min-width: 8rem; }
+"""
+
+
+def render_model_card(card: Mapping[str, Any]) -> str:
+    """Render the model card built by `chinwag model export` as HTML."""
+    participants = [(peer["name"], peer["short"]) for peer in card["took_part"]]
+    parts = [
+        ("Performance", _render_scores(card)),
+        ("Model details", html_layout.render_html_table(_list_details(card), kind="facts")),
+        ("Columns", html_layout.render_html_table(_list_columns(card), ("name", "unit", "values", "imputed value"), "columns")),
+        ("Devices that took part", html_layout.render_html_table(participants, ("name", "id"))),
+    ]
+    about = f"<p>{escape(card['about'])}</p>" if card["about"] else ""
+    head = f'<p class="note">Chinwag model</p><h1>{escape(card["task"])}</h1>{about}<p class="soft">{escape(_describe_training(card))}</p>'
+    sections = [html_layout.render_html_section(title, body, is_ledger=True) for title, body in parts if body]
+    return html_layout.render_document(f"{card['task']}: model card", "\n".join([head, *sections]), STYLE)
+
+
+def _describe_training(card: Mapping[str, Any]) -> str:
+    kind = MODEL_TITLES.get(card["model"], card["model"])
+    summary = f"{kind[:1].upper()}{kind[1:]} ({card['model']})"
+    if card.get("peers") and card["rows"]:
+        summary += f", trained on {plural(round(card['rows']), 'row')} on {plural(round(card['peers']), 'device')}"
+    if card.get("variant", "shared") != "shared":
+        summary += f". This is the {card['variant']} model, which is fitted to the exporting device's rows and may reveal them"
+    return f"{summary}. No row left the device that holds it."
+
+
+def _render_scores(card: Mapping[str, Any]) -> str:
+    scores = card["scores"]
+    metric = scores["metric"]
+    if metric is None or (scores["now"] is None and scores["alone"] is None):
+        return ""
+    rows = [
+        ("federated model on this device", format_score(scores["now"], metric)),
+        ("local baseline on this device", format_score(scores["alone"], metric)),
+    ]
+    is_federated = round(card.get("peers") or 0) != 1
+    if not is_federated:
+        del rows[0]
+    if evaluation := scores.get("network"):
+        rows.append(("federated model on all devices", format_score(evaluation["score"], metric)))
+        rows.append(("lowest-scoring device", format_score(evaluation["worst"], metric)))
+    title = {"accuracy": "accuracy", "r2": "R²", "explained": "variance explained"}[metric]
+    headline = f'<p class="big">{escape(rows[0][1])}</p>'
+    if is_federated and scores["now"] is not None and scores["alone"] is not None:
+        headline = html_layout.render_score_disc(format_score(scores["alone"], metric), format_score(scores["now"], metric))
+    return headline + html_layout.render_html_table(rows, ("measured on held-out rows", title), "numbers")
+
+
+def _list_details(card: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
+    settings = ", ".join(f"{name} {value}" for name, value in card["settings"].items())
+    target = f"{card['target']}: {', '.join(card['classes'])}" if card["classes"] else card["target"]
+    facts = [
+        ("predicts", target),
+        (get_alpha_label(card) or "", f"{card['alpha']:g}"),
+        ("settings", settings),
+        ("training", f"{card['protocol']}, epoch {card['epoch']}, {card['scores']['exchanges']:,} exchanges by this device"),
+        ("privacy", "open: the partner of an exchange sees this device's sums" if card["privacy"] == "open" else card["privacy"]),
+        ("prediction rule", card.get("predicts", "")),
+        ("classes without training rows", ", ".join(card.get("classes_without_rows", ()))),
+        ("written", f"{card['made']}, by Chinwag {card['version']}"),
+        ("task", card["id"]),
+    ]
+    return ((name, value) for name, value in facts if name and value)
+
+
+def _list_columns(card: Mapping[str, Any]) -> Iterable[tuple[str, ...]]:
+    numeric = [column for column in card["columns"] if not column.get("source")]
+    for source, description in describe_source_columns(card["columns"]).items():
+        yield source, "", description, ""
+    for column in numeric[:MAX_COLUMNS_SHOWN]:
+        has_range = column["low"] is not None and column["high"] is not None
+        span = f"{column['low']:g} to {column['high']:g}" if has_range else ""
+        yield column["name"], column["unit"] or "", span, f"{column['fill']:.6g}"
+    if len(numeric) > MAX_COLUMNS_SHOWN:
+        yield f"and {len(numeric) - MAX_COLUMNS_SHOWN:,} more", "", "", ""

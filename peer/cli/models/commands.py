@@ -1,0 +1,195 @@
+"""The `chinwag model` command, which selects the served model and exports it for use in other programs."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from ... import __version__
+from ...formatting import format_bytes
+from ..output import get_output, plural
+from ..root_command import Command, Group
+from ..tasks.evaluation_options import OPTIONS, VARIANTS, add_variant_options, resolve_variant
+from .metric_display import describe_serving
+
+if TYPE_CHECKING:
+    from .loader import StoredModel
+
+FORMATS = ("safetensors", "npz", "onnx", "skops", "lightgbm")
+
+
+@click.group(cls=Group)
+def model() -> None:
+    """Choose or export a trained model."""
+
+
+@model.command("use", cls=Command, short_help="Choose the model that this device serves.")
+@click.argument("task")
+@click.argument("use", type=click.Choice(VARIANTS), required=False)
+@click.option("--class-weight", **OPTIONS["--class-weight"])
+@click.option("--threshold", **OPTIONS["--threshold"])
+def use_model(task: str, **choices: Any) -> None:
+    """Choose the model of TASK that this device serves in commands, on the page and over REST and MQTT. Without a choice, show it.
+
+    \b
+    shared        the model that all devices trained together
+    personalized  the shared model, corrected on this device's training rows
+    local         a model of this device's training rows only
+    best          whichever of these wins in cross-validation on those rows
+
+    The choice is local and sends nothing. Class weights and the threshold change the predicted class, not the probabilities.
+    If you publish predictions, those of a personalized or local model reveal more about your rows than those of the shared one.
+    """
+    import shlex
+
+    from ...core.tasks.revisions import TaskLineage
+    from ...daemon.data_sources import DataSources
+    from ...home.config import Home, TaskTable, load_config
+    from ...web.requests import ServingChoice
+    from ..tasks.display import load_saved_task
+    from .loader import find_published_result, load_stored_model, open_model_servers
+
+    out = get_output()
+    task_id, card, saved = load_saved_task(out.home, task)
+    sources = DataSources(Home(out.home), load_config(Home(out.home)), TaskLineage(saved).list_former)
+    before = sources.table(task_id, card.name)
+    table = ServingChoice(**choices).apply(before, {"name": card.name, "target": card.target.name, "classes": card.target.classes})
+    lines, served = [f"{out.strong(card.name)}: this device serves {describe_serving(table.serving)}."], None
+    if table.serving != TaskTable().serving and find_published_result(saved, task_id, card) is not None:
+        stored = load_stored_model(out.home, task)
+        servers = open_model_servers(out.home, stored, table.serving)
+        abouts = {shared.task.target.name: server.select(shared, serving).about for shared, server, serving in servers}
+        served = next(iter(abouts.values())).get("variant", "shared")
+        lines += _describe_choices(stored, abouts, table.serving)
+    if table != before:
+        sources.save_table(task_id, card.name, table, is_name_taken=False)
+    out.print_result({"task": card.name, **table.serving, "served": served if table.use == "best" else table.use}, *lines)
+    out.next(shlex.join(["chinwag", "compare", task]) if card.has_target else None)
+
+
+def _describe_choices(stored: StoredModel, abouts: Mapping[str, Mapping[str, Any]], serving: Mapping[str, Any]) -> list[str]:
+    """Describe the effect of the `serving` settings, given the metadata of the served model of each target that has local labels."""
+    rule = abouts.get(stored.task.target.name, {}).get("decision_rule")
+    lines = [f"It predicts {rule}."] if rule and serving["threshold"] != 0.5 else []
+    for name in (each.task.target.name for each in stored.per_target or [stored.model]):
+        if name not in abouts:
+            lines.append(f"These settings do not apply to {name}, because this device has no labels for it.")
+        elif serving["use"] == "best":
+            suffix = f" for {name}" if stored.per_target else ""
+            lines.append(f"Cross-validation currently chooses the {abouts[name].get('variant', 'shared')} model{suffix}.")
+    return lines
+
+
+@model.command(cls=Command)
+@click.argument("task")
+@click.option("-o", "--out", "target", required=True, metavar="FILE", type=click.Path(dir_okay=False, path_type=Path), help="Output file.")
+@click.option("--format", "form", type=click.Choice(FORMATS), help="File format (default: from the file extension, otherwise safetensors).")
+@add_variant_options
+@click.option("--best", "is_best", is_flag=True, help="For a custom model, export the weights with the best monitored metric.")
+@click.option("--target", "column", metavar="COLUMN", help="For a task with several targets, the one to export (default: the first).")
+def export(task: str, target: Path, form: str | None, use: str | None, personalized: bool, is_best: bool, column: str | None) -> None:
+    """Export the served model of TASK to FILE.
+
+    A model card is written next to it, as JSON and as HTML.
+
+    \b
+    safetensors  the parameters; load them with chinwag predict --model FILE
+    npz          the parameters as NumPy arrays
+    onnx         a computation graph for ONNX Runtime and other runtimes
+    skops        a fitted scikit-learn estimator, stored without pickle
+    lightgbm     boosted trees in LightGBM's text format, which SHAP reads
+
+    None of these files contains executable code, so they are safe to open.
+    """
+    from ...api_client import ControlError, Exit
+    from ...home.atomic_files import write_atomic
+    from ...learning.export.formats import serialize_model
+    from ..tasks.custom_models import export_custom
+    from .card_html import render_model_card
+    from .loader import load_served_model, select_target_model
+
+    out = get_output()
+    extension = target.suffix.removeprefix(".")
+    if form is None and extension and extension not in FORMATS:
+        raise ControlError(
+            f"Unknown format {extension!r}. Choose one of {', '.join(FORMATS)}.", f"-o {target.stem}.safetensors", Exit.USAGE
+        )
+    form = form or extension or "safetensors"
+    if export_custom(out, task, target, form, is_best=is_best):
+        return
+    card_path, page_path = target.with_suffix(".json"), target.with_suffix(".html")
+    if target in (card_path, page_path):
+        raise ControlError("The extensions .json and .html are reserved for the model card.", f"-o FILE.{form}", Exit.USAGE)
+    stored = select_target_model(load_served_model(out.home, task, resolve_variant(use, personalized)), column)
+    card = _build_model_card(stored, out.home)
+    content = serialize_model(stored.model, form, card)
+    readable_by_others = 0o666 & ~_read_umask()
+    write_atomic(target, content, readable_by_others)
+    write_atomic(card_path, (json.dumps(card, indent=2, ensure_ascii=False) + "\n").encode(), readable_by_others)
+    write_atomic(page_path, render_model_card(card).encode(), readable_by_others)
+    result = {
+        "task": stored.task.name, "format": form, "out": str(target.absolute()), "card": str(card_path.absolute()),
+        "page": str(page_path.absolute()), "bytes": len(content), "variant": card["variant"],
+    }  # fmt: skip
+    arrays = plural(len(stored.model.arrays()), "array")
+    out.print_result(result, f"{target}: {form}, {arrays}, {format_bytes(len(content))}; {card_path} and {page_path}: model card")
+    if not out.is_json:
+        out.note(f"model: {stored.about()}")
+        warning = (
+            "" if card["variant"] == "shared" else " It is fitted to this device's rows, so it may reveal them to whoever receives it."
+        )
+        out.note(f"This is the {card['variant']} model.{warning}")
+        if form == "lightgbm" and (rule := card.get("decision_rule")):
+            out.note(f"The file gives probabilities only. To keep the decision rule ({rule}), export to ONNX.")
+
+
+def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
+    """Build the model card, which records the model's description, participants and scores."""
+    from protocol.identity import PeerId, format_short_id
+    from protocol.peer_records import open_record
+
+    from ...home.config import Home, load_config, load_identity
+    from .loader import fetch_task_status
+
+    own = load_identity(Home(home)).peer
+    participants = [{"id": own.hex(), "short": format_short_id(own), "name": load_config(Home(home)).peer.name}]
+    if stored.saved.tasks[stored.task_id].decision != "accepted":
+        participants = []
+    for card in stored.saved.records.values():
+        peer, record = open_record(card)
+        if bytes(stored.task_id) in record.tasks and peer != own:
+            participants.append({"id": peer.hex(), "short": format_short_id(PeerId(peer)), "name": record.name})
+    points = stored.saved.scores.get(stored.task_id, ())
+    live = fetch_task_status(home, stored)
+    scores = {"metric": stored.metric, "alone": live.get("alone"), "now": None, "exchanges": 0, "network": live.get("evaluation")}
+    if points:
+        scores |= {"now": points[-1].now, "exchanges": points[-1].exchanges}
+    if stored.per_target:  # The stored scores are those of the first target.
+        by_target = {each["name"]: each["score"] for each in (live.get("submodels") or {}).get("targets", ())}
+        scores |= {"alone": None, "now": by_target.get(stored.task.target.name)}
+    return {
+        **stored.model.describe(),
+        "variant": stored.model.about.get("variant", "shared"),
+        "id": stored.task_id.hex(),
+        "about": stored.task.about,
+        "protocol": stored.task.protocol,
+        "privacy": stored.task.privacy,
+        "encoding": stored.task.encoding,
+        "epoch": stored.result.epoch.number,
+        "took_part": participants,
+        "scores": scores,
+        "made": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
+        "version": __version__,
+    }
+
+
+def _read_umask() -> int:
+    mask = os.umask(0)
+    os.umask(mask)
+    return mask

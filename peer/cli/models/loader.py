@@ -1,0 +1,262 @@
+"""Loading of models from the local store or an exported file. Neither requires a daemon or a network."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from ..output import plural
+
+if TYPE_CHECKING:
+    from protocol.tasks import Task
+    from protocol.tensors import Arrays
+
+    from ...core.events import TaskId
+    from ...core.persisted_records import KeepResult, Saved
+    from ...home.config import TaskTable
+    from ...learning.fitted_models import Model
+    from ...worker.dataset_split import DatasetSplit
+    from ...worker.serving import ModelServer
+
+
+@dataclass(frozen=True, slots=True)
+class StoredModel:
+    """A federated model loaded from the peer's database, with its task definition and this device's settings for the task."""
+
+    task_id: TaskId
+    task: Task
+    model: Model
+    result: KeepResult
+    mapping: dict[str, str]
+    saved: Saved
+    table: TaskTable
+    per_target: tuple[Model, ...] = ()
+    """The models of a task with several targets."""
+
+    @property
+    def metric(self) -> str | None:
+        return self.task.metric
+
+    @property
+    def epoch(self) -> int | None:
+        return self.result.epoch.number
+
+    def about(self) -> str:
+        """Describe the model's task, peer count, row count and epoch in one line."""
+        origin = _describe_origin(self.model)
+        return f"{self.task.name} ({self.task.model}), {origin}, epoch {self.result.epoch.number}{_describe_variant(self.model)}"
+
+    def describe_targets(self) -> list[str]:
+        """Describe the model of each of several targets in one line, including the targets that have none."""
+        if not self.task.extra_targets:
+            return []
+        texts = {model.task.target.name: _describe_origin(model) + _describe_variant(model) for model in self.per_target}
+        absent = "not predicted, because it has no model on this device; see chinwag status"
+        return [f"  {target.name}: {texts.get(target.name, absent)}" for target in (self.task.target, *self.task.extra_targets)]
+
+
+@dataclass(frozen=True, slots=True)
+class ExportedModel:
+    """A model loaded from an exported file, which can be used without a peer."""
+
+    model: Model
+    path: Path
+    mapping: dict[str, str]
+
+    @property
+    def task(self) -> Task:
+        return self.model.task
+
+    @property
+    def metric(self) -> str | None:
+        return self.task.metric
+
+    @property
+    def epoch(self) -> int | None:
+        return None
+
+    def about(self) -> str:
+        """Describe the model's task and source file in one line."""
+        return f"{self.task.name} ({self.task.model}), from {self.path}{_describe_variant(self.model)}"
+
+
+def _describe_origin(model: Model) -> str:
+    peers, rows = model.about.get("peers"), model.about.get("rows")
+    return f"made of {plural(round(peers), 'peer')}, {plural(round(rows), 'row')}" if peers and rows else "made by others"
+
+
+def _describe_variant(model: Model) -> str:
+    cluster = f"; cluster {model.about['cluster']}" if "cluster" in model.about else ""
+    return cluster + "".join(f"; {model.about[key]}" for key in ("variant", "decision_rule") if model.about.get(key, "shared") != "shared")
+
+
+def load_model(home: Path, name: str | None, file: Path | None, use: str | None = None) -> StoredModel | ExportedModel:
+    """Load the model from `file` if given, otherwise the served model of task `name`. Raise ControlError or DataError on failure."""
+    from ...api_client import ControlError, Exit
+
+    if file is None:
+        return load_served_model(home, name, use)
+    if use is not None:
+        raise ControlError("An exported model is used as it is.", f"chinwag model export TASK --use {use} -o FILE", Exit.USAGE)
+    from ...home.config import ConfigError, Home, load_config
+    from ...learning.export.formats import load
+
+    model = load(file)
+    try:
+        table = load_config(Home(home)).tasks.get(model.task.name)
+    except ConfigError:  # An exported model works without a peer.
+        table = None
+    return ExportedModel(model, file, dict(table.map) if table else {})
+
+
+def load_served_model(home: Path, name: str | None, use: str | None = None) -> StoredModel:
+    """Load the model that this device predicts with for task `name`.
+
+    `use` overrides the owner's choice of the shared, personalized or local model, which may require reading the task's data file.
+    """
+    from ...home.config import TaskTable
+
+    stored = load_stored_model(home, name)
+    serving = stored.table.serving | ({"use": use} if use else {})
+    if serving == TaskTable().serving or not (use or stored.task.has_target):
+        return stored
+    servers = open_model_servers(home, stored, serving)
+    served = {shared.task.target.name: server.select(shared, options) for shared, server, options in servers}
+    models = tuple(served.get(model.task.target.name, model) for model in stored.per_target or [stored.model])
+    return replace(stored, model=models[0], per_target=models if stored.per_target else ())
+
+
+def select_target_model(stored: StoredModel, target: str | None) -> StoredModel:
+    """Select the model that predicts the column `target`, by default the task's first target.
+
+    Raise ControlError if there is no such model.
+    """
+    from ...api_client import ControlError, Exit
+
+    models = {model.task.target.name: model for model in (*stored.per_target, stored.model)}
+    if (model := models.get(name := target or stored.task.target.name)) is None:
+        raise ControlError(f"{stored.task.name} has no model for {name!r}.", f"give --target one of {', '.join(models)}", Exit.USAGE)
+    return replace(stored, task=model.task, model=model) if stored.per_target else stored
+
+
+def open_model_servers(home: Path, stored: StoredModel, serving: Mapping[str, Any]) -> list[tuple[Model, ModelServer, Mapping[str, Any]]]:
+    """Load the local training and test data needed to personalize and evaluate a stored federated model.
+
+    Return (model, `ModelServer`, prediction settings) for each target column with local labels. Raise DataError if there are no labels.
+    """
+    from protocol.multi_model_tasks import list_target_tasks
+
+    from ...learning.errors import DataError
+    from ...worker.jobs import fit_local_model
+    from ...worker.serving import ModelServer, get_target_serving
+
+    split, servers = _load_split(home, stored.task_id, stored.task, stored.table), []
+    for model in stored.per_target or [stored.model]:
+        index = [each.target.name for each in list_target_tasks(stored.task)].index(model.task.target.name)
+        if (labelled := split.select_target(stored.task, index)).train:
+            servers.append((model, ModelServer(labelled, partial(fit_local_model, model.task)), get_target_serving(serving, index)))
+    if not servers:
+        raise DataError(f"This device has no labels for {stored.task.target.name}, so it has only the shared model.")
+    return servers
+
+
+def _load_split(home: Path, task_id: TaskId, task: Task, table: TaskTable) -> DatasetSplit:
+    """Read and split the task's dataset as the daemon does."""
+    import shlex
+
+    from ...daemon.data_sources import build_open_settings
+    from ...home.config import Home, load_identity
+    from ...learning.errors import DataError
+    from ...worker.dataset_split import load_split
+
+    if not task.has_target:
+        raise DataError(f"{task.name} has no target, so it has only a shared model.")
+    remedy = shlex.join(["chinwag", "task", "accept", task.name, "--data", "FILE"])
+    if not table.source:
+        raise DataError(f"This device has no rows of its own for {task.name}.", remedy)
+    try:
+        return load_split(task, build_open_settings(table, load_identity(Home(home)).peer, task_id, home))
+    except DataError as error:
+        raise DataError(f"This needs the device's own rows for {task.name}. {error.sentence}", error.next or remedy) from None
+
+
+def fetch_task_status(home: Path, stored: StoredModel) -> dict[str, Any]:
+    """Fetch the task's status, which includes its latest scores. Return {} if the daemon is not running."""
+    from ...api_client import Control, ControlError
+
+    try:
+        tasks: list[dict[str, Any]] = Control.of(home).get("/status", timeout_s=2.0)["tasks"]
+    except ControlError:
+        return {}
+    return next((t for t in tasks if t["id"] == stored.task_id.hex()), {})
+
+
+def load_stored_model(home: Path, name: str | None) -> StoredModel:
+    """Build a task's model from the local store. Raise ControlError if the task is unknown or has no result yet."""
+    from ...api_client import ControlError, Exit
+    from ...core.tasks.revisions import TaskLineage
+    from ...daemon.data_sources import DataSources
+    from ...home.config import Home, load_config
+    from ...learning.models import fit
+    from ..tasks.display import load_saved_task
+
+    task_id, task, saved = load_saved_task(home, name, for_model=True)
+    latest = find_published_result(saved, task_id, task)
+    if latest is None:
+        decision = saved.tasks[task_id].decision
+        remedy = f"chinwag task accept {task.name}" if decision == "offered" else "chinwag status" if decision == "accepted" else None
+        raise ControlError(f"There is no model of {task.name} on this device yet.", remedy, Exit.FAILED)
+    result, statistics, weights = latest
+    table = DataSources(Home(home), load_config(Home(home)), TaskLineage(saved).list_former).table(task_id, task.name)
+    if task.has_submodels:
+        from ...learning.multi_model_tasks.submodel_selection import select_models
+
+        rows = _load_split(home, task_id, task, table).train if table.source else None
+        models = tuple(select_models(task, statistics, rows).values())
+        return StoredModel(task_id, task, models[0], result, dict(table.map), saved, table, models if task.extra_targets else ())
+    return StoredModel(task_id, task, fit(task, statistics, weights), result, dict(table.map), saved, table)
+
+
+def find_published_result(saved: Saved, task_id: TaskId, task: Task) -> tuple[KeepResult, Arrays, Arrays | None] | None:
+    """Return a task's saved training result as (database record, aggregated statistics, weights), or None if there is none.
+
+    The weights are None for closed-form models. Otherwise, the statistics define the feature scaling that the weights were trained with.
+    """
+    statistics = saved.results.get((task_id, "statistics"))
+    if "weights" not in task.parts:
+        return (statistics, statistics.arrays, None) if statistics is not None else None
+    weights, state = saved.results.get((task_id, "weights")), saved.states.get((task_id, "weights"))
+    if weights is None:
+        return None
+    if state is not None and state.epoch == weights.epoch:
+        prefix = "preparation/"
+        scale = {name.removeprefix(prefix): value for name, value in state.arrays.items() if name.startswith(prefix)}
+        return weights, scale, weights.arrays
+    return (weights, statistics.arrays, weights.arrays) if statistics is not None and statistics.epoch == weights.epoch else None
+
+
+@contextmanager
+def open_source(source: str, sheet: str | None = None) -> Iterator[str]:
+    """Yield an absolute source for the table reader, qualified with `sheet` if given.
+
+    The source `-` copies standard input to a temporary file, because tables are read twice.
+    """
+    import shutil
+    import sys
+    import tempfile
+
+    from ...tabular.io.file_validation import join_sheet_source
+    from ..datasets.options import resolve_source
+
+    if source != "-":
+        yield resolve_source(join_sheet_source(source, sheet))
+        return
+    with tempfile.TemporaryDirectory(prefix="chinwag-") as folder:
+        path = Path(folder) / "standard input"
+        with path.open("wb") as file:
+            shutil.copyfileobj(sys.stdin.buffer, file)
+        yield join_sheet_source(str(path), sheet)

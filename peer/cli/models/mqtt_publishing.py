@@ -1,0 +1,102 @@
+"""The `chinwag publish` command, which publishes predictions over MQTT for home automation."""
+
+from __future__ import annotations
+
+import time
+from typing import Any, Final
+
+import click
+
+from ...api_client import Control, ControlError, Exit, quote_segment
+from ..output import CommandOutput, get_output
+from ..root_command import Command
+
+DELIVERY_TIMEOUT_S: Final = 6.0
+"""Seconds for the daemon to connect, publish and read its first message back."""
+
+
+@click.command(cls=Command, short_help="Publish predictions to MQTT and Home Assistant.")
+@click.argument("task", required=False)
+@click.option("--topic", metavar="TOPIC", help="MQTT topic (default: chinwag/TASK/DEVICE-ID; an existing publication keeps its topic).")
+@click.option("--broker", metavar="URL", help="Broker to publish to. Optional if only one is configured.")
+@click.option("--listen", is_flag=True, help="Predict for JSON rows sent to TOPIC/rows instead of the newest row of the local file.")
+@click.option("--stop", is_flag=True, help="Stop publishing for TASK.")
+def publish(task: str | None, topic: str | None, broker: str | None, listen: bool, stop: bool) -> None:
+    """Publish the prediction of TASK for the newest row of the local file to the MQTT broker that `chinwag relay` shows. Home Assistant
+    discovers it automatically as a device with sensors.
+
+    Anyone with access to the broker can read the predictions, so publishing is off by default and subject to the terms of `chinwag
+    grant`. Without TASK, list the current publications.
+    """
+    from ...home.mqtt_settings import EXAMPLE, BadUrl, parse_broker_url
+    from ..consent.grants import extract_terms, fetch_grant
+
+    out = get_output()
+    control = Control.of(out.home)
+    if task is None:
+        _print_publications(out, control.get("/grants")["grants"], control.get("/status")["published"])
+        return
+    if (before := fetch_grant(control, task)) is None:
+        raise ControlError(f"This device takes part in no task {task}.", "chinwag task list", Exit.USAGE)
+    try:
+        url = parse_broker_url(broker).url if broker else None
+    except BadUrl as error:
+        raise ControlError(error.why, "chinwag relay", Exit.USAGE) from None
+    status = control.get("/status")
+    brokers = [entry["url"] for entry in status["relays"]]
+    if not stop and not brokers:
+        raise ControlError("No broker is used yet.", EXAMPLE, Exit.REFUSED)
+    if url is not None and url not in brokers:
+        raise ControlError(f"This device does not use {url}.", f"chinwag relay use {url}", Exit.REFUSED)
+    if not stop and url is None and len(brokers) > 1:
+        raise ControlError(f"Several brokers are used: {', '.join(brokers)}.", f"chinwag publish {task} --broker {brokers[0]}", Exit.USAGE)
+    topic = topic or (before["publish"] or {}).get("topic") or f"chinwag/{before['name']}/{status['peer'][:8]}"
+    publisher = {"broker": url or brokers[0] if brokers else "", "topic": topic, "is_asked": listen}
+    control.post(f"/tasks/{quote_segment(task)}/grant", extract_terms(before) | {"publish": None if stop else publisher})
+    if stop:
+        if any(entry["task"] == before["name"] for entry in control.get("/status")["published"]):
+            problem = "Publishing has stopped, but the last messages are still on the broker. They are deleted as soon as it answers."
+            raise ControlError(problem, "chinwag publish", Exit.UNREACHABLE)
+        out.print_result({"task": before["name"], "publish": None}, f"Stopped publishing for {before['name']}.")
+        return
+    if (warning := _wait_for_delivery(control, before["name"])) is not None:
+        out.note(f"warning: {warning}")
+    where = f"{publisher['topic']} at {publisher['broker']}"
+    what = f"for rows that arrive under {publisher['topic']}/rows" if listen else "for the newest row of your file"
+    out.print_result(
+        {"task": before["name"], "publish": publisher},
+        f"Publishing {before['name']} predictions {what} to {where}. Anyone with access to the broker can read them.",
+    )
+    out.next("chinwag publish", "to check the connection")
+
+
+def _wait_for_delivery(control: Control, task: str) -> str | None:
+    """Wait briefly for the MQTT broker to echo the first message published for a task. Return the publishing error, or None."""
+    deadline = time.monotonic() + DELIVERY_TIMEOUT_S
+    while True:
+        entry: dict[str, Any] = next((entry for entry in control.get("/status")["published"] if entry["task"] == task), {})
+        if entry.get("is_confirmed", True) or entry["trouble"] or time.monotonic() > deadline:
+            return entry.get("trouble")
+        time.sleep(0.2)
+
+
+def _print_publications(out: CommandOutput, grants: list[dict[str, Any]], statuses: list[dict[str, Any]]) -> None:
+    by_task = {entry["task"]: entry for entry in statuses if not entry.get("is_stopping")}
+    publications = [
+        by_task.get(grant["name"], {"task": grant["name"], **grant["publish"], "is_connected": False})
+        for grant in grants
+        if grant["publish"]
+    ]
+    publications += [entry for entry in statuses if entry.get("is_stopping")]
+    if not publications:
+        out.print_result({"published": []}, "Nothing is published.")
+        out.next("chinwag publish TASK", "to let Home Assistant show what its model predicts")
+        return
+    lines = []
+    for entry in publications:
+        error = entry.get("trouble") or ("still trying" if entry["task"] in by_task else "this device no longer uses that broker")
+        state = out.good("connected") if entry["is_connected"] else f"{out.bad('not reached')}: {error}"
+        lines.append(f"{entry['task']}  {entry['topic']} at {entry['broker']}  {state}")
+        if entry["is_connected"] and entry.get("trouble"):
+            lines.append(f"  {entry['trouble']}")
+    out.print_result({"published": publications}, *lines)

@@ -1,0 +1,177 @@
+"""The `chinwag predict` and `evaluate` commands, which apply a model locally without using the network."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from ...formatting import escape_unprintable
+from ..datasets.options import sheet_option
+from ..output import CommandOutput, align_columns, format_score, get_output, plural
+from ..root_command import Command
+from ..tasks.evaluation_options import add_variant_options, resolve_variant
+from ..vertical.commands import vertical_predict
+from .metric_display import METRIC_NAMES, format_estimate, format_number, list_advice
+
+if TYPE_CHECKING:
+    from ...learning.encoded_dataset import Rows
+    from ...learning.fitted_models import Model
+    from .loader import ExportedModel, StoredModel
+
+MAX_CONFUSION_CLASSES = 12
+"""Number of classes up to which the confusion matrix fits a terminal. --json always includes it."""
+
+model_file_option = click.option(
+    "--model",
+    "exported",
+    metavar="FILE",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Use an exported model file, in any format, instead of this device's model.",
+)
+
+
+@click.command(cls=Command, short_help="Make predictions for the rows of a file.")
+@click.argument("file")
+@click.option("-o", "--out", "target", metavar="OUT", default="-", help="Output file, CSV or .xlsx (default: standard output).")
+@click.option("--task", "name", help="Task whose model to use. Optional if there is only one.")
+@click.option(
+    "--form",
+    type=click.Choice(("plain", "file")),
+    default="plain",
+    help="plain: comma-separated UTF-8. file: the separator, decimal mark and encoding of FILE. "
+    "Spreadsheet formulas are escaped with --form file, and in OUT unless you pass --form plain.",
+)
+@sheet_option
+@model_file_option
+@add_variant_options
+@vertical_predict
+def predict(
+    file: str, target: str, name: str | None, form: str, sheet: str | None, exported: Path | None, use: str | None, personalized: bool
+) -> None:
+    """Write the rows of FILE with an added `prediction` column, and a `probability` column for classifiers.
+
+    A transformer adds its output columns instead.
+
+    Columns are matched by name, using the mapping from `data map`. FILE may be - for standard input.
+
+    Unknown categories count as "other", and invalid numbers and dates count as missing values. Both are reported.
+    """
+    from ...tabular.io.output_format import write_table
+    from ...worker.file_prediction import predict_table
+    from .loader import StoredModel, load_model, open_source
+
+    out = get_output()
+    loaded = load_model(out.home, name, exported, resolve_variant(use, personalized))
+    with open_source(file, sheet) as source:
+        is_default = click.get_current_context().get_parameter_source("form") is click.core.ParameterSource.DEFAULT
+        per_target = getattr(loaded, "per_target", ())
+        header, rows, style, notes = predict_table(loaded.model, source, loaded.mapping, target, None if is_default else form, per_target)
+        for note in notes:
+            out.note(note)
+        if target == "-" and out.is_json:
+            for row in rows:
+                click.echo(json.dumps(dict(zip(header, row, strict=True))))
+        else:
+            count = write_table(target, header, rows, style)
+    if target != "-":
+        result = {"task": loaded.task.name, "rows": count, "out": str(Path(target).absolute()), "epoch": loaded.epoch}
+        out.print_result(result, f"{plural(count, 'row')} predicted into {target}")
+    _note_model(out, loaded)
+    for line in loaded.describe_targets() if isinstance(loaded, StoredModel) else ():
+        out.note(line)
+
+
+@click.command(cls=Command, short_help="Score the model on labelled data.")
+@click.argument("file")
+@click.option("--task", "name", help="Task whose model to use. Optional if there is only one.")
+@sheet_option
+@model_file_option
+@add_variant_options
+@click.option("--target", metavar="COLUMN", help="For a task with several targets, the one to score (default: the first).")
+def evaluate(
+    file: str, name: str | None, sheet: str | None, exported: Path | None, use: str | None, personalized: bool, target: str | None
+) -> None:
+    """Score the model on FILE, which must include the target column.
+
+    Each metric comes with a 95 % interval and the score of a trivial baseline. FILE should hold rows that were not used for training.
+    """
+    from ...api_client import ControlError, Exit
+    from ...tabular.loader import read_rows
+    from .loader import StoredModel, load_model, open_source, select_target_model
+
+    out = get_output()
+    loaded = load_model(out.home, name, exported, resolve_variant(use, personalized))
+    if isinstance(loaded, StoredModel):
+        loaded = select_target_model(loaded, target)
+    elif target not in (None, loaded.task.target.name):
+        raise ControlError(f"The exported model does not predict {target!r}.", None, Exit.USAGE)
+    if loaded.metric is None:
+        raise ControlError(
+            f"A {loaded.task.model} model predicts nothing, so there is nothing to score.", "chinwag predict FILE", Exit.USAGE
+        )
+    with open_source(file, sheet) as source:
+        rows = read_rows(loaded.task, source, loaded.mapping, allow_missing=True)
+    for note in rows.notes:
+        out.note(note)
+    value = loaded.model.score(rows)
+    result: dict[str, Any] = {"task": loaded.task.name, "metric": loaded.metric, "score": value, "rows": len(rows)}
+    result["epoch"] = loaded.epoch
+    lines = [
+        f"{'R²' if loaded.metric == 'r2' else loaded.metric} {out.strong(format_score(value, loaded.metric))} on {plural(len(rows), 'row')}"
+    ]
+    if loaded.task.is_classification:
+        is_correct = loaded.model.predict(rows.X) == rows.y
+        table = [["class", "rows", "right"]]
+        result["classes"] = {}
+        for index, label in enumerate(loaded.task.target.classes):
+            count, hits = int((rows.y == index).sum()), int(is_correct[rows.y == index].sum())
+            result["classes"][label] = {"rows": count, "right": hits}
+            table.append([label, f"{count:,}", f"{100 * hits / count:.0f} %" if count else "–"])
+        lines += align_columns(table)
+    if loaded.task.has_target:
+        fields, details = _evaluate_predictions(loaded.model, rows)
+        result, lines = result | fields | {"variant": loaded.model.about.get("variant", "shared")}, lines + details
+    out.print_result(result, *lines)
+    _note_model(out, loaded)
+
+
+def _evaluate_predictions(model: Model, rows: Rows) -> tuple[dict[str, Any], list[str]]:
+    """Score a model on labelled rows, and return its metrics and diagnostics both as JSON fields and as lines of text."""
+    from ...learning.metrics import compute_diagnostics
+    from ...learning.model_comparison import Comparison
+
+    comparison, classes = Comparison({"model": model}, rows, rows), model.task.target.classes
+    metrics, baseline, verdict = comparison.describe("model"), comparison.describe("baseline"), comparison.judge("model", "baseline")
+    diagnostics = compute_diagnostics(comparison.predictions["model"], comparison.positive)
+    positive = classes[comparison.positive] if len(classes) == 2 else None
+    table = [[METRIC_NAMES[name], format_estimate(metrics[name]), format_number(baseline[name]["value"])] for name in metrics]
+    lines = ["", *align_columns([["metric", "model (95 % interval)", "baseline"], *table])]
+    lines.append(f"The baseline always predicts this file's {'most frequent class' if classes else 'mean'}.")
+    lines[-1] += "" if verdict == "better" else " The model is not clearly better."
+    lines += [f"The positive class is {positive}."] if positive else []
+    if 0 < len(classes) <= MAX_CONFUSION_CLASSES:
+        counts = [[label, *(f"{n:,}" for n in row)] for label, row in zip(classes, diagnostics["confusion"], strict=True)]
+        lines += ["", "confusion matrix", *align_columns([["true \\ predicted", *classes], *counts])]
+    if classes:
+        bins = [[f"{predicted:.2f}", f"{observed:.2f}", f"{n:,}"] for predicted, observed, n in diagnostics["calibration"]]
+        lines += ["", "calibration", *align_columns([["predicted", "observed", "rows"], *bins])]
+    return {"metrics": metrics, "baseline": baseline, "versus_baseline": verdict, "positive": positive, **diagnostics}, lines
+
+
+def _note_model(out: CommandOutput, loaded: StoredModel | ExportedModel) -> None:
+    """Print to stderr which model made the predictions, and suggest another if its test scores are clearly better."""
+    from ..tasks.display import describe_model_caveat
+    from .loader import StoredModel, fetch_task_status
+
+    if isinstance(loaded, StoredModel) and (caveat := describe_model_caveat(loaded.saved, loaded.task_id, loaded.task)):
+        click.echo(escape_unprintable(caveat), err=True)
+    if out.is_json:
+        return
+    out.note(f"model: {loaded.about()}")
+    if isinstance(loaded, StoredModel) and "variant" not in loaded.model.about:
+        assessment = fetch_task_status(out.home, loaded).get("assessment")
+        for advice in list_advice(loaded.task.name, assessment, loaded.table.serving) if assessment else ():
+            out.note(advice)

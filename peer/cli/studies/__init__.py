@@ -1,0 +1,1 @@
+"""The commands that create studies and ask their questions."""

@@ -1,0 +1,262 @@
+"""The `chinwag study` commands, which create, accept and manage studies."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import Any
+
+import click
+
+from ..datasets.options import ColumnValueParam, resolve_storable_source, select_sheet, sheet_option
+from ..output import CommandOutput, align_columns, format_time, get_output, plural
+from ..root_command import Group
+from .display import connect, format_budget, format_columns, format_terms, output_option, print_answer, timeout_option, wait_for_answer
+
+Pairs = tuple[tuple[str, str], ...]
+
+DECISIONS = {"offered": "has not accepted", "accepted": "accepted", "optional": "accepted as optional", "left": "declined or left"}
+
+name_argument = click.argument("name", required=False)
+data_option = click.option("--data", "source", metavar="FILE", help="Local data file (default: the file given to init).")
+yes_option = click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
+partial_option = click.option("--partial", is_flag=True, help="Go on without offline devices and unapproved changes, where that is safe.")
+
+
+@click.group(cls=Group, short_help="Create, accept and manage studies.")
+def study() -> None:
+    """Manage studies. In a study, one consent lets an analyst ask many statistical questions over all sites with `chinwag ask`."""
+
+
+@study.command(short_help="Create a study with this device as its analyst.")
+@click.argument("name")
+@data_option
+@sheet_option
+@click.option("--columns", metavar="A,B,…", multiple=True, help="Columns to analyse (default: all numbers and categories).")
+@click.option("--about", default="", help="The purpose, shown to every owner.")
+@click.option("--min-cell", type=click.IntRange(3, 30), default=5, show_default=True, help="Suppress cells with fewer rows.")
+@click.option("--questions", type=click.IntRange(1, 5000), default=500, show_default=True, help="Maximum number of questions.")
+@click.option("--colluders", type=click.IntRange(1, 30), default=1, show_default=True, help="Colluding devices to tolerate.")
+@click.option("--exact-times", is_flag=True, help="Allow survival curves that reveal each event time.")
+@click.option("--epsilon", type=click.FloatRange(0.1, 100), help="Make all answers together differentially private.")
+@click.option("--category", "categories", type=ColumnValueParam("COLUMN=A,B"), multiple=True, help="Declare a column's values.")
+@click.option("--range", "ranges", type=ColumnValueParam("COLUMN=LOW:HIGH"), multiple=True, help="With --epsilon, declare a range.")
+@click.option("--unit", metavar="COLUMN", help="With --epsilon, protect all rows of the person that this column identifies.")
+@click.option("--no-contribute", is_flag=True, help="Use the file only for the column types, and contribute no rows.")
+@yes_option
+def new(
+    source: str | None, sheet: str | None, columns: tuple[str, ...], categories: Pairs, ranges: Pairs, no_contribute: bool, is_sure: bool,
+    **terms: Any,
+) -> None:  # fmt: skip
+    """Create the study NAME, offer it to every device, and contribute this device's rows."""
+    from ...api_client import READ_TIMEOUT_S, Control, ControlError
+    from ..tasks.display import require_consent
+
+    out = get_output()
+    terms["columns"] = [name for text in columns for name in _split_list(text)]
+    terms["categories"] = {name: [v for key, text in categories if key == name for v in _split_list(text)] for name, _ in categories}
+    terms["ranges"] = {name: _parse_range(text) for name, text in ranges}
+    control, body = Control.of(out.home), {"terms": terms, "source": _resolve_source(out, source, sheet)}
+    out.print_info(*format_terms(out, control.post("/studies", body | {"dry_run": True}, READ_TIMEOUT_S)))
+    require_consent(out, is_sure, "Create this study?" if no_contribute else "Create this study and contribute your rows?")
+    client = connect(out, control.post("/studies", body, READ_TIMEOUT_S)["id"])
+    try:
+        result = client.get() if no_contribute else client.post("/accept", {"source": body["source"]})
+    except ControlError as error:
+        raise ControlError(f"The study was created, but without this device's rows. {error.sentence}", error.next, error.exit) from None
+    _print_acceptance(out, result, "Created")
+    out.next(shlex.join(["chinwag", "study", "start", result["name"]]), "once every site has accepted")
+
+
+@study.command(short_help="Contribute this device's rows to a study.")
+@click.argument("name")
+@data_option
+@sheet_option
+@click.option("--map", "mapping", metavar="THEIRS=OURS", multiple=True, help="Name the file's column, or recode: COLUMN:CELL=VALUE.")
+@click.option("--optional", is_flag=True, help="Let questions go on without this device. This waives differencing protection.")
+@click.option("--review", is_flag=True, help="Hold each question until you approve it.")
+@yes_option
+def accept(name: str, source: str | None, sheet: str | None, mapping: tuple[str, ...], optional: bool, review: bool, is_sure: bool) -> None:
+    """Accept the study NAME. Accept it again to change the file or the options."""
+    from ..tasks.display import require_consent
+
+    out = get_output()
+    if not all("=" in text for text in mapping):
+        raise click.UsageError("--map takes THEIRS=OURS: the study's column, then this file's.")
+    offer = connect(out, name).get()
+    out.print_info(*format_terms(out, offer), *([out.strong(offer["optional_warning"])] if optional and offer["optional_warning"] else []))
+    require_consent(out, is_sure, "Contribute your rows to this study?")
+    body = {"source": _resolve_source(out, source, sheet) or offer["source"], "map": dict(text.rsplit("=", 1) for text in mapping)}
+    _print_acceptance(out, connect(out, offer["id"]).post("/accept", body | {"optional": optional, "review": review}), "Accepted")
+
+
+@study.command(short_help="Fix the cohort and freeze its rows.")
+@name_argument
+@partial_option
+@timeout_option
+@yes_option
+def start(name: str | None, partial: bool, timeout_s: float | None, is_sure: bool) -> None:
+    """Start the study with the devices that have accepted it."""
+    from ..tasks.display import require_consent
+
+    out = get_output()
+    summary = connect(out, name).get()
+    if summary["state"] == "running":
+        out.print_result(summary, f"{summary['name']} has started already. Use chinwag study refresh to include new rows or devices.")
+        return
+    undecided = [
+        device["name"] for device in summary["devices"] if device["decision"] == "offered" and device["name"] != summary["analyst"]
+    ]
+    if undecided and summary["epsilon"] is None:
+        out.note(f"Not accepted yet on {', '.join(undecided)}. Adding a device later may need its owner to waive differencing protection.")
+        require_consent(out, is_sure or not out.is_terminal, "Start anyway?")
+    _form_cohort(out, summary["id"], partial, timeout_s, "Started")
+
+
+@study.command(short_help="Include changed files and new devices.")
+@name_argument
+@partial_option
+@timeout_option
+@yes_option
+def refresh(name: str | None, partial: bool, timeout_s: float | None, is_sure: bool) -> None:
+    """Read every file again and form a new cohort. Owners whom the change would expose are asked for approval."""
+    _form_cohort(get_output(), name, partial, timeout_s, "Refreshed")
+
+
+@study.command("list", short_help="List the studies.")
+def list_studies() -> None:
+    """List the studies that this device knows."""
+    from ...api_client import Control
+
+    out = get_output()
+    response = Control.of(out.home).get("/studies")
+    rows = [[s["name"], s["analyst"], s["state"], DECISIONS[s["decision"]], str(s["asked"]), s["id"][:8]] for s in response["studies"]]
+    header = ["study", "analyst", "state", "this device", "questions", "id"]
+    out.print_result(response, *(out.table([header, *rows]) if rows else ["There are no studies."]))
+
+
+@study.command(short_help="Show a study's terms, devices and budget.")
+@name_argument
+def status(name: str | None) -> None:
+    """Show the terms of a study, who takes part, and what it is waiting for."""
+    out = get_output()
+    summary = connect(out, name).get()
+    devices = [
+        [f"  {d['name']}", DECISIONS[d["decision"]], "online" if d["is_online"] else "offline", "in the cohort" * d["is_in_cohort"]]
+        for d in summary["devices"]
+    ]
+    lines = [*format_terms(out, summary), "", f"State: {summary['state']}. {format_budget(summary)}", *align_columns(devices)]
+    out.print_result(summary, *lines, *filter(None, [summary["why"]]))
+    out.next(summary["next"])
+
+
+@study.command(short_help="Show every question and answer.")
+@name_argument
+@click.argument("number", type=click.IntRange(min=1), required=False)
+@click.option("--answers", is_flag=True, help="Print every answer as well.")
+@output_option
+def log(name: str | None, number: int | None, answers: bool, outputs: tuple[Path, ...]) -> None:
+    """List the questions of a study, or show the answer to question NUMBER."""
+    out = get_output()
+    client = connect(out, name)
+    if number is not None:
+        return print_answer(out, client.wait(client.get(f"/questions/{number}"), 0), outputs)
+    if outputs:
+        raise click.UsageError("Give the NUMBER of the question to save.")
+    entries = client.get("/questions")["questions"]
+    if answers:
+        entries = [client.get(f"/questions/{entry['number']}") for entry in entries]
+    lines = []
+    for entry in entries:
+        lines.append(f"{entry['number']:>3}  {format_time(entry['at'])}  {entry['state']:8}  {entry['text']}")
+        table = [*align_columns(entry["display"]["table"]), entry["display"]["statistics"]] if entry["display"] else []
+        lines += [f"     {line}" for line in (entry["error"], entry["why"], *table) if line]
+    out.print_result({"questions": entries}, *(lines or ["No questions have been asked."]))
+    if entries and not answers:
+        out.next(shlex.join(["chinwag", "study", "log", client.get()["name"], str(len(entries))]), "to see one answer")
+
+
+@study.command(short_help="Approve or decline held questions.")
+@name_argument
+@click.argument("numbers", type=click.IntRange(min=1), nargs=-1)
+@click.option("--decline", is_flag=True, help="Decline the questions instead.")
+@yes_option
+def review(name: str | None, numbers: tuple[int, ...], decline: bool, is_sure: bool) -> None:
+    """Approve the questions with these NUMBERS, by default all that wait for this device's review."""
+    from ..tasks.display import require_consent
+
+    out = get_output()
+    client = connect(out, name)
+    chosen, verb = numbers or client.get()["held"], "Decline" if decline else "Approve"
+    for number in chosen:
+        out.print_info(f"{number:>3}  {client.get(f'/questions/{number}')['text']}")
+    require_consent(out, is_sure or not chosen, f"{verb} {plural(len(chosen), 'question')}?")
+    entries = [client.post(f"/questions/{number}/review", {"approve": not decline}) for number in chosen]
+    out.print_result({"questions": entries}, f"{verb}d {plural(len(chosen), 'question')}." if chosen else "No question awaits your review.")
+
+
+@study.command(short_help="Remove a question from the queue.")
+@click.argument("name")
+@click.argument("number", type=click.IntRange(min=1))
+def cancel(name: str, number: int) -> None:
+    """Cancel the waiting question NUMBER of the study NAME."""
+    out = get_output()
+    out.print_result(connect(out, name).post(f"/questions/{number}/cancel"), f"Cancelled question {number}.")
+
+
+@study.command(short_help="Decline or leave a study.")
+@click.argument("name")
+@yes_option
+def leave(name: str, is_sure: bool) -> None:
+    """Answer no further questions of the study NAME, and delete its frozen copy of the rows. Earlier answers remain with the members."""
+    from ..tasks.display import require_consent
+
+    out = get_output()
+    require_consent(out, is_sure or not out.is_terminal, f"Leave {name}?")
+    out.print_result(connect(out, name).post("/leave"), f"This device answers no questions of {name}. Earlier answers cannot be recalled.")
+
+
+@study.command(short_help="End a study on all devices.")
+@click.argument("name")
+@yes_option
+def close(name: str, is_sure: bool) -> None:
+    """Close the study NAME. Every device deletes the study's frozen copy of its rows and keeps the log."""
+    from ..tasks.display import require_consent
+
+    out = get_output()
+    require_consent(out, is_sure or not out.is_terminal, f"Close {name} for good?")
+    out.print_result(connect(out, name).post("/close"), f"Closed {name}.")
+
+
+def _form_cohort(out: CommandOutput, name: str | None, partial: bool, timeout_s: float | None, verb: str) -> None:
+    client = connect(out, name)
+    entry = wait_for_answer(out, client, client.post("/start", {"partial": partial}), timeout_s)
+    summary, rows = client.get(), entry["answer"]["rows"]
+    out.print_result(summary, f"{verb} {summary['name']} with {', '.join(entry['devices'])}" + (f": {rows:,} rows." if rows else "."))
+    out.print_info(*format_columns(summary), format_budget(summary))
+    out.next(summary["next"])
+
+
+def _print_acceptance(out: CommandOutput, result: dict[str, Any], verb: str) -> None:
+    out.print_info("", *result.get("notes", ()))
+    out.print_result(result, f"{verb} {result['name']} with {plural(result.get('rows', 0), 'row')} from this device.")
+    out.print_info(*filter(None, [result["why"]]))
+    out.next(result["next"])
+
+
+def _resolve_source(out: CommandOutput, source: str | None, sheet: str | None) -> str | None:
+    return resolve_storable_source(chosen) if (chosen := select_sheet(out, source, sheet)) else None
+
+
+def _split_list(text: str) -> list[str]:
+    import csv
+
+    return [item.strip() for row in csv.reader(text.splitlines(), skipinitialspace=True) for item in row if item.strip()]
+
+
+def _parse_range(text: str) -> list[float]:
+    try:
+        low, high = map(float, text.replace("..", ":").split(":"))
+    except ValueError:
+        raise click.UsageError(f"{text!r} is not a range such as 18:100.") from None
+    return [low, high]

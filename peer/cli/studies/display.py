@@ -1,0 +1,131 @@
+"""Terminal output and file export for federated analytics studies and their query results."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Mapping
+from contextlib import nullcontext
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from ..output import CommandOutput, align_columns
+
+if TYPE_CHECKING:
+    from ...analytics.study_api_client import StudyClient
+
+EXPORT_SUFFIXES: Final = (".csv", ".json", ".svg")
+
+MAX_LISTED_LEVELS: Final = 8
+
+
+def _check_outputs(context: click.Context, parameter: click.Parameter, paths: tuple[Path, ...]) -> tuple[Path, ...]:
+    for path in paths:
+        if path.suffix.lower() not in EXPORT_SUFFIXES or not path.parent.is_dir():
+            raise click.BadParameter(f"{path} must end in .csv, .json or .svg and be in an existing folder")
+    return paths
+
+
+output_option: Final = click.option(
+    "--output",
+    "-o",
+    "outputs",
+    type=click.Path(dir_okay=False, path_type=Path),
+    multiple=True,
+    callback=_check_outputs,
+    help="Save the table as .csv or .json, or the plot as .svg. Repeatable.",
+)
+
+timeout_option: Final = click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.FloatRange(min=0),
+    metavar="SECONDS",
+    help="Stop waiting; the question stays queued (default: no limit, or 120 if not interactive).",
+)
+
+
+def connect(out: CommandOutput, reference: str | None) -> StudyClient:
+    from ...analytics.study_api_client import StudyClient
+    from ...api_client import Control
+
+    return StudyClient.find(Control.of(out.home), reference)
+
+
+def wait_for_answer(out: CommandOutput, client: StudyClient, entry: dict[str, Any], timeout_s: float | None) -> dict[str, Any]:
+    default_s = math.inf if out.is_terminal else 120.0
+    with out.busy(f"question {entry['number']}: {entry['text']}") if out.is_terminal else nullcontext():
+        return client.wait(entry, default_s if timeout_s is None else timeout_s, out.note)
+
+
+def format_terms(out: CommandOutput, study: Mapping[str, Any]) -> list[str]:
+    """Return the lines that an owner reads before joining a federated analytics study: its title, columns and disclosures."""
+    *sentences, warning = study["disclosure"]
+    title = out.strong(f"Study {study['name']}") + (f": {study['about']}" if study["about"] else "")
+    return [title, *format_columns(study), *sentences, out.strong(warning)]
+
+
+def format_columns(study: Mapping[str, Any]) -> list[str]:
+    rows = []
+    for column in study["columns"]:
+        levels, kind = column["levels"], "number" if column["is_numeric"] else "category"
+        values = ", ".join(levels[:MAX_LISTED_LEVELS])
+        if len(levels) > MAX_LISTED_LEVELS:
+            values = "" if column["is_numeric"] else f"{values} and {len(levels) - MAX_LISTED_LEVELS} more"
+        if not values and column["low"] is not None:
+            values = f"{column['low']:g} to {column['high']:g}"
+        if unit := column["unit"]:
+            kind = "date" if unit == "date" else f"{kind} in {unit}"
+        rows.append([f"  {column['name']}", kind, values])
+    return align_columns(rows)
+
+
+def format_budget(study: Mapping[str, Any]) -> str:
+    questions = f"{study['asked']} of {study['questions']} questions asked"
+    if study["epsilon"] is None:
+        return f"{questions}."
+    return (
+        f"{questions}; epsilon {study['epsilon_spent']:.2f} of {study['epsilon']:g} spent, {study['budget_left']:.0%} of the budget left."
+    )
+
+
+def print_open_studies(out: CommandOutput) -> bool:
+    """Print a status line for each ongoing federated analytics study, and return True if any was printed."""
+    from ...api_client import Control, ControlError
+
+    try:
+        studies = [] if out.is_json else Control.of(out.home).get("/studies")["studies"]
+    except ControlError:  # The daemon may still be that of an earlier release.
+        return False
+    studies = [study for study in studies if study["state"] != "closed" and (study["decision"] != "left" or study["is_analyst"])]
+    for study in studies:
+        summary = f"study {out.strong(study['name'])} of {study['analyst']}: {study['state']}, {format_budget(study)}"
+        out.print_info(f"{summary} {study['why'] or ''}".rstrip())
+        out.next(study["next"])
+    return bool(studies)
+
+
+def print_answer(out: CommandOutput, entry: dict[str, Any], outputs: tuple[Path, ...] = ()) -> None:
+    """Print the result table and plot of a statistical query, and save the result to each path in `outputs` as CSV, SVG or JSON."""
+    import msgspec
+
+    from ...analytics.display import format_csv
+    from ...analytics.plots import render_svg, render_text
+    from ...analytics.query_results import Answer
+
+    answer, display = msgspec.convert(entry["answer"], Answer), entry["display"]
+    plot = answer.plot if display["has_plot"] else None
+    header, *rows = align_columns(display["table"])
+    out.print_info(out.strong(entry["text"]), "")
+    out.print_result(entry, out.faint(header), *rows, *(["", display["statistics"]] if display["statistics"] else []))
+    out.print_info(*(["", *render_text(plot)] if plot else []), "", *display["footnotes"])
+    for path in outputs:
+        if path.suffix.lower() != ".svg":
+            path.write_bytes(format_csv(answer).encode("utf-8-sig") if path.suffix.lower() == ".csv" else json.dumps(entry).encode())
+        elif plot is not None:
+            path.write_bytes(render_svg(plot).encode())
+        else:
+            raise click.ClickException(f"This answer has no plot, so {path} was not written.")
+        out.print_info(f"Saved {path}.")

@@ -1,0 +1,1 @@
+"""The commands that create, accept, revise and leave learning tasks."""

@@ -1,0 +1,154 @@
+"""The `chinwag task accept` command, including the proposal of local classes and categories."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from ..datasets.options import accept_task, add_dataset_options, build_dataset_fields, parse_mapping, resolve_storable_source, select_sheet
+from ..datasets.profile_cache import is_large
+from ..output import CommandOutput, get_output
+from ..root_command import Command
+from ..vertical.commands import vertical_accept
+from .custom_models import accept_custom
+from .display import describe_at_once, find_task, format_acceptance, format_task_card, require_consent
+from .option_hooks import add_extension_options, call_hooks
+
+if TYPE_CHECKING:
+    from ...api_client import Control
+
+NO_PROPOSAL: Final[Mapping[str, Any]] = {"classes": [], "categories": {}, "doubtful": []}
+
+
+@click.command(cls=Command)
+@click.argument("name", metavar="TASK")
+@click.option(
+    "--map", "texts", metavar="THEIRS=OURS", multiple=True, help="Map a column of the task to a local column, as in `chinwag data map`."
+)
+@click.option("--at-once", is_flag=True, help="With secure aggregation, waive differencing protection: do not wait for new rows elsewhere.")
+@click.option(
+    "--propose/--no-propose",
+    default=None,
+    help="Add the classes and frequent categories that the card lacks (default: unless a class looks like a renamed one).",
+)
+@add_extension_options("ACCEPT_OPTIONS")
+@add_dataset_options
+@vertical_accept
+def accept(name: str, **chosen: Any) -> None:
+    """Review TASK and take part in it with local data."""
+    from ...api_client import Control, ControlError, Exit, check_task_supported
+
+    out = get_output()
+    control = Control.of(out.home)
+    card = find_task(control.get("/tasks")["tasks"], name)
+    check_task_supported(card)
+    if card.get("is_closed"):
+        raise ControlError(f"{card['author_name']} has closed {card['name']}.", "chinwag task list", Exit.REFUSED)
+    if "custom" in card:
+        accept_custom(out, control, card, chosen)
+        return
+    mapping, source = parse_mapping(chosen["texts"], card), select_sheet(out, chosen["source"], chosen["sheet"])
+    fields = build_dataset_fields(source, chosen["test"], chosen["holdout"])
+    fields |= {"at_once": True} if chosen["at_once"] else {}
+    out.print_info(*format_task_card(out, card), "")
+    proposal = find_proposal(control, card, fields.get("source"), mapping, chosen["propose"])
+    if not chosen["is_sure"]:
+        out.print_info(*_preview_rows(out, card, proposal, source, mapping))
+    out.print_info(*format_proposal(card, proposal), *([describe_at_once(card)] if chosen["at_once"] else []))
+    call_hooks("edit_acceptance", out, card, fields, chosen)
+    require_consent(out, chosen["is_sure"], "Take part in this task?")
+    proposed = send_proposal(control, card, proposal)
+    answer = accept_task(out, control, card["id"], card["name"], fields, mapping or None, mapping) | proposed
+    out.print_result(answer, f"This device takes part in {out.strong(card['name'])}.", *format_acceptance(answer.get("report") or {}))
+    out.next("chinwag watch")
+
+
+def find_proposal(
+    control: Control, card: Mapping[str, Any], source: str | None, mapping: Mapping[str, str], propose: bool | None = None
+) -> Mapping[str, Any]:
+    """Ask the daemon which class labels and categories in the local data are missing from a task definition.
+
+    Incompatible data gives an empty result, or raises ControlError if `propose` is True.
+    """
+    from ...api_client import READ_TIMEOUT_S, ControlError, Exit
+
+    if not (card.get("accepts_proposals") if propose is None else propose):
+        return NO_PROPOSAL
+    query = {"source": source, "map": dict(mapping) or None, "is_forced": bool(propose)}
+    try:
+        return control.post(f"/tasks/{card['id']}/compare", query, timeout_s=READ_TIMEOUT_S)
+    except ControlError as error:
+        if propose or error.exit not in (Exit.SCHEMA, Exit.REFUSED):
+            raise
+        return NO_PROPOSAL
+
+
+def format_proposal(card: Mapping[str, Any], proposal: Mapping[str, Any]) -> list[str]:
+    """Return lines that tell the owner which local classes and categories will be added to a task's shared definition.
+
+    If some local labels may be other names for the task's existing classes, return only a warning that lists those labels.
+    """
+    added = ({card["target"]: proposal["classes"]} if proposal["classes"] else {}) | proposal["categories"]
+    if doubtful := ", ".join(proposal["doubtful"]):
+        return [f"These labels may be other names for the card's classes: {doubtful}. If they are new classes, accept with --propose."]
+    lines = [f"  {column}: {', '.join(filter(None, texts))}" for column, texts in added.items() if any(texts)]
+    heading = "This device will add these values to the card, where every member sees them (task accept --no-propose declines):"
+    if lines:
+        lines = [heading, *lines, "  If one is another name for a value on the card, map it instead: --map COLUMN:YOURS=THEIRS"]
+    if incomplete := ", ".join(column for column, texts in added.items() if "" in texts):
+        lines.append(
+            f"This device has missing values in {incomplete}. It will add a missing-value indicator to the card, where every member "
+            "sees it (task accept --no-propose declines)."
+        )
+    return lines
+
+
+def send_proposal(control: Control, card: Mapping[str, Any], proposal: Mapping[str, Any]) -> dict[str, Any]:
+    """Propose new classes and categories for a task to all members, if there are any.
+
+    Return the fields to add to the command's JSON output.
+    """
+    proposed = {key: proposal[key] for key in ("classes", "categories")}
+    if not any(proposed.values()):
+        return {}
+    control.post(f"/tasks/{card['id']}/propose", proposed)
+    return {"proposed": proposed}
+
+
+def _preview_rows(
+    out: CommandOutput, card: dict[str, Any], proposal: Mapping[str, Any], source: str | None, mapping: dict[str, str]
+) -> list[str]:
+    """Return text lines that show a few local rows as a task will parse them, or say why the data does not fit the task."""
+    from protocol.task_revisions import extend_task
+
+    from ...api_client import ControlError
+    from ...learning.errors import DataError
+    from ...tabular.io.file_validation import source_label
+    from ..datasets.options import load_mapping
+    from ..datasets.row_preview import draft_from_card, format_row_preview
+
+    task = extend_task(draft_from_card(card), proposal["classes"], proposal["categories"])
+    try:
+        source = require_source(out, source)
+        with out.progress(f"reading {source_label(source)}") if is_large(source) else nullcontext() as on_progress:
+            return [*format_row_preview(task, source, load_mapping(out.home, card) | mapping, on_progress), ""]
+    except DataError as error:
+        return [f"{out.bad('warning')}: the rows cannot be previewed. {error}", ""]
+    except ControlError:
+        return []
+
+
+def require_source(out: CommandOutput, source: str | None) -> str:
+    """Return the given or configured data file as an absolute source. Raise ControlError if there is none."""
+    from ...api_client import ControlError, Exit
+    from ...home.config import Home, load_config
+
+    source = source or load_config(Home(out.home)).rows.source
+    if source is None:
+        raise ControlError(
+            "Specify this device's data file.", out.settings.extend_command("--data", "FILE", "--target", "COLUMN"), Exit.USAGE
+        )
+    return resolve_storable_source(source)

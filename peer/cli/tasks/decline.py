@@ -1,0 +1,47 @@
+"""The `chinwag task decline` command, which dismisses other members' invitations to take part in a learning task."""
+
+from __future__ import annotations
+
+import click
+
+from ..output import format_duration, get_output
+from ..root_command import Command
+from ..vertical.commands import vertical_decline
+
+
+@click.command(cls=Command, short_help="Decline a task, or all tasks from its author.")
+@click.argument("task", required=False)
+@click.option("--forever", is_flag=True, help="Hide all current and future requests from the author of TASK.")
+@click.option("--undo", is_flag=True, help="Restore the request for TASK, or all requests from the device with that name.")
+@vertical_decline
+def decline(task: str | None, forever: bool, undo: bool) -> None:
+    """Dismiss the request to take part in TASK. This device contributes nothing, and a task that expects it stops waiting.
+
+    You can still accept the task later. Without TASK, list the declined tasks and devices.
+    """
+    import time
+
+    from ...api_client import Control, quote_segment
+
+    out = get_output()
+    control = Control.of(out.home)
+    if forever and undo:
+        raise click.UsageError("--forever and --undo cannot be combined.")
+    if task is None:
+        if forever or undo:
+            raise click.UsageError("Name a task.")
+        declined, now = control.get("/declined"), time.time()
+        lines = [
+            f"{entry['name']} by {entry['author_name']}: declined {format_duration(now - entry['at'])} ago" for entry in declined["tasks"]
+        ]
+        lines += [f"{entry['name']}: all requests blocked {format_duration(now - entry['at'])} ago" for entry in declined["devices"]]
+        out.print_result(declined, *(lines or ["Nothing was declined."]))
+        if lines:
+            out.next("chinwag task decline --undo NAME", "to be asked again")
+    elif undo:
+        out.print_result(control.post(f"/declined/{quote_segment(task)}/undo"), f"{task} may ask again.")
+    else:
+        answer = control.post(f"/tasks/{quote_segment(task)}/decline", {"forever": forever})
+        message = f"All requests from the author of {task} are now hidden." if forever else f"Declined {task} for now."
+        out.print_result(answer, message)
+        out.next(f"chinwag task decline --undo {task}", "to be asked again")

@@ -1,0 +1,286 @@
+"""Helpers with which commands look up a task, display its definition and ask the user for consent."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from protocol.model_registry import KINDS
+
+from ..output import CommandOutput, format_score, plural
+from .custom_models import format_custom_card
+from .option_hooks import call_hooks
+
+if TYPE_CHECKING:
+    from protocol.tasks import Task, UnsupportedTask
+
+    from ...core.events import TaskId
+    from ...core.persisted_records import Saved
+
+MODEL_TITLES = {name: kind.title for name, kind in KINDS.items()}
+"""Display title of each model family."""
+
+DIFFERENCING_WARNING = "With --at-once, anyone who kept the previous total can compute this device's sums by comparing it with the next."
+"""Warning shown before the owner waives protection against differencing attacks."""
+
+NO_LIMIT = 2**40
+"""The `max_rows` of a task without a row limit."""
+
+MAX_NAMES_SHOWN = 16
+"""Maximum number of names listed on a task card. The remainder is shown as a count."""
+
+
+def open_task(card: bytes) -> Task | UnsupportedTask:
+    """Decode a stored, signed task definition."""
+    from protocol.tasks import open_task
+
+    return open_task(card)[1]
+
+
+def load_saved_task(home: Path, name: str | None, *, for_model: bool = False) -> tuple[TaskId, Task, Saved]:
+    """Look up a task in the local database by name or id prefix, and return its id, its definition and the peer's stored state.
+
+    Without a name, select the only task that has a result. Raise ControlError unless exactly one task matches. No daemon is required.
+    The newest revision is returned, unless `for_model` is set and only an earlier one has a federated model.
+    """
+    from protocol.tasks import Task
+
+    from ...api_client import ControlError, Exit
+    from ...core.tasks.revisions import TaskLineage
+    from ...home.config import Home, load_config
+    from ...home.store import read_saved
+
+    load_config(Home(home))
+    saved = read_saved(home)
+    known = {task: card for task, stored in saved.tasks.items() if isinstance(card := open_task(stored.card), Task)}
+    if name is None:
+        matches = {task for task, _ in saved.results if task in known} or set(known)
+    else:
+        matches = {t for t, card in known.items() if card.name == name} or {
+            t for t in known if len(name) >= 6 and t.hex().startswith(name.lower())
+        }
+    if not matches and any((other := open_task(s.card)).model == "custom" and name in (None, other.name) for s in saved.tasks.values()):
+        sentence = "This command needs a built-in model. A custom model runs only in its own script."
+        raise ControlError(sentence, "chinwag model export TASK -o model.safetensors", Exit.USAGE)
+    lineage = TaskLineage(saved)
+    matches = {lineage.find_newest(task) for task in matches} & known.keys()
+    if len(matches) > 1:
+        from ...core.tasks.notices import NoticeBoard
+
+        board = NoticeBoard(saved)
+        matches = {t for t in matches if not board.is_closed(known[t].amends or t, known[t].author)} or matches
+    if len(matches) == 1:
+        [task] = matches
+        if for_model:
+            task = next((t for t in (task, *lineage.list_former(task)) if t in known and _has_joint_model(saved, t, known[t])), task)
+        return task, known[task], saved
+    names = ", ".join(sorted(f"{known[t].name} ({t.hex()[:8]})" for t in matches or known if not lineage.is_superseded(t)))
+    if not known:
+        raise ControlError("This device knows no task yet.", "chinwag task list", Exit.FAILED)
+    if not matches:
+        raise ControlError(f"There is no task {name!r} here; there are: {names}.", "chinwag task list", Exit.USAGE)
+    raise ControlError(f"More than one task matches: {names}.", "name one with --task", Exit.USAGE)
+
+
+def _has_joint_model(saved: Saved, task_id: TaskId, task: Task) -> bool:
+    results = [saved.results.get((task_id, part)) for part in ("statistics", "weights") if part in task.parts]
+    return None not in results and results[0] is not None and round(results[0].facts["peers"]) > 1
+
+
+def describe_model_caveat(saved: Saved, task_id: TaskId, task: Task) -> str | None:
+    """Return a warning if a stored model was trained only on local data or belongs to an earlier task revision, or None otherwise."""
+    from ...core.tasks.revisions import TaskLineage
+
+    if not _has_joint_model(saved, task_id, task):
+        return f"This is a local model, trained on one device's rows alone: {task.name} has no joint model here. See chinwag status."
+    if TaskLineage(saved).is_superseded(task_id):
+        earlier = "revision or cluster" if task.cluster else "revision"
+        return f"This is the model of an earlier {earlier} of {task.name}; the current one has no joint model yet. See chinwag status."
+    return None
+
+
+def find_task(tasks: list[dict[str, Any]], name: str) -> dict[str, Any]:
+    """Find a task by name or id prefix. Raise ControlError unless exactly one matches."""
+    from ...api_client import ControlError, Exit, match_tasks
+
+    matches = match_tasks(tasks, name)
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
+        ids = ", ".join(t["id"][:8] for t in matches)
+        raise ControlError(f"{len(matches)} tasks are called {name}; name one by its id: {ids}.", "chinwag task list", Exit.USAGE)
+    import difflib
+
+    near = difflib.get_close_matches(name, [t["name"] for t in tasks], 1)
+    raise ControlError(f"There is no task {name!r} here{f'; did you mean {near[0]!r}?' if near else '.'}", "chinwag task list", Exit.USAGE)
+
+
+def format_acceptance(report: dict[str, Any]) -> list[str]:
+    """Format the report for an accepted task: training and held-out row counts, the local baseline score and any notes."""
+    if "train_rows" not in report:
+        return []
+    alone = (
+        f"; on its own, this device reaches {report['metric']} {format_score(report['alone'], report['metric'])}"
+        if report.get("alone") is not None
+        else ""
+    )
+    summary = f"{plural(report['train_rows'], 'row')} to learn from, {report.get('test_rows') or 0:,} held out for scoring{alone}."
+    return [summary, *report.get("notes", ())]
+
+
+def format_task_card(out: CommandOutput, task: dict[str, Any]) -> list[str]:
+    """Format a task definition from the REST API as lines of text."""
+    if "custom" in task:
+        return format_custom_card(out, task)
+    thresholds = task["thresholds"]
+    author = f" by {task.get('author_name') or task['author'][:8]}" if task.get("author") else ""
+    created = f", {time.strftime('%Y-%m-%d', time.localtime(task['created']))}" if task.get("created") else ""
+    lines = [f"task {out.strong(task['name'])}{author}{created}"]
+    if task["about"]:
+        lines.append(f"  {task['about']}")
+    ranges = _format_ranges(get_secagg_ranges(task), task["columns"])
+    lines += [
+        f"  learns    {_describe_model(task)}",
+        *(f"  {'' if i else 'from':9} {line}" for i, line in enumerate(_format_inputs(task))),
+        *(f"  {'' if i else 'ranges':9} {line}" for i, line in enumerate(ranges)),
+        f"  missing   values {_describe_missing_values(task)}",
+        f"  requires  {plural(thresholds['min_rows'], 'row')} or more on a device, and {plural(thresholds['min_peers'], 'device')} or more",
+        *([f"  limit     {thresholds['max_rows']:,} rows per device"] if thresholds.get("max_rows", NO_LIMIT) < NO_LIMIT else []),
+        *([f"  updates   {task['updates']}"] if task.get("updates") else []),
+        f"  ends      {'closed by its author' if task.get('is_closed') else _format_end(task.get('ends'))}",
+        *(line for lines in call_hooks("format_card", task) for line in lines),
+    ]
+    if task.get("leaves"):
+        first, *others = task.get("disclosure") or [task["leaves"]]
+        lines += [f"  this device sends: {first}", *(f"    {sentence}" for sentence in others)]
+    if task.get("stopping"):
+        lines.append(f"  {task['stopping']}")
+    return lines
+
+
+def _describe_model(task: dict[str, Any]) -> str:
+    """Describe a task's target, model and hyperparameters."""
+    model = task["model"]
+    kind = f"one of {len(task['classes'])} classes ({_format_names(task['classes'])})" if task["classes"] else "a number"
+    clauses = [f"{task['target']}: {kind}, by {MODEL_TITLES.get(model, model)}" if task["target"] else MODEL_TITLES.get(model, model)]
+    if (word := get_alpha_label(task)) is not None:
+        clauses.append(f"{word} {task['alpha']:g}")
+    clauses += [f"{name} {_format_setting(value)}" for name, value in (task.get("settings") or {}).items()]
+    return ", ".join(clauses)
+
+
+def get_alpha_label(task: Mapping[str, Any]) -> str | None:
+    """Return the display name of the model's `alpha` hyperparameter, or None if the task's model does not use it."""
+    return KINDS[task["model"]].alpha_word if task["target"] else None
+
+
+def _format_setting(value: Any) -> str:
+    return ",".join(map(str, value)) if isinstance(value, list | tuple) else f"{value:g}" if isinstance(value, float) else str(value)
+
+
+def _format_inputs(task: dict[str, Any]) -> list[str]:
+    """List the task's input columns, with a separate line for each categorical or date column."""
+    ranges = get_secagg_ranges(task)  # These are listed separately.
+    direct = [_format_column(c | {"low": None, "high": None} if ranges else c) for c in task["columns"] if not c.get("source")]
+    value_type = "text" if any(c.get("is_category") for c in task["columns"]) else "numbers"
+    lines = [f"{plural(len(direct), 'column')} of {value_type}: {_format_names(direct)}"] if direct else []
+    return [*lines, *(f"{source}: {description}" for source, description in describe_source_columns(task["columns"]).items())]
+
+
+def get_secagg_ranges(task: Mapping[str, Any]) -> dict[str, tuple[float, float]]:
+    """Return the declared (low, high) bounds of a task's numeric columns and target, or {} if it does not use secure aggregation."""
+    if task.get("privacy") != "sums":
+        return {}
+    ranges = {c["name"]: (c["low"], c["high"]) for c in task["columns"] if c.get("low") is not None}
+    return ranges | ({task["target"]: tuple(task["target_range"])} if "target_range" in task else {})
+
+
+def _format_ranges(ranges: Mapping[str, tuple[float, float]], columns: Iterable[Mapping[str, Any]]) -> list[str]:
+    """Format the (low, high) bounds of numeric columns as text, with one line for all columns that have the same bounds and unit."""
+    units = {c["name"]: f" {c['unit']}" for c in columns if c.get("unit")}
+    groups: dict[str, list[str]] = {}
+    for name, (low, high) in ranges.items():
+        groups.setdefault(f"{low:g} to {high:g}{units.get(name, '')}", []).append(name)
+    return [f"{span}: {_format_names(names)}" for span, names in groups.items()]
+
+
+def describe_source_columns(columns: Iterable[Mapping[str, Any]]) -> dict[str, str]:
+    """Describe the features derived from each categorical or date column, such as "Medicine, Surgery or other" or "weekday, season"."""
+    groups: dict[str, list[Mapping[str, Any]]] = {}
+    for column in columns:
+        if source := column.get("source"):
+            groups.setdefault(source, []).append(column)
+    return {source: _describe_features(features) for source, features in groups.items()}
+
+
+def _describe_features(columns: list[Mapping[str, Any]]) -> str:
+    """List the date parts or categories encoded by the features of one source column."""
+    from ...tabular.column_types import PARTS
+
+    if parts := {column["part"] for column in columns if column.get("part")}:
+        return ", ".join(name for name, features in PARTS.items() if parts & set(features))
+    # The "other" feature comes last and lists every category.
+    texts = dict.fromkeys(text or "(missing)" for column in reversed(columns) for text in column["texts"])
+    rest = " or any unlisted value" if "other" in texts else " or other"
+    return ", ".join(texts) + (rest if any(column.get("is_other") for column in columns) else "")
+
+
+def _format_end(ends: int | None) -> str:
+    """Format a task's end time. Midnight is shown as the end of the preceding day."""
+    if ends is None:
+        return "when its members leave"
+    if time.localtime(ends)[3:6] == (0, 0, 0):
+        return f"with {time.strftime('%Y-%m-%d', time.localtime(ends - 1))}"
+    return time.strftime("%Y-%m-%d %H:%M", time.localtime(ends))
+
+
+def _format_column(column: dict[str, Any]) -> str:
+    low, high = column.get("low"), column.get("high")
+    bounds = f" {low:g} to {high:g}" if low is not None and high is not None else f" from {low:g}" if low is not None else ""
+    bounds = bounds or (f" up to {high:g}" if high is not None else "")
+    unit = column.get("unit") or ""
+    unit = f" {unit}" if unit and unit not in re.split(r"[\s_()\[\]]+", column["name"]) else ""
+    return f"{column['name']}{bounds}{unit}"
+
+
+def _describe_missing_values(task: dict[str, Any]) -> str:
+    columns = task["columns"]
+    allowed = [c for c in columns if c.get("is_gappy") or c.get("texts")]
+    if not allowed:
+        return "are not allowed in any column"
+    where = (
+        "in any column"
+        if len(allowed) == len(columns)
+        else f"in {_format_names(list(dict.fromkeys(c.get('source') or c['name'] for c in allowed)))}"
+    )
+    filled = KINDS[task["model"]].gaps if any(c.get("is_gappy") for c in columns) else ""
+    return f"are allowed {where}{filled}{'; in categorical columns they form a category' if any(c.get('texts') for c in columns) else ''}"
+
+
+def _format_names(names: list[str]) -> str:
+    listed = ", ".join(names[:MAX_NAMES_SHOWN])
+    return listed if len(names) <= MAX_NAMES_SHOWN else f"{listed} and {len(names) - MAX_NAMES_SHOWN} more"
+
+
+def describe_at_once(task: Mapping[str, Any]) -> str:
+    """Return the warning shown before a user disables protection against differencing attacks with the --at-once option."""
+    return f"{DIFFERENCING_WARNING} {task.get('waiver') or ''}".rstrip()
+
+
+def require_consent(out: CommandOutput, is_sure: bool, question: str) -> None:
+    """Ask the user a yes/no question unless --yes was given (`is_sure`). Raise ControlError if they refuse or there is no terminal."""
+    from ...api_client import ControlError, Exit
+
+    if is_sure:
+        return
+    if not out.is_terminal:
+        raise ControlError(
+            "Confirmation is required, but this session is not interactive.", out.settings.extend_command("--yes"), Exit.USAGE
+        )
+    if not click.confirm(question, default=False):
+        raise ControlError("Nothing was changed.", None, Exit.REFUSED)

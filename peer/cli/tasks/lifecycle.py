@@ -1,0 +1,107 @@
+"""The `chinwag task` subcommands that start, revise or close an existing task, or delete the local snapshot of its training data."""
+
+from __future__ import annotations
+
+import shlex
+from typing import Any, Final
+
+import click
+
+from ..datasets.options import ColumnValueParam, accept_task
+from ..output import get_output
+from ..root_command import Command
+from .display import MODEL_TITLES, find_task, format_task_card, require_consent
+from .new import EndDateParam, updates_option
+
+yes_option: Final = click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
+
+
+@click.command(cls=Command)
+@click.argument("name", metavar="TASK")
+@yes_option
+def start(name: str, is_sure: bool) -> None:
+    """Start TASK without the devices that it still waits for. Only its author can do this."""
+    from ...api_client import Control
+
+    out = get_output()
+    control = Control.of(out.home)
+    card = find_task(control.get("/tasks")["tasks"], name)
+    if card.get("updates") == "batched" and out.is_terminal:
+        out.print_info("A device that joins later must wait until others have new rows, or approve exposing its own statistics.")
+        require_consent(out, is_sure, "Start now?")
+    answer = control.post(f"/tasks/{card['id']}/start")
+    out.print_result(answer, f"{card['name']} now starts as soon as {card['thresholds']['min_peers']} devices take part.")
+    out.next("chinwag status")
+
+
+@click.command(cls=Command)
+@click.argument("name", metavar="TASK")
+@yes_option
+def close(name: str, is_sure: bool) -> None:
+    """End TASK on all devices. They keep their models. Only its author can do this."""
+    from ...api_client import Control
+    from ...web.task_revision import warn_of_older_members
+
+    out = get_output()
+    control = Control.of(out.home)
+    card = find_task(control.get("/tasks")["tasks"], name)
+    require_consent(out, is_sure, f"Close {card['name']} on all devices? Its model will no longer change.")
+    answer = control.post(f"/tasks/{card['id']}/close")
+    out.print_result(answer | {"closed": True}, f"Closed {card['name']}. Devices that have its model keep it.")
+    out.print_info(*warn_of_older_members(control.get("/status"), card))
+
+
+@click.command(cls=Command)
+@click.argument("name", metavar="TASK")
+@click.option("--model", type=click.Choice(list(MODEL_TITLES)), metavar="MODEL", help="Another model, with its default settings.")
+@click.option("--about", help="Purpose of the task.")
+@click.option("--drop", metavar="COLUMN", multiple=True, help="Remove a column.")
+@click.option("--class", "classes", metavar="A,B,C", multiple=True, help="Add classes.")
+@click.option("--category", "categories", type=ColumnValueParam("COLUMN=A,B"), multiple=True, help="Add categories to a column.")
+@click.option("--alpha", type=click.FloatRange(0), help="Regularization strength per row.")
+@click.option("--min-rows", type=click.IntRange(1), help="Minimum number of rows that a device needs to contribute.")
+@click.option("--min-peers", type=click.IntRange(1), help="Start once this many devices take part, and never use fewer.")
+@updates_option
+@click.option("--ends", type=EndDateParam(), help="The last day of the task.")
+@yes_option
+def revise(name: str, is_sure: bool, **changes: Any) -> None:
+    """Replace TASK by a revision of the same name. Only its author can do this.
+
+    The other owners' consent carries over if the revision discloses nothing more; otherwise they are asked again. For changes that have
+    no option here, such as new columns, close the task and create it again under the same name.
+    """
+    from ...api_client import Control
+    from .card import group_values, split_values
+
+    out = get_output()
+    control = Control.of(out.home)
+    card = find_task(control.get("/tasks")["tasks"], name)
+    changes |= {"classes": split_values(changes["classes"]), "categories": group_values(changes["categories"])}
+    preview = control.post(f"/tasks/{card['id']}/revise", changes | {"is_preview": True})
+    consent = "The other owners must accept it again: " + shlex.join(["chinwag", "task", "accept", card["name"]])
+    if preview["keeps_consent"]:
+        consent = "It discloses nothing more, so the other owners' consent carries over."
+    out.print_info(*format_task_card(out, preview["task"] | {"author": ""}), "", consent, *preview["warnings"])
+    require_consent(out, is_sure, "Replace the task by this revision?")
+    revised = control.post(f"/tasks/{card['id']}/revise", changes)
+    answer = accept_task(out, control, revised["id"], card["name"], {}, None, {}) if card["decision"] == "accepted" else {}
+    result = answer | {"id": revised["id"], "supersedes": card["id"], "keeps_consent": revised["keeps_consent"]}
+    out.print_result(result, f"Revised {out.strong(card['name'])} ({revised['id'][:8]}).")
+    out.next("chinwag status")
+
+
+@click.command("delete-copy", cls=Command)
+@click.argument("name", metavar="TASK")
+@yes_option
+def delete_copy(name: str, is_sure: bool) -> None:
+    """Delete the kept copy of the rows of TASK.
+
+    Under secure aggregation, this device keeps a copy of the rows that it last contributed, so that a new task can start from them while
+    later changes wait. Without the copy, such a task may need your approval. The next contribution makes a new copy.
+    """
+    from ...api_client import Control, quote_segment
+
+    out = get_output()
+    require_consent(out, is_sure, "Delete the copy? Your own file is not affected.")
+    answer = Control.of(out.home).post(f"/tasks/{quote_segment(name)}/delete-copy")
+    out.print_result(answer, f"The copy of the rows of {name} is being deleted. Hashes of the contributed rows stay on this device.")

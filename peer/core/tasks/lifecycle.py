@@ -1,0 +1,326 @@
+"""Starting, declining, amending, revising and closing tasks, all by gossiped notices (SPEC 12).
+
+A revision is a task with its own id. This module moves the owner's consent to it and ends its predecessor, so training and aggregation
+never see a schema change. A declared cluster is also a revision, which only the devices in that cluster derive.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+from protocol.identity import PeerId
+from protocol.messages import Message
+from protocol.signed_envelopes import card_id, sign_card
+from protocol.task_notices import (
+    MAX_NOTICE_BYTES,
+    MAX_NOTICES_PER_MESSAGE,
+    NOTICE,
+    NOTICES,
+    Notices,
+    ProposedCategories,
+    TaskNotice,
+    open_notice,
+)
+from protocol.task_revisions import is_covered_by_consent
+from protocol.tasks import MAX_EXPECTED, TASK, Task
+from protocol.wire import OutOfBounds, WireError
+
+from ..events import Action, ExtensionCommand, Notify, Persist, Seconds, TaskId, merge_persists
+from ..overlay.connection_table import Link
+from ..overlay.peer_versions import MemberVersions
+from ..persisted_records import KeepGrant, KeepTask, Saved
+from ..protocol_extension import Extension, NodeContext
+from .notices import CLUSTER_BYTES, NoticeBoard, amend_task, assign_cluster, merge_proposals
+from .participation import Participation
+from .summary import UnsupportedTaskOffer
+
+
+class TaskLifecycle(Extension):
+    """The subprotocol that gossips and applies signed announcements (notices) that start, decline, extend, revise or close a task."""
+
+    name = NOTICES
+    messages = (Notices,)
+
+    def __init__(self, context: NodeContext, saved: Saved) -> None:
+        super().__init__(context, saved)
+        self.versions = MemberVersions(context.links, context.view, saved)
+        self._board = NoticeBoard(saved)
+        self._table, self._tasks, self._lineage = context.table, context.table.supported, context.table.lineage
+        self._applied = (-1, -1)
+        """The numbers of tasks and revocations when all notices were last applied."""
+        self._was_paused = False
+        self.is_declined: Callable[[str, str], bool] = lambda task, author: False
+        """Tells whether the owner has declined a task or blocked its author, given their ids in hexadecimal."""
+        self._update_flags()
+
+    def list_participants(self, task: TaskId, now: float) -> tuple[bytes, ...]:
+        """Return the sorted ids of the devices that take part in a task or are still expected to join it."""
+        participation = self._tasks[task]
+        is_waiting = not participation.is_started and now < participation.task.start_deadline
+        expected = set(participation.task.expected or ()) - participation.excused if is_waiting else set()
+        clusters = (task, *participation.other_clusters)
+        partners = {neighbour.peer for cluster in clusters for neighbour in self.context.view.partners(cluster, with_lost=True)}
+        return tuple(sorted({self.context.me, *expected, *partners})[:MAX_EXPECTED])
+
+    # Gossip
+
+    def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
+        is_paused = self.context.gate.paused_since is not None
+        cards = [card for (_, signer), card in self._board.cards.items() if not (is_paused and signer == self.context.me)]
+        return self._send_notices([link], cards)
+
+    def on_message(self, link: Link, message: Message, now: Seconds) -> list[Action]:
+        assert isinstance(message, Notices)
+        opened = [(card, *open_notice(card)) for card in message.cards if card not in self._board.cards.values()]
+        return self._add_notices(opened, link, now)
+
+    def _add_notices(self, notices: Iterable[tuple[bytes, PeerId, TaskNotice]], source: Link | None, now: Seconds) -> list[Action]:
+        """Store, apply and forward members' announcements about tasks, skipping outdated ones and those about unknown tasks."""
+        records, cards, tasks = [], [], set()
+        for card, signer, notice in notices:
+            known = self._table.get(TaskId(notice.task))
+            if known is None or _get_original_id(known) != notice.task:
+                continue
+            is_author = signer == known.task.author
+            if self.context.membership.is_barred(signer) if is_author else notice.task in self._table.closed:
+                continue
+            if record := self._board.add(card, signer, notice, is_exempt=is_author or source is None):
+                records.append(record)
+                cards.append(card)
+                tasks.add(known.task_id)
+        if not records:
+            return []
+        is_withheld = source is None and self.context.gate.paused_since is not None
+        forwarded = [] if is_withheld else self._send_notices([link for link in self.links.values() if link is not source], cards)
+        changes = [Notify("task.changed", {"id": task.hex()}) for task in sorted(tasks)]
+        return merge_persists([Persist(tuple(records)), *forwarded, *self._apply_notices(tasks, now), *changes])
+
+    def _send_notices(self, links: Iterable[Link], cards: Sequence[bytes]) -> list[Action]:
+        starts = range(0, len(cards), MAX_NOTICES_PER_MESSAGE)
+        return [self.send(link, Notices(tuple(cards[k : k + MAX_NOTICES_PER_MESSAGE]))) for link in links for k in starts]
+
+    # This device's notices
+
+    def on_command(self, command: ExtensionCommand, now: Seconds) -> list[Action]:
+        """Run a user command on a task: `start` or `close` it, `excuse` this device, `declare` its cluster, or `propose` new categories.
+
+        Every command takes the argument `task`. `close` may also take `successor`, `excuse` takes `is_excused`, `declare` takes `cluster`,
+        and `propose` takes `classes` and `categories`.
+        """
+        verb, arguments = command.verb, command.arguments
+        known = self._table.get(self._lineage.find_newest(arguments["task"]))
+        if verb == "excuse":
+            return self._excuse(known, arguments["is_excused"], now) if isinstance(known, Participation) else []
+        if known is None or (verb != "close" and not isinstance(known, Participation)):
+            return _refuse("only tasks with a built-in model support that")
+        task = known.task
+        if self.context.gate.paused_since is not None:
+            return _refuse("sharing is paused, and this would be announced to all devices")
+        if known.task_id in self._table.closed and verb != "close":
+            return _refuse(f"{task.name} is closed")
+        if verb == "propose" and isinstance(known, Participation):
+            return self._propose(known, arguments["classes"], arguments["categories"], now)
+        if verb == "declare" and isinstance(known, Participation):
+            problem = self._check_cluster(known, arguments["cluster"])
+            return _refuse(problem) if problem else self._declare(known, arguments["cluster"], now)
+        if task.author != self.context.me:
+            return _refuse(f"only {self.context.view.name(PeerId(task.author))}, the author of {task.name}, can {verb} it")
+        changes = {"is_started": True} if verb == "start" else {"is_closed": True, "successor": arguments.get("successor")}
+        return self._add_notices([self._sign(known, now, **changes)], None, now)
+
+    def _get_notice(self, task: bytes, signer: bytes) -> TaskNotice:
+        return self._board.get(task).get(PeerId(signer)) or TaskNotice(task, 0)
+
+    def _sign(self, known: Participation | UnsupportedTaskOffer, now: Seconds, **changes: Any) -> tuple[bytes, PeerId, TaskNotice]:
+        """Sign an updated announcement from this device about a task. Return its bytes, the signer and the decoded announcement.
+
+        The sequence number is based on the clock, so it keeps increasing after a backup is restored.
+        """
+        last = self._get_notice(_get_original_id(known), self.context.me)
+        notice = replace(last, sequence=max(last.sequence + 1, int(now)), **changes)
+        return sign_card(NOTICE, notice.encode(), self.context.membership.identity.key), self.context.me, notice
+
+    def _excuse(self, participation: Participation, is_excused: bool, now: Seconds) -> list[Action]:
+        """Tell the other members to start a task without waiting for this device, or retract that if `is_excused` is false."""
+        task, me = participation.task, self.context.me
+        notice = self._board.get(_get_original_id(participation)).get(me)
+        if is_excused == bool(notice and notice.is_excused) or me not in (task.expected or ()) or participation.is_closed:
+            return []
+        if self.context.gate.paused_since is not None or (is_excused and now >= task.start_deadline):
+            return []
+        return self._add_notices([self._sign(participation, now, is_excused=is_excused or None)], None, now)
+
+    def _check_cluster(self, participation: Participation, cluster: str | None) -> str | None:
+        """Return the reason why this device cannot move to a cluster of a task, or None if it can."""
+        task = participation.task
+        if task.has_private_sums and not task.uses_ledger:
+            return f"the task {task.name} has the format of Chinwag 0.2.0, which has no clusters; create it again with --updates"
+        if task.cluster_names and cluster not in (None, *task.cluster_names):
+            return f"the task {task.name} has no cluster {cluster!r}; choose one of {', '.join(task.cluster_names)}"
+        try:
+            self._sign_task(assign_cluster(_get_original_id(participation), task, cluster))
+        except WireError as error:
+            return f"the cluster's name cannot be used ({error})"
+        return "this device has reached its limit on the number of tasks" if self._table.is_full else None
+
+    def _declare(self, participation: Participation, cluster: str | None, now: Seconds) -> list[Action]:
+        """Announce which cluster of devices this device trains with, and switch to that cluster's copy of the task.
+
+        The owner must then accept that copy.
+        """
+        return self._add_notices([self._sign(participation, now, cluster=cluster)], None, now)
+
+    def _sign_task(self, task: Task) -> bytes:
+        return sign_card(TASK, task.encode(), self.context.membership.identity.key)
+
+    def _propose(
+        self, participation: Participation, classes: Sequence[str], categories: Mapping[str, Sequence[str]], now: Seconds
+    ) -> list[Action]:
+        """Propose adding local classes and categories to a task definition, if they fit its size limits and the owner's terms allow it."""
+        original = self._tasks[_get_original_id(participation)]
+        last = self._get_notice(original.task_id, self.context.me)
+        try:
+            proposed = (*(last.categories or ()), *(ProposedCategories(source, tuple(texts)) for source, texts in categories.items()))
+            card, me, notice = self._sign(original, now, classes=(*(last.classes or ()), *classes) or None, categories=proposed or None)
+            if len(card) > MAX_NOTICE_BYTES - CLUSTER_BYTES - 128:  # Later notices repeat the proposal and may add every other field.
+                raise OutOfBounds("the names are too long for one notice")
+            amend_task(original.task_id, original.task, [*self._board.get(original.task_id).values(), notice])
+        except WireError as error:
+            return _refuse(f"{original.task.name} has no room for this device's categories ({error}); accept it with --no-propose")
+        if not self.context.gate.release_proposal(participation, card, now):
+            return _refuse("your grant does not allow sending categories to all members now; accept the task with --no-propose")
+        return self._add_notices([(card, me, notice)], None, now)
+
+    def advance(self, now: Seconds) -> list[Action]:
+        actions = self.versions.update()
+        if self._applied != (basis := (len(self._tasks), len(self.context.membership.revocations))):
+            self._applied = basis
+            actions += merge_persists(self._apply_notices({TaskId(task) for task, _ in self._board.cards}, now))
+        was_paused, self._was_paused = self._was_paused, self.context.gate.paused_since is not None
+        if was_paused and not self._was_paused:
+            actions += self._send_notices(self.links.values(), list(self._board.cards.values()))
+        for participation in [p for p in self._tasks.values() if p.task.expected and not p.is_closed]:
+            is_unable = participation.decision == "left" or participation.problem is not None
+            if participation.decision == "offered":
+                is_unable = self.is_declined(_get_original_id(participation).hex(), participation.task.author.hex())
+            if is_unable or participation.facts:
+                actions += self._excuse(participation, is_unable or not participation.has_rows, now)
+        return actions
+
+    # Effects of notices
+
+    def _apply_notices(self, tasks: Iterable[TaskId], now: Seconds) -> list[Action]:
+        """Close or extend each of the given tasks according to the members' stored announcements."""
+        actions: list[Action] = []
+        for original in [self._tasks[task] for task in sorted(tasks) if task in self._tasks]:
+            current = self._tasks[self._lineage.find_newest(original.task_id)]
+            if _get_original_id(current) != original.task_id:
+                continue
+            notice = self._get_notice(original.task_id, original.task.author)
+            actions += self._close(current, notice.successor, now) if notice.is_closed else self._amend(original, current, now)
+        self._update_flags()
+        return actions
+
+    def _amend(self, original: Participation, current: Participation, now: Seconds) -> list[Action]:
+        """Replace a task with a new revision if the members' proposals or this device's cluster change its definition.
+
+        Every device derives and signs the revision locally, so it is never sent.
+        """
+        merged = merge_proposals(original.task_id, original.task, self._board.get(original.task_id))
+        task = assign_cluster(original.task_id, merged, self._get_notice(original.task_id, self.context.me).cluster)
+        is_move = task.cluster != current.task.cluster
+        actions: list[Action] = []
+        if is_move and task == original.task:
+            actions, current = self._move(current, original, now), original
+        elif task not in (current.task, original.task) and not self._table.is_full:
+            card = self._sign_task(task)
+            record = KeepTask(TaskId(card_id(card)), card, "left" if current.decision == "left" else "offered")
+            if record.task not in self._tasks:
+                self._table.add(record, task, Saved())
+            new = self._tasks[record.task]
+            actions.append(Persist((replace(record, decision=new.decision),)))
+            actions += self._move(current, new, now) if is_move else self._supersede(current, new, now, keeps_consent=True)
+            current = new
+        current.other_clusters = self._list_other_clusters(original.task_id, merged, current.task.cluster)
+        return actions
+
+    def _list_other_clusters(self, original: TaskId, task: Task, own: str | None) -> tuple[TaskId, ...]:
+        """Return the task ids used by the device clusters other than `own`. Each cluster trains its own copy of the task."""
+        names = {None, *(notice.cluster for notice in self._board.get(original).values())} - {own}
+        ids = []
+        for name in names:
+            with suppress(WireError):  # A card near the size limit has no room for a cluster.
+                ids.append(TaskId(card_id(self._sign_task(assign_cluster(original, task, name)))))
+        return tuple(sorted(ids))
+
+    def _move(self, old: Participation, new: Participation, now: Seconds) -> list[Action]:
+        """Move this device from one cluster's copy of a task to another's, keeping the owner's sharing restrictions."""
+        actions = self.context.commands.leave(old.task_id, False, now) if old.decision == "accepted" else []
+        records = (*self._lineage.supersede(old.task_id, new.task_id), *self._copy_restrictions(old, new, now))
+        return [Persist(records), *actions]
+
+    def _copy_restrictions(self, old: Participation, new: Participation, now: Seconds) -> list[KeepGrant]:
+        """Apply the owner's sharing restrictions to a task's replacement, unless that is already accepted."""
+        grant = self.context.gate.get_restrictions(old.task_id)
+        return [self.context.gate.allow(new, grant, now)] if grant is not None and grant.is_whole and new.decision != "accepted" else []
+
+    def _close(self, current: Participation, successor_id: bytes | None, now: Seconds) -> list[Action]:
+        """End a task that its author has closed, and switch to its successor if that task's definition has arrived."""
+        task = current.task
+        pruned = self._board.prune(_get_original_id(current), task.author)
+        actions: list[Action] = [Persist(tuple(pruned))] if pruned else []
+        if not current.is_closed:
+            actions += self.context.exchanges.abandon(current, task.parts, now)
+        successor = self._tasks.get(self._lineage.find_newest(TaskId(successor_id or b"")))
+        if successor is None or successor is current or (successor.task.author, successor.task.name) != (task.author, task.name):
+            return actions
+        is_undecided = successor.decision == "offered" and successor.task.cluster is None
+        if task.cluster is not None and is_undecided and self._check_cluster(successor, task.cluster) is None:
+            actions += self._declare(successor, task.cluster, now)
+            successor = self._tasks[self._lineage.find_newest(successor.task_id)]
+        # The author accepts its own revision explicitly, possibly with other data.
+        is_covered = task.author != self.context.me and is_covered_by_consent(task, successor.task)
+        is_covered &= successor.task.cluster == task.cluster
+        return actions + self._supersede(current, successor, now, keeps_consent=is_covered)
+
+    def _supersede(self, old: Participation, new: Participation, now: Seconds, *, keeps_consent: bool) -> list[Action]:
+        """Replace a task with its revision, copying the owner's sharing restrictions.
+
+        The revision is accepted automatically only if `keeps_consent` is true.
+        """
+        grant = self.context.gate.grant(old)
+        records: list[Any] = [*self._lineage.supersede(old.task_id, new.task_id), KeepTask(old.task_id, old.card, "offered")]
+        actions = self.context.exchanges.abandon(old, old.task.parts, now)
+        old.retire()
+        self._update_flags()
+        records += self._copy_restrictions(old, new, now)
+        if keeps_consent and grant is not None and grant.is_whole and new.decision == "offered":
+            actions += self.context.commands.accept(new.task_id, now, at_once=False)
+        return [Persist(tuple(records)), *actions, Notify("task.revised", {"task": new.task.name, "id": new.task_id.hex()})]
+
+    def _update_flags(self) -> None:
+        """Update each task's started and closed flags, and its set of non-participating devices, from the members' announcements."""
+        self._table.closed.clear()
+        for known in self._table.list_all():
+            notices = self._board.get(_get_original_id(known))
+            authors = notices.get(PeerId(known.task.author))
+            if self._board.is_closed(_get_original_id(known), known.task.author):
+                self._table.closed.add(known.task_id)
+            if isinstance(known, Participation):
+                known.is_closed = known.task_id in self._table.closed or self._lineage.is_superseded(known.task_id)
+                known.is_started = authors is not None and bool(authors.is_started)
+                revoked = filter(self.context.membership.is_barred, map(PeerId, known.task.expected or ()))
+                absent = (peer for peer, notice in notices.items() if notice.is_excused or notice.cluster not in (None, known.task.cluster))
+                known.excused = frozenset((*revoked, *absent))
+
+
+def _get_original_id(known: Participation | UnsupportedTaskOffer) -> TaskId:
+    """Return the id that a task had when it was created, before members added categories or split it into clusters."""
+    return TaskId(known.task.amends or known.task_id) if isinstance(known, Participation) else known.task_id
+
+
+def _refuse(reason: str) -> list[Action]:
+    return [Notify("command.refused", {"reason": reason})]

@@ -1,0 +1,112 @@
+"""Storage of task notices, the signed announcements with which members start, decline, extend or close a task (SPEC 12)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from protocol.identity import PeerId
+from protocol.signed_envelopes import MAX_BODY_BYTES
+from protocol.task_notices import NOTICES, TaskNotice, open_notice
+from protocol.task_revisions import accepts_classes, extend_task
+from protocol.tasks import Task
+from protocol.wire import OutOfBounds, WireError
+
+from ..persisted_records import Saved, StoreValue
+from .summary import check_size
+
+MAX_NOTICES: Final = 2048
+"""Number of stored notices above which only those of a task's author are added. They take at most 14 MiB."""
+
+CLUSTER_BYTES: Final = 80
+"""The space that cards and notices reserve for the field that names a cluster."""
+
+
+class NoticeBoard:
+    """Stores each member's latest signed announcement (notice) about each task, such as declining it or proposing new classes.
+
+    Methods that change the store return the records to persist.
+    """
+
+    def __init__(self, saved: Saved) -> None:
+        self.cards: dict[tuple[bytes, PeerId], bytes] = {}
+        """The signed notices, by task and signer."""
+        self._notices: dict[bytes, dict[PeerId, TaskNotice]] = {}
+        for card in saved.values.get(NOTICES, {}).values():
+            with suppress(WireError):  # A neighbour replaces a damaged notice.
+                self.add(card, *open_notice(card), is_exempt=True)
+
+    def get(self, task: bytes) -> Mapping[PeerId, TaskNotice]:
+        """Return each member's latest announcement about a task, keyed by the member's id."""
+        return self._notices.get(task, {})
+
+    def is_closed(self, task: bytes, author: bytes) -> bool:
+        """Return True if a task's author has closed it."""
+        notice = self.get(task).get(PeerId(author))
+        return notice is not None and bool(notice.is_closed)
+
+    def add(self, card: bytes, signer: PeerId, notice: TaskNotice, *, is_exempt: bool) -> StoreValue | None:
+        """Store a member's verified announcement about a task, and return the record to persist.
+
+        Return None if a newer one is known or the store is full. `is_exempt` lifts the size limit.
+        """
+        known = self.get(notice.task).get(signer)
+        if known is None and len(self.cards) >= MAX_NOTICES and not is_exempt:
+            return None
+        if known is not None and (notice.sequence, card) <= (known.sequence, self.cards[notice.task, signer]):
+            return None
+        self.cards[notice.task, signer] = card
+        self._notices.setdefault(notice.task, {})[signer] = notice
+        return StoreValue(NOTICES, (notice.task + signer).hex(), card)
+
+    def prune(self, task: bytes, author: bytes) -> list[StoreValue]:
+        """Delete the announcements about a closed task, except its author's, and return the deletions to persist."""
+        signers = [signer for signer in self.get(task) if signer != author]
+        for signer in signers:
+            del self.cards[task, signer], self._notices[task][signer]
+        return [StoreValue(NOTICES, (task + signer).hex(), None) for signer in signers]
+
+
+def amend_task(task_id: bytes, task: Task, notices: Iterable[TaskNotice]) -> Task:
+    """Extend a task definition with the classes and categories that members proposed, where the task permits this.
+
+    Raises WireError if the result would exceed a size limit.
+    """
+    classes: list[str] = []
+    categories: dict[str, list[str]] = {}
+    for notice in notices:
+        classes += notice.classes or ()
+        for proposed in notice.categories or ():
+            categories.setdefault(proposed.source, []).extend(proposed.texts)
+    extended = extend_task(task, classes if accepts_classes(task) else (), categories if task.is_extensible else {})
+    if extended == task:
+        return task
+    amended = replace(extended, amends=task_id)
+    check_size(amended)
+    if len(amended.encode()) > MAX_BODY_BYTES - CLUSTER_BYTES:
+        raise OutOfBounds(f"its card would be longer than {MAX_BODY_BYTES - CLUSTER_BYTES:,} bytes")
+    return amended
+
+
+def assign_cluster(task_id: bytes, task: Task, cluster: str | None) -> Task:
+    """Return the copy of a task definition that the devices in the named cluster train on, or `task` itself if `cluster` is None.
+
+    `task_id` is the id of the original definition. Each copy has its own id, so clusters never exchange data or models.
+    """
+    return task if cluster is None else replace(task, amends=task_id, cluster=cluster)
+
+
+def merge_proposals(task_id: bytes, task: Task, notices: Mapping[PeerId, TaskNotice]) -> Task:
+    """Return the task definition extended with the members' proposed classes and categories.
+
+    If the result exceeds a size limit, the newer half of the proposals is dropped repeatedly until it fits.
+    """
+    ordered = sorted(notices.items(), key=lambda item: (item[1].sequence, item[0]))
+    proposals = [notice for _, notice in ordered if notice.classes or notice.categories]
+    while proposals:
+        with suppress(WireError):
+            return amend_task(task_id, task, proposals)
+        proposals = proposals[: len(proposals) // 2]
+    return task

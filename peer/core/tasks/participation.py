@@ -1,0 +1,542 @@
+"""Lifecycle of one task on this peer: consent, data loading, and the scheduling of training, averaging and evaluation.
+
+A peer contributes nothing, and reports why, if the task is not accepted, has ended, or needs more rows than it has. A listener is a peer
+that only predicts with its neighbours' results. This module sends and logs nothing itself; it returns actions to the node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from random import Random
+from typing import Any, Final
+
+from protocol.exchange import Epoch, Subject
+from protocol.identity import PeerId
+from protocol.secagg.groups import are_in_group
+from protocol.tasks import Task
+from protocol.tensors import Arrays
+
+from ...consent.grants import DenialReason
+from ...learning.local_statistics import StateRefused, validate
+from ...learning.models import kind_of
+from ...learning.stats.sufficient_statistics import pooled_rows
+from ..events import Action, Notify, Persist, TaskId, Train, Trained
+from ..model_state import Part, TaskContext
+from ..model_state.gossip_average import EPOCH_S
+from ..persisted_records import Saved
+from ..secagg.statistics import SecureStatistics
+from .consent_text import has_exact_unlearning
+from .score_history import HISTORY_PART
+from .score_tracker import ScoreTracker
+from .state_factory import create_parts
+from .summary import describe
+from .unlearning_status import UnlearningTracker
+
+DEBOUNCE_S: Final = 2.0
+"""Seconds between noticing a departure and starting a new epoch, so that concurrent departures and detections are merged."""
+
+LISTEN_EVERY_S: Final = 30.0
+MIN_FETCH_INTERVAL_S: Final = 2.0
+MAX_FETCH_INTERVAL_S: Final = 10.0
+"""Fetch intervals in seconds: fixed for a listener that has a result, and doubling for a peer that has none.
+
+The backoff matters because, before the first convergence, every peer asks and none can answer.
+"""
+
+CATCH_UP_FETCHES: Final = 6
+MAX_CATCH_UP_INTERVAL_S: Final = 3600.0
+"""Number of fetches, within two minutes, that look for an aggregate computed while this device was offline.
+
+A device whose data is in no aggregate keeps asking, doubling the interval up to one hour.
+"""
+
+EPOCH_SKIP_RANGE: Final = 256
+"""Range of the random increment added to the epoch number when a clone may also start an epoch.
+
+An epoch is identified by its number and initiator, so clones' epochs could collide. Hundreds of increments fit in EPOCH_SLACK_S.
+"""
+
+EPOCH_SLACK_S: Final = 86_400
+"""Clock skew, in seconds, allowed when bounding epoch numbers.
+
+A network starts at most one epoch per second after task creation. Without this bound, a Byzantine peer could trap all peers in an epoch
+that has no successor.
+"""
+
+
+class Participation:
+    """This peer's state in one federated learning task, including its schedule for training, averaging and evaluation.
+
+    `decision` is the device owner's response to the task: "offered" (none yet), "accepted" or "left".
+    """
+
+    def __init__(
+        self, me: PeerId, task_id: TaskId, card: bytes, task: Task, decision: str, period_s: float | None, random: Random, saved: Saved
+    ):
+        self._me, self.task_id, self.card, self.task, self.decision = me, task_id, card, task, decision
+        states = {part: state for (t, part), state in saved.states.items() if t == task_id}
+        results = {part: r for (t, part), r in saved.results.items() if t == task_id}
+        self.parts: dict[str, Part] = {}
+        self.statistics = create_parts(
+            TaskContext(me, task_id, task, states, results, self.parts, saved.shown.get(task_id, ())), period_s, random
+        )
+        """The statistics part, which every task has. It determines participation and defines the task's epochs."""
+        self._model = next(part for part in reversed(self.parts.values()) if part.makes_model)
+        self._unlearning = UnlearningTracker(is_exact=has_exact_unlearning(task))
+        self._by_precedence = sorted(self.parts.values(), key=lambda part: part.precedence)
+        self._fetch_at = 0.0
+        if decision == "left":
+            self._withdraw()  # Repeat the withdrawal so that local data is not counted twice after rejoining.
+            self._unlearning.start_tracking()
+        self.scoring = ScoreTracker(task_id, task, saved.scores.get(task_id, ()), results.get(HISTORY_PART))
+        self.exchanges = self.scoring.past[-1].exchanges if self.scoring.past else 0
+        self.bytes_sent = self.bytes_received = 0
+        self.facts: dict[str, Any] = {}
+        self.problem: str | None = None
+        self.problem_next: str | None = None
+        self.restart_at: float | None = None
+        self._is_own = False
+        """True if this peer must start the pending epoch itself, even if another peer starts one first."""
+        self._random = random
+        self._is_opening = False
+        self._asked = 0
+        """Number of consecutive result fetches."""
+        self.is_alone = True
+        self.denial: DenialReason | None = None
+        """Reason why all disclosures for this task are currently denied, if they are."""
+        self.is_started = False
+        """True if the author has told the task to start without the devices that it still expects."""
+        self.excused: frozenset[PeerId] = frozenset()
+        """Expected devices that have declined, cannot contribute, were revoked or belong to another cluster."""
+        self.other_clusters: tuple[TaskId, ...] = ()
+        """The ids under which the other declared clusters, and the devices without a cluster, run this task."""
+        self.is_closed = False
+        """True if the author has closed the task or a revision has superseded it."""
+
+    # Owner commands
+
+    def accept(self) -> list[Action]:
+        self.decision, self.problem = "accepted", None
+        self._unlearning.stop_tracking()
+        return self.request_data_load()
+
+    def request_data_load(self) -> list[Action]:
+        """Return the action that loads the local dataset in the worker process, or [] if it is loading or the task may not share data."""
+        if self.decision != "accepted" or self._is_opening or self.denial is not None:
+            return []
+        self._is_opening = True
+        return [Train(self.task_id, "open")]
+
+    def leave(self, now: float, *, erase: bool) -> None:
+        self.decision = "left"
+        self._withdraw()
+        self._unlearning.start_tracking()
+        self._fetch_at = self._unlearning.schedule_poll(now)
+        if erase:
+            for part in self.parts.values():
+                part.erase()
+            self.scoring.forget()
+
+    def retire(self) -> None:
+        """Stop contributing to a task whose definition has been replaced by a newer revision. Its last model remains usable."""
+        self.decision = "offered"
+        self._withdraw()
+
+    def pause(self, reason: DenialReason) -> None:
+        """Stop contributing to the task temporarily, because the owner's consent terms currently forbid sharing for the given `reason`."""
+        self.denial = reason
+        self._withdraw()
+
+    def resume(self) -> list[Action]:
+        self.denial = None
+        return self.request_data_load()
+
+    def _withdraw(self) -> None:
+        self.drop_request()
+        if self.statistics.is_taking_part:
+            self._unlearning.record_withdrawal(self.statistics.number, has_exchanged=self.statistics.has_contributed)
+        for part in self.parts.values():
+            part.withdraw()
+
+    # Participation state
+
+    def has_ended(self, now: float) -> bool:
+        return self.is_closed or (self.task.ends is not None and now >= self.task.ends)
+
+    @property
+    def has_rows(self) -> bool:
+        return int(self.facts.get("train_rows", 0)) >= self.task.thresholds.min_rows
+
+    @property
+    def would_contribute(self) -> bool:
+        """True if the task is accepted, sharing is allowed and this device has enough training rows to contribute.
+
+        It stays true while the dataset reloads after a restart, or neighbours would assume that the device had left.
+        """
+        if self.decision != "accepted" or self.denial is not None:
+            return False
+        is_resuming = not self.facts and self.problem is None and self.statistics.is_taking_part
+        return is_resuming or self.has_rows
+
+    def is_contributing(self, partners: int, now: float) -> bool:
+        return self.would_contribute and not self.has_ended(now) and partners + 1 >= self.task.thresholds.min_peers
+
+    def state(self, partners: int, now: float) -> tuple[str, str | None, str | None]:
+        """Return the task's state name, a user-facing explanation and a suggested next command."""
+        name, minimum = self.task.name, self.task.thresholds
+        if self.decision == "left":
+            free = ", and the others' model is free of its rows" if self._unlearning.is_unlearned else ""
+            return "left", f"this device has left the task{free}", None
+        if self.is_closed:
+            return "ended", "its author has closed the task; a model that this device has stays usable", None
+        if self.decision == "offered":
+            return "offered", "waiting for your consent; this device shares nothing", f"chinwag task show {name}"
+        if self.denial is not None:
+            remedy = {DenialReason.PAUSED: "chinwag resume", DenialReason.DAMAGED: f"chinwag grant {name} --no-terms"}.get(
+                self.denial, "chinwag grants"
+            )
+            return "paused", f"{self.denial.value}: this device shares nothing, but its model still predicts", remedy
+        if self.problem:
+            return "failed", self.problem, self.problem_next
+        if not self.facts:
+            return "preparing", "reading the rows", None
+        if self.has_ended(now):
+            return "ended", "the task's end date has passed; the model stays usable", None
+        if not self.has_rows:
+            rows = self.facts.get("train_rows", 0)
+            return "listening", f"{rows} training rows here, but the task needs {minimum.min_rows}: this device only predicts", None
+        if partners + 1 < minimum.min_peers:
+            peer_count = f"{partners + 1} of {minimum.min_peers} peers are here"
+            if self.task.has_private_sums and self.statistics.is_shared:
+                suggestion = f"chinwag task new {name}-open --privacy open" if partners + 1 < self.task.colluders + 2 else None
+                return (
+                    "listening",
+                    f"{peer_count}: until there are more, the model stays as it is, including departed devices' data",
+                    suggestion,
+                )
+            return "listening", f"{peer_count}: this device contributes nothing until there are enough", None
+        return "running", None if partners else "no neighbour takes part yet", None
+
+    # Validation
+
+    def check_state(self, part: str, arrays: Arrays, weight: int) -> str | None:
+        """Return the reason for rejecting statistics or model weights received from a neighbour, or None if they are valid."""
+        try:
+            validate(self.task, part, arrays)
+        except StateRefused as error:
+            return str(error)
+        return self.parts[part].check_weight(weight)
+
+    def is_plausible_epoch(self, epoch: Epoch, now: float) -> bool:
+        return epoch.number <= max(now - self.task.created, 0) + EPOCH_SLACK_S
+
+    # Events
+
+    def apply_exchange(self, part: str, delta: Arrays, took_s: float, now: float) -> list[Any]:
+        """Apply a pairwise averaging update to the state named `part`, such as "weights".
+
+        Return the records to persist before any further message is sent.
+        """
+        self.exchanges += 1
+        return self.parts[part].apply_exchange(delta, took_s, now)
+
+    def enter(self, epoch: Epoch, now: float) -> list[Action]:
+        """Start a new averaging period (epoch), resetting the task's running average to this device's own statistics."""
+        self._clear_satisfied_request()
+        return self._announce_epoch(epoch, self.statistics.enter(epoch, now))
+
+    def restart(self, part: Part, epoch: Epoch, own: Arrays, now: float) -> list[Action]:
+        """Reset a running network average (`part`) to this device's local values `own`, starting the averaging period `epoch`."""
+        records = part.restart(epoch, own, now)
+        if part is not self.statistics:
+            return [Persist(tuple(records))] if records else []
+        self._clear_satisfied_request()
+        return self._announce_epoch(epoch, records)
+
+    def _announce_epoch(self, epoch: Epoch, records: list[Any]) -> list[Action]:
+        return [Persist(tuple(records)), self._notify("epoch.began", epoch=epoch.number, by=epoch.starter.hex())]
+
+    def request_epoch(self, now: float, heard: float | None = None) -> None:
+        """Schedule a restart of gossip averaging to remove a departed peer's data.
+
+        Do nothing if averaging has already restarted since `heard`, the time of the last contact with that peer.
+        """
+        is_mended = self.statistics.is_taking_part and self.statistics.begins_epochs
+        if is_mended and (heard is None or heard >= self.statistics.began):
+            soon = now + DEBOUNCE_S * (1 + self._random.random())
+            self.restart_at = min(self.restart_at or soon, soon)
+
+    def request_own_epoch(self, now: float) -> None:
+        """Schedule a restart of gossip averaging after detecting that this device was cloned or restored from a backup.
+
+        Without a restart, its data could be missing from the average or counted twice.
+        """
+        self.request_epoch(now)
+        self._is_own = self.restart_at is not None
+
+    def drop_request(self) -> None:
+        """Cancel the scheduled restart of averaging."""
+        self.restart_at, self._is_own = None, False
+
+    def _clear_satisfied_request(self) -> None:
+        if not self._is_own:
+            self.restart_at = None
+
+    def next_epoch(self) -> Epoch:
+        """Return the identifier of the next averaging period (epoch), and clear the scheduled restart."""
+        epoch, skipped = self.statistics.next_epoch(), self._random.randrange(EPOCH_SKIP_RANGE) if self._is_own else 0
+        self.drop_request()
+        return Epoch(epoch.number + skipped, epoch.starter)
+
+    def is_epoch_due(self, partners: int, now: float, *, is_cut_off: bool) -> bool:
+        """Return True if averaging should restart now, either on request or because the periodic restart is due.
+
+        A peer that can reach no partner never restarts, because it would lose the federated model.
+        """
+        if not (self.statistics.is_taking_part and self.statistics.begins_epochs):
+            return False
+        if is_cut_off:
+            self.restart_at = self.restart_at and max(self.restart_at, now + DEBOUNCE_S)
+            return False
+        is_old = partners > 0 and now - self.statistics.began >= EPOCH_S
+        return is_old or (self.restart_at is not None and self.restart_at <= now)
+
+    def on_partner_seen(self, now: float, *, is_new: bool) -> None:
+        """Schedule an early averaging exchange if a task participant is new or has reconnected after an outage (`is_new`).
+
+        The two sides of a network partition may have converged to different averages.
+        """
+        if is_new and self.statistics.is_taking_part:
+            self.statistics.rounds.start(now)
+            self.schedule_catch_up(0)
+
+    def schedule_catch_up(self, asked: int) -> None:
+        """Reschedule the polling of neighbours for a securely aggregated model that this device may have missed.
+
+        `asked` is the number of attempts to count as already used, out of `CATCH_UP_FETCHES`.
+        """
+        if self.task.has_private_sums and self.statistics.is_shared:
+            self._asked, self._fetch_at = asked, 0.0
+
+    def on_job_done(self, event: Trained, now: float) -> list[Action]:
+        """Apply the result of a background job that loaded data, trained or evaluated the model.
+
+        The result is discarded if the task was left or paused meanwhile, since its state may have been erased.
+        """
+        is_wanted = self.decision == "accepted" and self.denial is None
+        match event.job:
+            case "open":
+                self._is_opening = False
+                return self._on_data_loaded(event, now) if is_wanted else []
+            case "score":
+                return self._on_scored(event, now, is_wanted=is_wanted)
+        if is_wanted and event.error is not None:
+            self.problem, self.problem_next = event.error, event.facts.get("next")
+        arrays = event.arrays if is_wanted and event.error is None else None
+        records = [record for part in self.parts.values() if part.job == event.job for record in part.on_job_done(arrays, now)]
+        return [Persist(tuple(records))] if records else []
+
+    def _on_data_loaded(self, event: Trained, now: float) -> list[Action]:
+        if event.error is not None:
+            self.problem, self.problem_next = event.error, event.facts.get("next")
+            return [self._notify("task.failed", error=event.error, next=self.problem_next)]
+        self.problem = None
+        self.facts = dict(event.facts)
+        self.scoring.is_due = True
+        notice = self._notify("task.opened", **{k: v for k, v in self.facts.items() if isinstance(v, int | float | str)})
+        if not self.has_rows:
+            self._withdraw()
+            return [notice]
+        rows = int(self.facts["train_rows"])
+        records = [record for part in self.parts.values() for record in part.on_data_loaded(event.arrays, rows, now)]
+        return [Persist(tuple(records)), notice] if records else [notice]
+
+    def _on_scored(self, event: Trained, now: float, *, is_wanted: bool) -> list[Action]:
+        if not is_wanted:
+            self.scoring.end()
+            return []
+        actions = self.scoring.on_scored(event, self.exchanges, self.facts, now)
+        if (scores := self.scoring.take_evaluation()) is not None:
+            for part in self.parts.values():
+                part.on_scored(*scores)
+        return actions
+
+    # Scheduling
+
+    def advance(self, partners: int, now: float, *, is_alone: bool) -> list[Action]:
+        """Update the task's model from the current network average, and return any training and evaluation jobs that are due."""
+        self.is_alone = is_alone
+        if self.decision != "accepted" or self.denial is not None or not self.facts or self.problem:
+            return []
+        actions = self._publish(partners, now) if self.statistics.is_taking_part else []
+        if records := [record for part in self.parts.values() for record in part.synchronize(now)]:
+            actions.append(Persist(tuple(records)))
+        if not self.has_ended(now):
+            actions += [job for part in self.parts.values() if (job := part.next_job(has_partners=partners > 0)) is not None]
+        return actions + self._score(now)
+
+    def _publish(self, partners: int, now: float) -> list[Action]:
+        part, is_lone = self.statistics, partners == 0 and self.is_alone
+        if is_lone and part.exchanges_in_epoch == 0:
+            result = part.publish(is_alone=True)
+        elif part.exchanges_in_epoch > 0 and (part.rounds.is_settled or now >= self.scoring.not_before):
+            result = part.publish(is_alone=False)
+        else:
+            return []
+        if result is None:
+            return []
+        facts = {"peers": result.facts["peers"], "is_settled": result.facts["is_settled"]}
+        return [Persist((result,)), self._notify("result.published", epoch=result.epoch.number, **facts)]
+
+    @property
+    def _is_score_wanted(self) -> bool:
+        return self.statistics.result is not None and self.scoring.is_wanted
+
+    def _score(self, now: float) -> list[Action]:
+        """Request a scoring job if the current model has changed since it was last scored."""
+        for part in self.parts.values():
+            if part.has_new_model:
+                part.has_new_model, self.scoring.is_due = False, True
+        if not self._is_score_wanted or now < self.scoring.not_before:
+            return []
+        model = self._model.get_current_model()
+        if model is None:
+            self.scoring.defer(now)
+            return []
+        epoch = model.epoch if "evaluation" in self.parts else None
+        self.scoring.begin(now, epoch)
+        arrays = _flatten_parts(model.arrays)
+        settings = {"is_evaluated": True} if epoch is not None and self.statistics.is_taking_part else {}
+        if self._model.result is not None and self._model.result.facts["is_settled"] and self.scoring.may_explain(now):
+            settings["is_explained"] = True
+        published: list[Action] = [Persist(model.records)] if model.records else []
+        return [*published, Train(self.task_id, "score", arrays, settings)]
+
+    def due_part(self, now: float) -> Part | None:
+        """Return the highest-priority component of the task's state (such as statistics or weights) that is due for averaging, or None."""
+        return next((part for part in self._by_precedence if part.wants_exchange and part.rounds.due <= now), None)
+
+    def next_deadline(self, partners: int) -> float | None:
+        if self.decision == "left" and self._unlearning.is_unlearned is False:
+            return self._fetch_at or None
+        if self.decision != "accepted" or self.denial is not None:
+            return None
+        waits = [part.rounds.due for part in self.parts.values() if part.wants_exchange]
+        if self.statistics.is_taking_part and self.statistics.begins_epochs and partners:
+            waits.append(self.statistics.began + EPOCH_S)
+        if self._is_score_wanted and self.facts and not self.problem:
+            waits.append(self.scoring.not_before)
+        waits += [w for w in (self.restart_at, self._fetch_at) if w]
+        return min(waits, default=None)
+
+    # Fetching results
+
+    def wants_to_fetch(self, now: float) -> bool:
+        """Return True if this peer should ask a neighbour for the task's current result now.
+
+        Peers that contribute no data ask periodically. New peers ask until they have a converged result, and peers that left the task
+        ask until the result no longer includes their data.
+        """
+        if self.decision == "left":
+            return self._unlearning.is_unlearned is False and now >= self._fetch_at
+        if self.decision != "accepted" or self.denial is not None or not self.facts or now < self._fetch_at:
+            return False
+        is_content = self._asked >= CATCH_UP_FETCHES and self.statistics.is_counted if self.task.has_private_sums else True
+        if self.has_rows and self.statistics.is_shared and is_content:
+            self._fetch_at = 0.0
+            return False
+        return True
+
+    def plan_fetches(self, now: float, *, can_ask: bool) -> list[Subject]:
+        """Return the names of the results, such as weights, to download from a neighbour, and schedule the next download.
+
+        If no neighbour is available (`can_ask` is false), return an empty list and retry as soon as one connects.
+        """
+        if not can_ask:
+            self._fetch_at = 0.0  # A deadline in the past would fire forever.
+            return []
+        if self.decision == "left":
+            self._fetch_at = self._unlearning.schedule_poll(now)
+            return [Subject(self.task_id, self.statistics.name)]
+        longest_s = MAX_CATCH_UP_INTERVAL_S if self.has_rows and self.statistics.is_shared else MAX_FETCH_INTERVAL_S
+        is_listener = self.statistics.is_shared and not self.has_rows
+        wait_s = LISTEN_EVERY_S if is_listener else min(MIN_FETCH_INTERVAL_S * 2.0**self._asked, longest_s)
+        self._asked = min(self._asked + 1, 16)
+        self._fetch_at = now + wait_s
+        return [Subject(self.task_id, name) for name, part in self.parts.items() if part.is_fetched]
+
+    def on_fetched(self, part: str, epoch: Epoch, arrays: Arrays, now: float, group: str | None = None) -> list[Action]:
+        """Validate and adopt statistics or weights downloaded from a neighbour.
+
+        In large networks, devices aggregate in groups. `group` is set if the arrays cover only one of them.
+        """
+        if self.check_state(part, arrays, 1) is not None or not self.is_plausible_epoch(epoch, now):
+            return []
+        if group is not None:
+            return self._on_group_total(group, epoch, arrays)
+        if self.decision == "left":
+            return [self._notify("task.forgotten")] if self._unlearning.observe_epoch(epoch) else []
+        records = self.parts[part].on_fetched(epoch, arrays, now, is_listening=not self.has_rows)
+        return [Persist(tuple(records)), self._notify("result.fetched", epoch=epoch.number, part=part)] if records else []
+
+    def _on_group_total(self, group: str, epoch: Epoch, arrays: Arrays) -> list[Action]:
+        if self.decision != "accepted" or not isinstance(part := self.statistics, SecureStatistics):
+            return []
+        records = part.store_group_total(group, epoch, arrays)
+        return [Persist(tuple(records)), self._notify("total.fetched", epoch=epoch.number, group=group)] if records else []
+
+    def on_total_announced(self, group: str, epoch: Epoch) -> list[Action]:
+        """Notify the owner that unlearning is complete if a newly announced secure aggregate no longer includes this device's data."""
+        return [self._notify("task.forgotten")] if are_in_group(group, [self._me]) and self._unlearning.observe_epoch(epoch) else []
+
+    # Status
+
+    def status(self, partners: int, in_doubt: int, now: float) -> dict[str, Any]:
+        state, reason, next_step = self.state(partners, now)
+        result = self.statistics.result
+        rows = pooled_rows(result.arrays) if result is not None else None
+        return {
+            "id": self.task_id.hex(),
+            "name": self.task.name,
+            "model": self.task.model,
+            **({"cluster": self.task.cluster} if self.task.cluster else {}),
+            "state": state,
+            "why": reason,
+            "next": next_step,
+            "rows": self.facts.get("train_rows"),
+            "test_rows": self.facts.get("test_rows"),
+            "epoch": self.statistics.number,
+            "peers": round(result.facts["peers"]) if result is not None else None,
+            "rows_total": round(rows) if rows is not None else None,
+            "exchanges": self.exchanges,
+            "bytes_sent": self.bytes_sent,
+            "bytes_received": self.bytes_received,
+            "metric": self.facts.get("metric"),
+            "alone": self.facts.get("alone"),
+            "now": self.scoring.now,
+            "history": self.scoring.curve(),
+            "is_settled": bool(result is not None and result.facts["is_settled"]),
+            "in_doubt": in_doubt,
+            "is_forgotten": self._unlearning.is_unlearned,
+            "alarm": self.scoring.alarm,
+            "notice": kind_of(self.task).notice(self.task, result.arrays) if result is not None else None,
+            "evaluation": self.parts["evaluation"].summary() if "evaluation" in self.parts else None,
+            **self.scoring.describe_metrics(self.facts),
+        }
+
+    def get_model_arrays(self) -> Arrays | None:
+        """Return the current model's arrays for a prediction job, or None if there is no model yet."""
+        model = self._model.get_model_arrays()
+        return _flatten_parts(model) if model is not None else None
+
+    def describe(self) -> dict[str, Any]:
+        """Return the task definition, and whether the owner has accepted or left the task, as JSON values."""
+        return describe(self.task_id, self.task) | {"decision": self.decision}
+
+    def _notify(self, kind: str, **facts: Mapping[str, Any] | Any) -> Notify:
+        return Notify(kind, {"task": self.task.name, **facts})
+
+
+def _flatten_parts(model: Mapping[str, Arrays]) -> Arrays:
+    """Flatten a model's nested arrays into one dictionary with keys such as "statistics/<array name>"."""
+    return {f"{part}/{name}": array for part, arrays in model.items() for name, array in arrays.items()}

@@ -1,0 +1,179 @@
+"""Conversion of task definitions to JSON values for the CLI and the REST API."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, fields
+from typing import Any, Final
+
+from protocol.model_registry import KINDS
+from protocol.task_revisions import accepts_classes, list_categories
+from protocol.tasks import DEFAULT_MAX_ROWS, Column, Task, UnsupportedTask, open_task, settings_of
+from protocol.tensors import BadManifest
+from protocol.wire import OutOfBounds, WireError
+
+from ... import __version__
+from ...learning.local_statistics import layout
+from ...learning.multi_model_tasks.consent_text import describe_structure
+from ..events import TaskId
+from .consent_text import WAIVER_SCOPE, describe_removal, describe_withdrawal, disclosure_summary, list_disclosures
+
+NEEDS_UPDATE: Final = "made with a newer Chinwag; update to take part"
+"""Message shown for a task that this version does not support."""
+
+
+UNLIMITED_ROWS: Final = 2**40
+"""The `max_rows` reported for a secure aggregation task without a row limit. It is the largest value that a task can declare."""
+
+COLUMN_FIELDS: Final = tuple(field.name for field in fields(Column))
+"""Names of the fields that describe a column in a task definition."""
+
+
+@dataclass(slots=True)
+class UnsupportedTaskOffer:
+    """A task created by a newer software release, which this device can list but not run.
+
+    It reports the same fields as a supported task, with unknown values left empty. `decision` is "offered", "accepted" or "left".
+    """
+
+    task_id: TaskId
+    card: bytes
+    decision: str
+    task: UnsupportedTask
+
+    def describe(self) -> dict[str, Any]:
+        """Return the task definition as JSON values, with placeholders for the fields that this software version cannot read."""
+        task = self.task
+        return {
+            "id": self.task_id.hex(),
+            "name": task.name,
+            "about": task.about,
+            "model": task.model,
+            "model_title": task.model,
+            "alpha": 0.0,
+            "columns": [],
+            "settings": {},
+            "is_evaluated": False,
+            "target": "",
+            "classes": [],
+            "thresholds": {"min_rows": 1, "min_peers": 1},
+            "encoding": "",
+            "privacy": "",
+            "author": task.author.hex(),
+            "created": task.created,
+            "ends": task.ends,
+            "updates": None,
+            "epsilon": None,
+            "min_version": None,
+            "is_extensible": False,
+            "accepts_proposals": False,
+            "original_id": self.task_id.hex(),
+            "expected": [],
+            "leaves": "",
+            "disclosure": [],
+            "removal": "",
+            "waiver": None,
+            "leaving": None,
+            "stopping": "",
+            "obstacle": NEEDS_UPDATE,
+            "unknown": list(task.unknown),
+            "decision": self.decision,
+        }
+
+    def status(self) -> dict[str, Any]:
+        """Return the status of a task that needs newer software.
+
+        If accepted, it is reported as failed so that callers do not wait forever.
+        """
+        return {
+            "id": self.task_id.hex(),
+            "name": self.task.name,
+            "model": self.task.model,
+            "state": "failed" if self.decision == "accepted" else self.decision,
+            "why": NEEDS_UPDATE,
+            "next": None,
+            "epoch": 0,
+            "exchanges": 0,
+            "bytes_sent": 0,
+            "bytes_received": 0,
+            **{name: [] for name in ("history", "history_alone", "history_now", "joined")},
+            "is_settled": False,
+            "in_doubt": 0,
+            "is_forgotten": None,
+            **dict.fromkeys(("rows", "test_rows", "peers", "rows_total", "metric", "alone", "now", "alarm", "notice", "evaluation")),
+            **dict.fromkeys(("typical_error", "recall_alone", "recall", "importance", "assessment")),
+        }
+
+
+def decode_stored_task(card: bytes) -> Task | UnsupportedTask | None:
+    """Decode a signed task definition from the database, or return None if it fails this version's validation."""
+    try:
+        _, task = open_task(card, __version__)
+        if isinstance(task, Task):
+            check_size(task)
+    except WireError:
+        return None
+    return task
+
+
+def describe(task_id: bytes, task: Task) -> dict[str, Any]:
+    """Return a task's definition and privacy disclosures as JSON values for the CLI and the REST API."""
+    return {
+        "id": task_id.hex(),
+        "name": task.name,
+        "about": task.about,
+        "model": task.model,
+        "model_title": KINDS[task.model].title,
+        "alpha": task.alpha,
+        "columns": [{name: getattr(column, name) for name in COLUMN_FIELDS} for column in task.columns],
+        "settings": settings_of(task),
+        "is_evaluated": bool(task.is_evaluated),
+        "target": task.target.name,
+        **({} if task.target.low is None else {"target_range": [task.target.low, task.target.high]}),
+        "classes": list(task.target.classes),
+        "thresholds": thresholds(task),
+        "encoding": task.encoding,
+        **({} if task.protocol == "gossip" else {"protocol": task.protocol}),
+        "privacy": task.privacy,
+        "author": task.author.hex(),
+        "created": task.created,
+        "ends": task.ends,
+        "updates": task.updates,
+        "epsilon": task.epsilon,
+        "min_version": task.min_version,
+        **({"structure": describe_structure(task)} if task.has_submodels or task.cluster_names else {}),
+        **({"optional_columns": True} if task.optional_columns else {}),
+        **({"cluster_names": list(task.cluster_names)} if task.cluster_names else {}),
+        **({"cluster": task.cluster} if task.cluster else {}),
+        **({"extra_targets": [target.name for target in task.extra_targets]} if task.extra_targets else {}),
+        "is_extensible": bool(task.is_extensible),
+        "accepts_proposals": accepts_classes(task) or bool(task.is_extensible and list_categories(task)),
+        "original_id": (task.amends or task_id).hex(),
+        "expected": [peer.hex() for peer in task.expected or ()],
+        "leaves": " ".join(disclosure := list_disclosures(task)),
+        "disclosure": disclosure,
+        "removal": describe_removal(task),
+        "waiver": WAIVER_SCOPE if task.uses_ledger else None,
+        "leaving": disclosure_summary(task),
+        "stopping": describe_withdrawal(task),
+        "obstacle": None,
+        "unknown": [],
+    }
+
+
+def thresholds(task: Task) -> dict[str, int]:
+    """Return a task's limits on rows per device, number of peers and tolerated colluders, with defaults filled in."""
+    limits = task.thresholds
+    summary = {"min_rows": limits.min_rows, "min_peers": limits.min_peers}
+    max_rows = limits.max_rows or (UNLIMITED_ROWS if task.uses_ledger else DEFAULT_MAX_ROWS)
+    return summary | ({"max_rows": max_rows, "colluders": task.colluders} if task.has_private_sums else {})
+
+
+def check_size(task: Task) -> None:
+    """Raise OutOfBounds if a task's statistics, weights or other shared arrays exceed the size limit of one transfer (SPEC 7.1.6)."""
+    for part in task.parts:
+        try:
+            layout(task, part)
+        except BadManifest as error:
+            raise OutOfBounds(
+                f"{part} of {task.model} would be {error}; leave out columns or classes, or ask for a smaller model"
+            ) from None

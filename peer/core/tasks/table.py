@@ -1,0 +1,74 @@
+"""The learning tasks known to a peer, including those that require newer software."""
+
+from __future__ import annotations
+
+import hashlib
+from random import Random
+
+from protocol.custom_models.task_definition import open_custom_task
+from protocol.identity import PeerId
+from protocol.tasks import Task, UnsupportedTask
+
+from ..custom_models.training_run import CustomRun
+from ..events import TaskId
+from ..persisted_records import KeepTask, Saved
+from .participation import Participation
+from .revisions import TaskLineage
+from .summary import UnsupportedTaskOffer
+
+MAX_STORED_TASKS = 768
+"""Maximum number of task definitions, including closed and superseded ones. This limits a flood of them to 45 MiB."""
+
+
+class TaskTable:
+    """All learning tasks that this peer knows, by id: those with built-in models, custom models or a format too new to run."""
+
+    def __init__(self, me: PeerId, period_s: float | None, random: Random, saved: Saved) -> None:
+        self.lineage = TaskLineage(saved)
+        self.closed: set[TaskId] = set()
+        """Tasks that their author has closed or revised."""
+        self._me, self._period_s, self._random = me, period_s, random
+        self.supported: dict[TaskId, Participation] = {}
+        self.custom: dict[TaskId, CustomRun] = {}
+        """Tasks whose model a user script trains."""
+        self.unsupported: dict[TaskId, UnsupportedTaskOffer] = {}
+        """Tasks created by a newer version. They are stored, forwarded and listed, but never run."""
+
+    def get(self, task: TaskId) -> Participation | UnsupportedTaskOffer | None:
+        return self.supported.get(task) or self.custom.get(task) or self.unsupported.get(task)
+
+    def add(self, record: KeepTask, task: Task | UnsupportedTask, saved: Saved) -> None:
+        """Register a task and restore any state that `saved` holds for it."""
+        if isinstance(task, UnsupportedTask):
+            if (definition := open_custom_task(record.card)) is not None:
+                self.custom[record.task] = CustomRun(record.task, record.card, record.decision, task, definition)
+            else:
+                self.unsupported[record.task] = UnsupportedTaskOffer(record.task, record.card, record.decision, task)
+            return
+        stream = Random(self._random.getrandbits(64))
+        self.supported[record.task] = Participation(
+            self._me, record.task, record.card, task, record.decision, self._period_s, stream, saved
+        )
+
+    def list_all(self) -> list[Participation | UnsupportedTaskOffer]:
+        return [*self.supported.values(), *self.custom.values(), *self.unsupported.values()]
+
+    def list_newest(self) -> list[Participation | UnsupportedTaskOffer]:
+        """Return all known tasks except those whose definition has been replaced by a newer revision."""
+        return [known for known in self.list_all() if not self.lineage.is_superseded(known.task_id)]
+
+    def list_gossiped(self) -> list[Participation | UnsupportedTaskOffer]:
+        """Return the tasks to advertise to neighbours, open ones first. Amended copies are omitted, because each peer computes its own."""
+        originals = [known for known in self.list_all() if not (isinstance(known, Participation) and known.task.amends)]
+        return sorted(originals, key=lambda known: known.task_id in self.closed)
+
+    def count_open(self) -> int:
+        return sum(known.task_id not in self.closed for known in self.list_newest())
+
+    @property
+    def is_full(self) -> bool:
+        return len(self.supported) + len(self.custom) + len(self.unsupported) >= MAX_STORED_TASKS
+
+    def digest(self) -> bytes:
+        """Return a hash of the known tasks' ids, which peers compare on connecting to detect missing task definitions."""
+        return hashlib.sha256(b"".join(sorted(known.task_id for known in self.list_gossiped()))).digest()

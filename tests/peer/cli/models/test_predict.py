@@ -1,0 +1,300 @@
+from __future__ import annotations
+
+import csv
+import io
+import json
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from safetensors.numpy import load_file
+from sklearn.decomposition import PCA
+from sklearn.preprocessing import StandardScaler
+
+from peer.cli import subprocesses
+from peer.core.events import TaskId
+from peer.core.persisted_records import AddScore, Epoch, KeepResult, KeepTask
+from peer.home.config import Home, load_identity
+from peer.home.store import Store
+from peer.learning.export.formats import FORMATS
+from peer.learning.local_statistics import compute_statistics
+from peer.tabular.io.output_format import OutputFormat, write_table
+from peer.tabular.loader import read_rows
+from protocol.model_registry import KINDS
+from protocol.signed_envelopes import card_id, sign_card
+from protocol.tasks import Column, Target, Task, Thresholds
+
+from ...tabular.io.test_workbooks import write_workbook
+
+Run = Callable[..., Any]
+
+HEADER = "rpm,Temp,fault\n"
+ROWS = [f"{1500 - 40 * (i % 2) + i % 5},{20 + 9 * (i % 2) + i % 3},{'yes' if i % 2 else 'no'}\n" for i in range(60)]
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    path = tmp_path / "rows.csv"
+    path.write_text(HEADER + "".join(ROWS))
+    return path
+
+
+def make_task(identity: Any, name: str, model: str) -> Task:
+    classes = ("no", "yes") if model == "lda" else ()
+    target = Target(name="fault" if classes else "rpm" if KINDS[model].has_target else "", classes=classes)
+    columns = (Column(name="temp", is_gappy=False),) + ((Column(name="rpm", is_gappy=False),) if target.name != "rpm" else ())
+    fixed = {"about": "", "alpha": 1e-6, "protocol": "gossip", "encoding": "int8", "privacy": "open", "created": 1_790_000_000}
+    thresholds = Thresholds(min_rows=20, min_peers=2)
+    of = {"network": identity.network, "author": identity.peer, "thresholds": thresholds}
+    return Task(name=name, columns=columns, target=target, model=model, **fixed, **of)
+
+
+def store_model(home: Path, file: Path, name: str, model: str) -> TaskId:
+    """Store a task with a published result, as a daemon would."""
+    identity = load_identity(Home(home))
+    task = make_task(identity, name, model)
+    card = sign_card("task", task.encode(), identity.key)
+    task_id = TaskId(card_id(card))
+    statistics = compute_statistics(task, read_rows(task, str(file), {"temp": "Temp"})) | {"starter": np.array(0.5)}
+    facts = {"is_settled": True, "exchanges": 7, "peers": 2.0}
+    store = Store(home)
+    store.commit(
+        [
+            KeepTask(task_id, card, "accepted"),
+            KeepResult(task_id, "statistics", Epoch(3, identity.peer), statistics, facts),
+            AddScore(task_id, 1_790_000_000.0, 7, 0.9),
+        ]
+    )
+    store.close()
+    with (home / "config.toml").open("a") as config:
+        config.write(f'\n[task."{name}"]\nmap = {{ temp = "Temp" }}\n')
+    return task_id
+
+
+@pytest.fixture
+def held(chinwag: Run, home: Path, file: Path) -> Path:
+    """Provide a home with one trained model and no running daemon."""
+    assert chinwag("init", "--name", "kitchen-pi").code == 0
+    store_model(home, file, "pump-faults", "lda")
+    return home
+
+
+def table(text: str) -> list[dict[str, str]]:
+    return list(csv.DictReader(io.StringIO(text)))
+
+
+def test_predictions_are_appended_to_input_rows(chinwag: Run, held: Path, file: Path, tmp_path: Path) -> None:
+    ran = chinwag("predict", str(file), "-o", str(tmp_path / "out.csv"))
+    assert ran.code == 0, ran.err
+    found = table((tmp_path / "out.csv").read_text())
+    assert list(found[0]) == ["rpm", "Temp", "fault", "prediction", "probability"]
+    assert [row["prediction"] for row in found] == [row["fault"] for row in found]
+    assert "made of 2 peers, 120 rows, epoch 3" in ran.err
+
+
+@pytest.mark.skipif(os.name != "posix" or (os.geteuid() == 0 and not shutil.which("setpriv")), reason="root writes where it likes")
+def test_predict_works_with_read_only_home(held: Path, file: Path) -> None:
+    held.chmod(0o500)
+    as_others = ["setpriv", "--bounding-set", "-dac_override,-dac_read_search"] if os.geteuid() == 0 else []
+    words = [*as_others, *subprocesses.command_line("peer.cli", "--home", str(held), "predict", str(file))]
+    try:
+        ran = subprocess.run(words, env=subprocesses.environment(), capture_output=True, text=True, timeout=60)
+    finally:
+        held.chmod(0o700)
+    assert ran.returncode == 0, ran.stderr
+    assert [row["prediction"] for row in table(ran.stdout)] == [row["fault"] for row in table(file.read_text())]
+
+
+def test_predict_accepts_missing_values_and_no_target(chinwag: Run, held: Path, tmp_path: Path) -> None:
+    (tmp_path / "new.csv").write_text("Temp,rpm,prediction\n20,1502,x\n,1460,y\n")
+    ran = chinwag("predict", str(tmp_path / "new.csv"))
+    assert [(row["prediction"], row["prediction_2"]) for row in table(ran.out)] == [("x", "no"), ("y", "yes")]
+
+
+@pytest.mark.parametrize(("model", "columns"), [("pca", ["component_1", "component_2"]), ("standard-scaling", ["temp", "rpm_2"])])
+def test_transformer_outputs_are_appended_to_input_rows(chinwag: Run, home: Path, file: Path, model: str, columns: list[str]) -> None:
+    assert chinwag("init", "--name", "kitchen-pi").code == 0
+    store_model(home, file, "map", model)
+    ran = chinwag("predict", str(file))
+    assert ran.code == 0, ran.err
+    found = table(ran.out)
+    assert list(found[0]) == ["rpm", "Temp", "fault", *columns]
+    values = np.array([[float(row[name]) for name in columns] for row in found])
+    own = np.array([[float(row["Temp"]), float(row["rpm"])] for row in found])
+    expected = {"pca": PCA(2), "standard-scaling": StandardScaler()}[model].fit_transform(own)
+    np.testing.assert_allclose(values, expected, rtol=1e-6, atol=1e-9)
+
+
+def test_only_transformers_with_a_metric_can_be_evaluated(chinwag: Run, home: Path, file: Path) -> None:
+    assert chinwag("init", "--name", "kitchen-pi").code == 0
+    store_model(home, file, "units", "standard-scaling")
+    ran = chinwag("evaluate", str(file))
+    assert ran.code == 2
+    assert "predicts nothing, so there is nothing to score" in ran.err
+    store_model(home, file, "map", "pca")
+    found = chinwag("evaluate", str(file), "--task", "map", "--json").json
+    assert found["metric"] == "explained"
+    assert found["score"] == pytest.approx(1.0)
+
+
+def test_invalid_cell_is_reported_and_treated_as_missing(chinwag: Run, held: Path, tmp_path: Path) -> None:
+    (tmp_path / "new.csv").write_text("Temp,rpm,fault\nwarm,1502,no\n,1460,yes\n")
+    ran = chinwag("predict", str(tmp_path / "new.csv"))
+    assert [row["prediction"] for row in table(ran.out)] == ["no", "yes"]
+    assert "temp: warm is not a number and counts as missing (1 row)." in ran.err
+    scored = chinwag("evaluate", str(tmp_path / "new.csv"))
+    assert "accuracy 100 % on 2 rows" in scored.out
+    assert "temp: warm is not a number" in scored.err
+
+
+def test_form_file_preserves_input_format(chinwag: Run, held: Path, tmp_path: Path) -> None:
+    content = "Temp;rpm;Gerät;=note\n20,5;1500;Kühlung;-1,5\n29,5;1460;=HYPERLINK(1);@me\n"
+    (tmp_path / "new.csv").write_bytes(content.encode("cp1252"))
+    assert chinwag("predict", "new.csv", "--form", "file", "-o", "out.csv").code == 0
+    found = list(csv.reader((tmp_path / "out.csv").read_text(encoding="cp1252").splitlines(), delimiter=";"))
+    assert found[0] == ["Temp", "rpm", "Gerät", "'=note", "prediction", "probability"]
+    assert [row[:5] for row in found[1:]] == [
+        ["20,5", "1500", "Kühlung", "-1,5", "no"],
+        ["29,5", "1460", "'=HYPERLINK(1)", "'@me", "yes"],
+    ]
+    assert all(re.fullmatch(r"1|0,\d+", row[5]) for row in found[1:])
+    plain = chinwag("predict", "new.csv")
+    assert plain.out.splitlines()[2].startswith('"29,5",1460,=HYPERLINK(1),@me,yes,')
+
+
+def test_sheet_option_selects_worksheet(chinwag: Run, held: Path, tmp_path: Path) -> None:
+    rows = [["Temp", "rpm", "fault"], [20.5, 1500, "no"], [29.5, 1460, "yes"]]
+    write_workbook(tmp_path / "new.xlsx", Notes=[["a", "b"], [1, 2]], Pumps=rows)
+    ran = chinwag("predict", "new.xlsx", "--sheet", "Pumps", "--form", "file", "-o", "out.csv")
+    assert ran.code == 0, ran.err
+    assert [row["prediction"] for row in table((tmp_path / "out.csv").read_text(encoding="utf-8-sig"))] == ["no", "yes"]
+    assert chinwag("evaluate", "new.xlsx", "--sheet", "Pumps", "--json").json["rows"] == 2
+
+
+def test_predict_reads_stdin(chinwag: Run, held: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    pipe = io.TextIOWrapper(io.BytesIO(b"Temp,rpm\n29,1460\n"))
+    monkeypatch.setattr("sys.stdin", pipe)
+    assert chinwag("predict", "-", "--json").json["prediction"] == "yes"
+
+
+def test_malformed_input_leaves_no_partial_output(chinwag: Run, held: Path, tmp_path: Path) -> None:
+    (tmp_path / "odd.csv").write_text("Temp,rpm\n20,1500\n20\n")
+    ran = chinwag("predict", str(tmp_path / "odd.csv"), "-o", str(tmp_path / "out.csv"))
+    assert ran.code == 6
+    assert not list(tmp_path.glob("out*"))
+
+
+def test_write_failure_preserves_existing_output(tmp_path: Path) -> None:
+    def rows() -> Iterator[list[str]]:
+        yield ["1"]
+        raise OSError("the disk is full")
+
+    (tmp_path / "out.csv").write_text("before")
+    with pytest.raises(OSError, match="full"):
+        write_table(str(tmp_path / "out.csv"), ["a"], rows(), OutputFormat())
+    assert [(path.name, path.read_text()) for path in tmp_path.iterdir()] == [("out.csv", "before")]
+
+
+def test_column_mismatch_suggests_mapping(chinwag: Run, held: Path, tmp_path: Path) -> None:
+    (tmp_path / "other.csv").write_text("temperature,rpm\n20,1500\n")
+    ran = chinwag("predict", str(tmp_path / "other.csv"))
+    assert ran.code == 6
+    assert "next: chinwag data map pump-faults temp=temperature" in ran.err
+
+
+def test_evaluate_reports_per_class_counts(chinwag: Run, held: Path, file: Path) -> None:
+    found = chinwag("evaluate", str(file), "--json").json
+    assert (found["metric"], found["score"], found["rows"]) == ("accuracy", 1.0, 60)
+    assert found["classes"] == {"no": {"rows": 30, "right": 30}, "yes": {"rows": 30, "right": 30}}
+
+
+def test_regression_has_no_probability_column(chinwag: Run, held: Path, file: Path) -> None:
+    store_model(held, file, "speed", "ridge")
+    ran = chinwag("predict", str(file), "--task", "speed")
+    assert list(table(ran.out)[0]) == ["rpm", "Temp", "fault", "prediction"]
+    assert "R²" in chinwag("evaluate", str(file), "--task", "speed").out
+
+
+def test_task_option_is_required_with_two_models(chinwag: Run, held: Path, file: Path) -> None:
+    store_model(held, file, "speed", "ridge")
+    ran = chinwag("predict", str(file))
+    assert ran.code == 2
+    assert "pump-faults" in ran.err
+    assert "speed" in ran.err
+
+
+@pytest.mark.parametrize("command", [("predict", "x.csv"), ("evaluate", "x.csv"), ("model", "export", "t", "-o", "m.safetensors")])
+def test_commands_fail_cleanly_without_a_model(chinwag: Run, home: Path, command: tuple[str, ...]) -> None:
+    chinwag("init")
+    ran = chinwag(*command)
+    assert ran.code == 1
+    assert len(ran.err.splitlines()) == 2
+
+
+def test_export_writes_parameters_and_model_card(chinwag: Run, held: Path, file: Path, tmp_path: Path) -> None:
+    ran = chinwag("model", "export", "pump-faults", "-o", str(tmp_path / "m.safetensors"))
+    assert ran.code == 0, ran.err
+    arrays, card = load_file(tmp_path / "m.safetensors"), json.loads((tmp_path / "m.json").read_text())
+    assert (card["task"], card["epoch"], card["peers"], card["rows"]) == ("pump-faults", 3, 2.0, 120.0)
+    assert card["scores"] == {"metric": "accuracy", "alone": None, "now": 0.9, "exchanges": 7, "network": None}
+    assert [p["name"] for p in card["took_part"]] == ["kitchen-pi"]
+    # The exported files are sufficient to predict without Chinwag.
+    x = np.array([29.0, 1460.0])
+    assert card["classes"][int(np.argmax(arrays["coef"] @ x + arrays["intercept"]))] == "yes"
+
+
+def test_exported_html_card_is_self_contained(chinwag: Run, held: Path, file: Path, tmp_path: Path) -> None:
+    ran = chinwag("model", "export", "pump-faults", "-o", str(tmp_path / "m.onnx"), "--json")
+    assert ran.code == 0, ran.err
+    assert json.loads(ran.out)["format"] == "onnx"
+    page = (tmp_path / "m.html").read_text()
+    assert "pump-faults" in page
+    assert "kitchen-pi" in page
+    assert "Linear discriminant analysis (lda), trained on 120 rows on 2 devices." in page
+    assert "penalty" not in page, "this model has none"
+    assert not re.search(r"<script|src=|href=|url\(", page)
+
+
+@pytest.mark.parametrize("form", FORMATS)
+def test_exported_model_works_without_a_peer(chinwag: Run, held: Path, file: Path, tmp_path: Path, form: str) -> None:
+    here = chinwag("predict", str(file))
+    assert chinwag("model", "export", "pump-faults", "-o", f"m.{form}").code == 0
+    there = chinwag("predict", str(file), "--model", f"m.{form}")
+    assert (there.code, there.out) == (0, here.out)
+    plain = tmp_path / "plain.csv"
+    plain.write_text(file.read_text().replace("Temp", "temp"))
+    nobody = chinwag("evaluate", str(plain), "--model", f"m.{form}", "--home", str(tmp_path / "nobody"), "--json")
+    assert json.loads(nobody.out)["rows"] > 0
+    wrong = chinwag("predict", str(file), "--model", str(file))
+    assert wrong.code == 6
+    assert "is not a model" in wrong.err
+
+
+def test_export_rejects_model_card_extension(chinwag: Run, held: Path, file: Path, tmp_path: Path) -> None:
+    assert chinwag("model", "export", "pump-faults", "-o", str(tmp_path / "m.json"), "--format", "npz").code == 2
+    assert not (tmp_path / "m.json").exists()
+
+
+def test_export_rejects_unknown_extension(chinwag: Run, held: Path, file: Path, tmp_path: Path) -> None:
+    ran = chinwag("model", "export", "pump-faults", "-o", str(tmp_path / "m.pickle"))
+    assert (ran.code, "'pickle'" in ran.err) == (2, True)
+    assert not (tmp_path / "m.pickle").exists()
+
+
+@pytest.fixture(autouse=True)
+def beside(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def test_layout_options_reach_the_reader_and_output_files_have_no_formulas(chinwag: Run, held: Path, tmp_path: Path) -> None:
+    (tmp_path / "bare.csv").write_text("20.5,1500,=1+1\n29.5,1460,ok\n")
+    for options, note in (((), "'=1+1"), (("--form", "plain"), "=1+1")):
+        ran = chinwag("predict", "bare.csv", "--header", "TEMP,RPM,note", "-o", "out.csv", *options)
+        assert ran.code == 0, ran.err
+        assert [(row["note"], row["prediction"]) for row in table((tmp_path / "out.csv").read_text())] == [(note, "no"), ("ok", "yes")]

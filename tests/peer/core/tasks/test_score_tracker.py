@@ -1,0 +1,53 @@
+"""Tests of the metrics reported to the owner."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from peer.core.events import TaskId, Trained
+from peer.core.tasks.score_tracker import ScoreTracker
+from protocol.task_drafts import draft_task
+from protocol.tasks import Column, Target
+
+TASK = TaskId(b"t" * 32)
+
+
+def make_tracker(target: str, *classes: str) -> ScoreTracker:
+    return ScoreTracker(TASK, draft_task((Column("outside", False),), Target(target, classes), "lda" if classes else "ridge", 0.0), ())
+
+
+def compute_metrics(tracker: ScoreTracker, facts: dict[str, Any], own: dict[str, Any], at: float = 1.0) -> dict[str, Any]:
+    tracker.on_scored(Trained(TASK, "score", facts=facts), 0, own, at)
+    return tracker.describe_metrics(own)
+
+
+@pytest.mark.parametrize(("target", "unit"), [("heat (kWh)", "kWh"), ("gas", None)])
+def test_regression_reports_typical_error_with_unit(target: str, unit: str | None) -> None:
+    own = {"alone": 0.7, "detail": {"error": 1.4, "recall": None}}
+    tracker = make_tracker(target)
+    assert tracker.describe_metrics(own)["typical_error"] is None
+    metrics = compute_metrics(tracker, {"now": 0.9, "detail": {"error": 0.6, "recall": None}}, own)
+    assert metrics["typical_error"] == {"alone": 1.4, "now": 0.6, "unit": unit}
+    assert (metrics["recall"], metrics["recall_alone"]) == (None, None)
+
+
+def test_classification_reports_recall_and_retains_importances() -> None:
+    own = {"alone": 0.8, "detail": {"error": None, "recall": {"no": 1.0, "yes": 0.5}}}
+    tracker, detail = make_tracker("fault", "no", "yes"), {"error": None, "recall": {"no": 1.0, "yes": 0.75}}
+    compute_metrics(tracker, {"now": 0.9, "detail": detail, "importance": {"outside": 1.0}}, own)
+    metrics = compute_metrics(tracker, {"now": 0.8, "detail": detail}, own, at=2.0)
+    assert (metrics["recall_alone"], metrics["recall"]) == ({"no": 1.0, "yes": 0.5}, {"no": 1.0, "yes": 0.75})
+    assert (metrics["importance"], metrics["typical_error"]) == ({"outside": 1.0}, None)
+    assert (metrics["history_alone"], metrics["history_now"]) == ([[1.0, 0.8], [2.0, 0.8]], [[1.0, 0.9], [2.0, 0.8]])
+    assert tracker.may_explain(2.0)
+    assert tracker.may_explain(3.0)
+    tracker.forget()
+    assert not any(tracker.describe_metrics({}).values())
+
+
+def test_importances_of_trained_model_are_rate_limited() -> None:
+    task = draft_task((Column("outside", False),), Target("fault", ("no", "yes")), "logistic", 0.1)
+    tracker = ScoreTracker(TASK, task, ())
+    assert [tracker.may_explain(at) for at in (0.0, 59.0, 60.0, 61.0)] == [True, False, True, False]
