@@ -74,14 +74,13 @@ def draft_submodels(task: Task, *, privacy: str = "sums", **fields: Any) -> Task
 
     `fields` holds the Task fields to set, such as `clusters` or `extra_targets`.
     """
-    from .tasks import LEDGER
+    from .task_drafts import replace_task  # `tasks.py` imports this module.
 
     if privacy == "open":
-        return replace(task, needs=tuple(dict.fromkeys((*(task.needs or ()), SUBMODELS))), **fields)
-    required = task.quorum * (1 if fields.get("prunes_clusters") else fields.get("clusters", 1))
-    thresholds = replace(task.thresholds, min_peers=max(task.thresholds.min_peers, required))
-    needs = tuple(dict.fromkeys((*(task.needs or ()), LEDGER, SUBMODELS)))
-    return replace(task, privacy=privacy, updates=task.updates or "immediate", needs=needs, thresholds=thresholds, **fields)
+        return replace_task(task, **fields)
+    clusters = 1 if fields.get("prunes_clusters") else fields.get("clusters", 1)
+    thresholds = replace(task.thresholds, min_peers=max(task.thresholds.min_peers, task.quorum * clusters))
+    return replace_task(task, privacy=privacy, updates=task.updates or "immediate", thresholds=thresholds, **fields)
 
 
 def check_submodels(task: Task) -> None:

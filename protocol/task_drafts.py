@@ -1,18 +1,41 @@
-"""Unsigned task definitions for use outside a network.
+"""Construction of unsigned task definitions, including the capabilities that their fields require.
 
 Fitting a model locally or loading one from a file requires a Task, but there is no author, creation time or minimum number of peers.
-This module fills those fields with defaults.
+`draft_task` fills those fields with defaults.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
 from .model_registry import KINDS
-from .tasks import DIFFERENTIAL_PRIVACY, Column, Target, Task, Thresholds, list_required_capabilities
+from .multi_model_tasks import SUBMODELS
+from .tasks import ABILITIES, DERIVED_COLUMNS, DIFFERENTIAL_PRIVACY, LEDGER, MIN_VERSION, Column, Target, Task, Thresholds
 
 NO_TARGET = Target("", ())
+
+
+def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
+    """Return the capabilities that a peer needs for a task with the given fields, or None if it needs none.
+
+    The order is that of `ABILITIES`. It is part of the card's bytes, and therefore of the task's id.
+    """
+    is_required = {
+        DERIVED_COLUMNS: any(column.source is not None for column in fields["columns"]),
+        LEDGER: fields.get("updates") is not None,
+        DIFFERENTIAL_PRIVACY: fields.get("epsilon") is not None,
+        MIN_VERSION: fields.get("min_version") is not None,
+        SUBMODELS: any(fields.get(name) for name in ("clusters", "extra_targets", "optional_columns")),
+    }
+    return tuple(name for name in ABILITIES if is_required[name]) or None
+
+
+def replace_task(task: Task, **changes: Any) -> Task:
+    """Return a copy of a task with other field values and the capabilities that they require. Raises WireError if it is invalid."""
+    fields = {name: getattr(task, name) for name in Task.__dataclass_fields__}
+    return replace(task, **changes, needs=derive_needs(fields | changes))
 
 
 def draft_task(columns: tuple[Column, ...], target: Target, model: str, alpha: float | None = None, **overrides: Any) -> Task:
@@ -20,15 +43,29 @@ def draft_task(columns: tuple[Column, ...], target: Target, model: str, alpha: f
 
     `alpha` defaults to the model family's value, and `overrides` sets any other Task field.
     """
+    kind = KINDS.get(model)  # Task validation reports an unknown model.
     if alpha is None:
-        alpha = KINDS[model].alpha if model in KINDS else 0.0  # Task validation reports an unknown model.
-    if model in KINDS and KINDS[model].is_boosted:  # Boosted trees require secure aggregation.
-        overrides = {"privacy": "sums", "updates": "immediate", "thresholds": Thresholds(1, 3)} | overrides
-    defaults: dict[str, Any] = {
-        "name": "draft", "about": "", "protocol": "gossip", "encoding": "int8", "privacy": "open", "thresholds": Thresholds(1, 1),
-        "network": bytes(32), "author": bytes(32), "created": 0, "needs": list_required_capabilities(columns, overrides.get("updates")),
-    }  # fmt: skip
-    return Task(columns=columns, target=target, model=model, alpha=alpha, **defaults | overrides)
+        alpha = kind.alpha if kind else 0.0
+    fields: dict[str, Any] = {
+        "name": "draft",
+        "about": "",
+        "columns": columns,
+        "target": target,
+        "model": model,
+        "alpha": alpha,
+        "protocol": "gossip",
+        "encoding": "int8",
+        "privacy": "open",
+        "thresholds": Thresholds(1, 1),
+        "network": bytes(32),
+        "author": bytes(32),
+        "created": 0,
+    }
+    if kind and kind.is_boosted:  # Boosted trees require secure aggregation.
+        fields |= {"privacy": "sums", "updates": "immediate", "thresholds": Thresholds(1, 3)}
+    fields |= overrides
+    fields.setdefault("needs", derive_needs(fields))
+    return Task(**fields)
 
 
 def draft_private_task(task: Task, epsilon: float) -> Task:
@@ -36,6 +73,5 @@ def draft_private_task(task: Task, epsilon: float) -> Task:
 
     Raises WireError if the task's model or settings do not support them.
     """
-    needs = (*(list_required_capabilities(task.columns, "batched") or ()), DIFFERENTIAL_PRIVACY)
     thresholds = replace(task.thresholds, min_peers=max(task.thresholds.min_peers, task.quorum))
-    return replace(task, epsilon=epsilon, privacy="sums", updates="batched", needs=needs, thresholds=thresholds)
+    return replace_task(task, epsilon=epsilon, privacy="sums", updates="batched", thresholds=thresholds)

@@ -9,7 +9,6 @@ Cards from newer versions are stored and forwarded like any other. If this versi
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 
@@ -19,8 +18,16 @@ from .messages import DIGEST
 from .model_registry import KINDS, MODELS
 from .multi_model_tasks import MAX_CLUSTERS, MAX_TARGETS, SUBMODELS, check_submodels
 from .signed_envelopes import open_card
+from .task_fields import DATE_PARTS as DATE_PARTS
+from .task_fields import MAX_CATEGORY_BYTES as MAX_CATEGORY_BYTES
+from .task_fields import MAX_CLASSES as MAX_CLASSES
+from .task_fields import MAX_TEXTS as MAX_TEXTS
+from .task_fields import Column as Column
+from .task_fields import Settings as Settings
+from .task_fields import Target as Target
+from .task_fields import Thresholds as Thresholds
 from .training_protocol_registry import ROUNDS
-from .tree_settings import MAX_DEPTH, check_tree_task
+from .tree_settings import check_tree_task
 from .versions import parse_version
 from .wire import Bool, Bytes, Choice, Float, Many, Nested, OutOfBounds, Structure, Text, UInt, build, optional, wire
 
@@ -60,6 +67,7 @@ ABILITIES: Final[tuple[str, ...]] = (DERIVED_COLUMNS, LEDGER, DIFFERENTIAL_PRIVA
 """Optional capabilities that a task can require.
 
 A new field that changes the meaning of other fields must come with one, so that older peers do not participate.
+`task_drafts.derive_needs` decides which of them a task requires.
 """
 
 MAX_NEEDS: Final = 16
@@ -67,8 +75,6 @@ MAX_NEEDS: Final = 16
 
 MAX_COLUMNS: Final = 1024
 """Maximum columns per task. The second moments of d columns have d² values, or 8 MiB at this limit."""
-
-MAX_CLASSES: Final = 256
 
 MAX_FEATURES: Final = 2048
 """Maximum number of random features. Their products take 16 MiB, as much as those of 1,024 nullable columns."""
@@ -93,12 +99,6 @@ DEFAULT_CATEGORIES: Final = 64
 MAX_CATEGORIES: Final = 2**14
 """Maximum categories over all columns. They take 1.4 MiB, and validating them takes 50 ms in every exchange."""
 
-MAX_CATEGORY_BYTES: Final = 64
-"""Maximum length of a category name in bytes, equal to that of a class label."""
-
-MAX_TEXTS: Final = 256
-"""Maximum categories listed by one encoded feature, equal to the maximum number of classes."""
-
 MAX_LISTED: Final = 4096
 """Maximum categories listed by all encoded features.
 
@@ -112,121 +112,8 @@ DEFAULT_MAX_ROWS: Final = 2**17
 DEFAULT_COLLUDERS: Final = 1
 """Default number of devices that can collude without learning another device's input."""
 
-DATE_PARTS: Final = (
-    "monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "day-sin", "day-cos", "half-day-sin", "half-day-cos", "year-sin",
-    "year-cos", "years",
-)  # fmt: skip
-"""Features that can be derived from a timestamp (SPEC 7.1.9). Sunday is encoded as zero in all six weekday indicators."""
-
 DEFAULT_MIN_ROWS: Final = 20
 """Default minimum rows for contributing. A peer's first partner in an epoch sees its moments, which reveal very small datasets."""
-
-
-@dataclass(frozen=True, slots=True)
-class Column(Structure):
-    """The schema of one feature column. `is_gappy` allows missing values, and `is_category` marks it as categorical.
-
-    If `source` is set, the feature is derived from that table column. It is either the date feature `part`, or an indicator that is 1 if
-    the value is in `texts` (inverted by `is_other`). An empty string in `texts` matches missing values, which otherwise count as
-    unlisted.
-    """
-
-    name: str = wire(Text(128))
-    is_gappy: bool = wire(Bool())
-    unit: str | None = optional(Text(32))
-    low: float | None = optional(Float())
-    high: float | None = optional(Float())
-    is_category: bool | None = optional(Bool())
-    source: str | None = optional(Text(128))
-    texts: tuple[str, ...] | None = optional(Many(Text(MAX_CATEGORY_BYTES, low=0), MAX_TEXTS, low=1))
-    is_other: bool | None = optional(Bool())
-    part: str | None = optional(Choice(DATE_PARTS))
-
-    def validate(self) -> None:
-        self._check_derivation()
-        if self.is_category and (self.low is not None or self.high is not None):
-            raise OutOfBounds(f"column {self.name}: categories have no range")
-        # Values are divided by half the range, which is 0 for adjacent subnormal bounds.
-        if self.low is not None and self.high is not None and self.high / 2 - self.low / 2 <= 0.0:
-            raise OutOfBounds(f"column {self.name}: its range is empty")
-
-    def _check_derivation(self) -> None:
-        """Raise OutOfBounds unless a feature derived from another column is a valid category indicator or date component."""
-        if (self.texts is None) + (self.part is None) != (1 if self.source is not None else 2):
-            raise OutOfBounds(f"column {self.name}: a derived column needs source and exactly one of texts and part")
-        if self.is_other is not None and self.texts is None:
-            raise OutOfBounds(f"column {self.name}: is_other requires texts")
-        if self.source is not None and (self.is_category or self.low is not None or self.high is not None):
-            raise OutOfBounds(f"column {self.name}: a derived column must be numeric and have no range")
-        if self.texts is not None and len(set(self.texts)) < len(self.texts):
-            raise OutOfBounds(f"column {self.name}: a category is listed twice")
-        if self.texts is not None and self.is_gappy:
-            raise OutOfBounds(f"column {self.name}: a category indicator cannot have missing values")
-
-    @property
-    def origin(self) -> str:
-        """The name of the table column from which this feature is read or derived."""
-        return self.name if self.source is None else self.source
-
-
-def list_required_capabilities(columns: Iterable[Any], updates: str | None = None) -> tuple[str, ...] | None:
-    """Return the names of the optional protocol features that a peer needs to join a task, or None if it needs none.
-
-    They depend on whether `columns` has one-hot or date features, and whether the task has a policy for changed data (`updates`).
-    """
-    required = {DERIVED_COLUMNS: any(column.source is not None for column in columns), LEDGER: updates is not None}
-    return tuple(name for name, is_required in required.items() if is_required) or None
-
-
-@dataclass(frozen=True, slots=True)
-class Target(Structure):
-    """The prediction target: one of two or more ordered `classes`, or a number if `classes` is empty.
-
-    The name is empty for unsupervised models. `low` and `high` bound a numeric target under secure aggregation.
-    """
-
-    name: str = wire(Text(128, low=0))
-    classes: tuple[str, ...] = wire(Many(Text(64), MAX_CLASSES))
-    low: float | None = optional(Float())
-    high: float | None = optional(Float())
-
-
-@dataclass(frozen=True, slots=True)
-class Thresholds(Structure):
-    """The participation limits of a task.
-
-    Below `min_rows` or `min_peers` (which includes this peer), a peer receives results and predicts but does not contribute. `max_rows`
-    per device and the number of tolerated `colluders` apply only to secure aggregation.
-    """
-
-    min_rows: int = wire(UInt(1, 2**40))
-    min_peers: int = wire(UInt(1, 2**20))
-    max_rows: int | None = optional(UInt(1, 2**40))
-    colluders: int | None = optional(UInt(1, 2**10))
-
-
-@dataclass(frozen=True, slots=True)
-class Settings(Structure):
-    """Hyperparameters other than alpha. Each model family declares the ones it supports and their defaults.
-
-    `size` is the number of components, clusters or random features. `gamma` is the coefficient of the RBF kernel exp(-gamma |x - y|²) on
-    scaled columns. `hidden` lists the hidden layer sizes, `strategy` selects the imputation method, and `seed` is the random seed shared
-    by all peers. `tree_settings.py` describes the settings of boosted trees.
-    """
-
-    size: int | None = optional(UInt(1, 2**16))
-    gamma: float | None = optional(Float(low=0.0))
-    hidden: tuple[int, ...] | None = optional(Many(UInt(1, 2**12), 2, low=1))
-    strategy: str | None = optional(Choice(("mean", "median", "most-frequent")))
-    solver: str | None = optional(Choice(("sgd", "adam")))
-    seed: int | None = optional(UInt(0, 2**63))
-    learning_rate: float | None = optional(Float(low=0.0, high=1.0))
-    depth: int | None = optional(UInt(1, MAX_DEPTH))
-    bins: int | None = optional(UInt(2, 255))
-    min_leaf: int | None = optional(UInt(1, 2**20))
-    column_fraction: float | None = optional(Float(low=0.0, high=1.0))
-    patience: int | None = optional(UInt(0, 2**16))
-    class_weight: str | None = optional(Choice(("balanced",)))
 
 
 @dataclass(frozen=True, slots=True)

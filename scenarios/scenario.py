@@ -24,8 +24,8 @@ from peer.learning.errors import DataError
 from peer.tabular.rare_categories import merge_rare_categories
 from protocol.model_registry import KINDS
 from protocol.multi_model_tasks import draft_submodels
-from protocol.task_drafts import draft_private_task
-from protocol.tasks import MAX_EXPECTED, Settings, Task, Thresholds, list_required_capabilities
+from protocol.task_drafts import draft_private_task, replace_task
+from protocol.tasks import MAX_EXPECTED, Settings, Task, Thresholds
 from protocol.wire import WireError
 
 from . import churn, heterogeneous_data, partition, topology
@@ -316,11 +316,10 @@ def _build_card(cell: Cell, task: Task, plans: Sequence[PeerPlan]) -> Task | Non
     if sum(plan.rows is not None for plan in plans) < task.quorum:
         raise ScenarioError(f"Secure aggregation needs {task.quorum} peers with data or more.")
     present = [k for k, plan in enumerate(plans) if plan.rows is not None and not plan.joins_at]
-    task = replace(
+    task = replace_task(
         task,
         privacy="sums",
         updates=protocol.updates,
-        needs=task.needs if task.has_submodels else list_required_capabilities(task.columns, protocol.updates),
         thresholds=Thresholds(protocol.min_rows, max(protocol.min_peers, task.quorum)),
         expected=tuple(sorted(make_member_identity(k).peer for k in present[:MAX_EXPECTED])) or None,
     )

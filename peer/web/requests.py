@@ -15,8 +15,8 @@ import msgspec
 from msgspec import Meta
 
 from protocol.model_registry import KINDS
-from protocol.multi_model_tasks import SUBMODELS
-from protocol.tasks import DEFAULT_MIN_ROWS, DIFFERENTIAL_PRIVACY, MIN_VERSION, Task, list_required_capabilities
+from protocol.task_drafts import derive_needs
+from protocol.tasks import DEFAULT_MIN_ROWS, Task
 from protocol.versions import parse_version
 from protocol.wire import WireError
 
@@ -131,15 +131,9 @@ class NewTask(RequestModel, frozen=True):
             fields["alpha"] = KINDS[self.model].alpha if self.model in KINDS else 0.0
         if self.expected is not None:
             fields["expected"] = tuple(sorted(set(map(bytes.fromhex, self.expected))))
-        needs = list_required_capabilities(self.columns, self.updates)
-        if self.epsilon is not None:
-            needs = (*(needs or ()), DIFFERENTIAL_PRIVACY)
         if parse_version(self.min_version) > parse_version(__version__):
             raise WireError(f"Task.min_version: this device itself runs {__version__}")
-        if self.min_version is not None:
-            needs = (*(needs or ()), MIN_VERSION)
-        if self.clusters or self.extra_targets or self.optional_columns:
-            needs = (*(needs or ()), SUBMODELS)
+        needs = derive_needs(fields | {"columns": self.columns})
         return Task(**fields, needs=needs, network=network, author=author, created=created)
 
 

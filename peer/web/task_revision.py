@@ -9,8 +9,9 @@ from typing import Any, Literal
 import msgspec
 
 from protocol.model_registry import KINDS
+from protocol.task_drafts import replace_task
 from protocol.task_revisions import extend_task, list_categories
-from protocol.tasks import DERIVED_COLUMNS, LEDGER, Task, list_required_capabilities
+from protocol.tasks import Task
 from protocol.wire import OutOfBounds
 
 from .requests import RequestModel
@@ -49,9 +50,7 @@ class Revision(RequestModel, frozen=True):
             changes["columns"] = tuple(replace(column, low=None, high=None) for column in columns)
             changes |= {"target": replace(extended.target, low=None, high=None), "is_extensible": True}
             changes["thresholds"] = replace(changes["thresholds"], min_peers=self.min_peers or task.quorum, max_rows=None)
-        other_needs = [name for name in task.needs or () if name not in (DERIVED_COLUMNS, LEDGER)]
-        needs = (*(list_required_capabilities(columns, self.updates or task.updates) or ()), *other_needs)
-        revised = replace(extended, **changes | self._select("about", "model", "alpha", "updates", "ends"), needs=needs or None)
+        revised = replace_task(extended, **changes | self._select("about", "model", "alpha", "updates", "ends"))
         if revised == task and (self.min_peers is None or task.expected is None):
             raise OutOfBounds("nothing would change")
         expected = participants if revised.uses_ledger and self.min_peers is None else None

@@ -18,14 +18,13 @@ from protocol.tensors import Arrays
 
 from ...consent.grants import DenialReason
 from ...learning.local_statistics import StateRefused, validate
-from ...learning.models import kind_of
-from ...learning.stats.sufficient_statistics import pooled_rows
 from ..events import Action, Notify, Persist, TaskId, Train, Trained
 from ..model_state import Part, TaskContext
 from ..model_state.gossip_average import EPOCH_S
 from ..persisted_records import Saved
 from ..secagg.statistics import SecureStatistics
 from .consent_text import has_exact_unlearning
+from .participation_status import describe_state, describe_status
 from .score_history import HISTORY_PART
 from .score_tracker import ScoreTracker
 from .state_factory import create_parts
@@ -164,6 +163,11 @@ class Participation:
         return self.is_closed or (self.task.ends is not None and now >= self.task.ends)
 
     @property
+    def is_unlearned(self) -> bool | None:
+        """True once the others' model no longer includes this device's rows after it has left, or None if that does not apply."""
+        return self._unlearning.is_unlearned
+
+    @property
     def has_rows(self) -> bool:
         return int(self.facts.get("train_rows", 0)) >= self.task.thresholds.min_rows
 
@@ -183,39 +187,7 @@ class Participation:
 
     def state(self, partners: int, now: float) -> tuple[str, str | None, str | None]:
         """Return the task's state name, a user-facing explanation and a suggested next command."""
-        name, minimum = self.task.name, self.task.thresholds
-        if self.decision == "left":
-            free = ", and the others' model is free of its rows" if self._unlearning.is_unlearned else ""
-            return "left", f"this device has left the task{free}", None
-        if self.is_closed:
-            return "ended", "its author has closed the task; a model that this device has stays usable", None
-        if self.decision == "offered":
-            return "offered", "waiting for your consent; this device shares nothing", f"chinwag task show {name}"
-        if self.denial is not None:
-            remedy = {DenialReason.PAUSED: "chinwag resume", DenialReason.DAMAGED: f"chinwag grant {name} --no-terms"}.get(
-                self.denial, "chinwag grants"
-            )
-            return "paused", f"{self.denial.value}: this device shares nothing, but its model still predicts", remedy
-        if self.problem:
-            return "failed", self.problem, self.problem_next
-        if not self.facts:
-            return "preparing", "reading the rows", None
-        if self.has_ended(now):
-            return "ended", "the task's end date has passed; the model stays usable", None
-        if not self.has_rows:
-            rows = self.facts.get("train_rows", 0)
-            return "listening", f"{rows} training rows here, but the task needs {minimum.min_rows}: this device only predicts", None
-        if partners + 1 < minimum.min_peers:
-            peer_count = f"{partners + 1} of {minimum.min_peers} peers are here"
-            if self.task.has_private_sums and self.statistics.is_shared:
-                suggestion = f"chinwag task new {name}-open --privacy open" if partners + 1 < self.task.colluders + 2 else None
-                return (
-                    "listening",
-                    f"{peer_count}: until there are more, the model stays as it is, including departed devices' data",
-                    suggestion,
-                )
-            return "listening", f"{peer_count}: this device contributes nothing until there are enough", None
-        return "running", None if partners else "no neighbour takes part yet", None
+        return describe_state(self, partners, now)
 
     # Validation
 
@@ -492,37 +464,8 @@ class Participation:
     # Status
 
     def status(self, partners: int, in_doubt: int, now: float) -> dict[str, Any]:
-        state, reason, next_step = self.state(partners, now)
-        result = self.statistics.result
-        rows = pooled_rows(result.arrays) if result is not None else None
-        return {
-            "id": self.task_id.hex(),
-            "name": self.task.name,
-            "model": self.task.model,
-            **({"cluster": self.task.cluster} if self.task.cluster else {}),
-            "state": state,
-            "why": reason,
-            "next": next_step,
-            "rows": self.facts.get("train_rows"),
-            "test_rows": self.facts.get("test_rows"),
-            "epoch": self.statistics.number,
-            "peers": round(result.facts["peers"]) if result is not None else None,
-            "rows_total": round(rows) if rows is not None else None,
-            "exchanges": self.exchanges,
-            "bytes_sent": self.bytes_sent,
-            "bytes_received": self.bytes_received,
-            "metric": self.facts.get("metric"),
-            "alone": self.facts.get("alone"),
-            "now": self.scoring.now,
-            "history": self.scoring.curve(),
-            "is_settled": bool(result is not None and result.facts["is_settled"]),
-            "in_doubt": in_doubt,
-            "is_forgotten": self._unlearning.is_unlearned,
-            "alarm": self.scoring.alarm,
-            "notice": kind_of(self.task).notice(self.task, result.arrays) if result is not None else None,
-            "evaluation": self.parts["evaluation"].summary() if "evaluation" in self.parts else None,
-            **self.scoring.describe_metrics(self.facts),
-        }
+        """Return the task's state, progress and scores as JSON values."""
+        return describe_status(self, partners, in_doubt, now)
 
     def get_model_arrays(self) -> Arrays | None:
         """Return the current model's arrays for a prediction job, or None if there is no model yet."""

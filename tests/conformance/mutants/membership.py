@@ -10,6 +10,7 @@ WIRE, CONNECTION, TENSORS, MERGING = "protocol/wire.py", "protocol/connection.py
 OPEN_FORM = "protocol/forward_compat.py"
 CERTIFICATES, KEYS, JOINING, CARDS = "protocol/certificates.py", "protocol/keys.py", "protocol/joining.py", "protocol/signed_envelopes.py"
 RECORDS, REVOCATIONS, TASKS = "protocol/peer_records.py", "protocol/revocations.py", "protocol/tasks.py"
+FIELDS = "protocol/task_fields.py"
 EXCHANGE, FETCH = "protocol/exchange.py", "protocol/result_download.py"
 NODE, VIEW, MEMBERSHIP, TLS, TRANSPORT = (
     "peer/core/node.py",
@@ -488,7 +489,7 @@ TASK_CARDS = (
         "        if False:",
         ("7.1.2",),
     ),
-    Mutant("empty-ranges", TASKS, "self.high / 2 - self.low / 2 <= 0.0", "self.high / 2 - self.low / 2 < 0.0", ("7.1.2",)),
+    Mutant("empty-ranges", FIELDS, "self.high / 2 - self.low / 2 <= 0.0", "self.high / 2 - self.low / 2 < 0.0", ("7.1.2",)),
     Mutant("accepts-single-class", TASKS, "(1 if self.is_extensible and self.uses_ledger else 2)", "1", ("7.1.2",)),
     Mutant(
         "derived-columns-count-as-legacy",
@@ -499,9 +500,9 @@ TASK_CARDS = (
     ),
     Mutant("undeclared-derived-columns", TASKS, "if derived and DERIVED_COLUMNS not in (self.needs or ()):", "if False:", ("7.1.9",)),
     Mutant("column-derived-from-target", TASKS, "if c.source == self.target.name]", "if False]", ("7.1.9",)),
-    Mutant("derived-column-with-range", TASKS, "(self.is_category or self.low is not None or self.high is not None)", "False", ("7.1.9",)),
+    Mutant("derived-column-with-range", FIELDS, "(self.is_category or self.low is not None or self.high is not None)", "False", ("7.1.9",)),
     Mutant("category-limit-too-high", TASKS, ") > MAX_LISTED:", ") > 2 * MAX_LISTED:", ("7.1.10",)),
-    Mutant("nullable-category-column", TASKS, "if self.texts is not None and self.is_gappy:", "if False:", ("7.1.10",)),
+    Mutant("nullable-category-column", FIELDS, "if self.texts is not None and self.is_gappy:", "if False:", ("7.1.10",)),
     Mutant(
         "tasks-of-other-networks",
         "peer/core/signed_document_sync.py",

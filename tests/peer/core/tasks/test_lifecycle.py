@@ -10,8 +10,9 @@ from peer.core import signed_document_sync
 from peer.core.tasks.lifecycle import TaskLifecycle
 from peer.tabular.column_types import make_one_hot_columns
 from protocol.signed_envelopes import card_id, sign_card
+from protocol.task_drafts import derive_needs
 from protocol.task_notices import NOTICES
-from protocol.tasks import Thresholds, list_required_capabilities
+from protocol.tasks import Thresholds
 from tests.peer.core.test_node import Group
 
 
@@ -27,7 +28,7 @@ class Consortium(Group):
 
     def create(self, **changes):
         columns = (*self.simulation.task.columns, *make_one_hot_columns("ward", ["A", "B"], ()))
-        needs = list_required_capabilities(columns, changes.get("updates"))
+        needs = derive_needs({"columns": columns, "updates": changes.get("updates")})
         task = replace(self.simulation.task, **{"name": "risk", "columns": columns, "needs": needs, "is_extensible": True} | changes)
         card = sign_card("task", task.encode(), self.hosts[0].identity.key)
         self.hosts[0].feed(ev.AddTask(card))
