@@ -13,7 +13,7 @@ from dataclasses import fields, replace
 from typing import Final
 
 from .model_registry import KINDS
-from .tasks import Column, Task
+from .tasks import Column, Task, is_at_least_as_strict
 
 MAX_PREFIX_BYTES: Final = 56
 """Bytes of the source column's name that leave room in a feature name for a category of 64 bytes and a counter."""
@@ -98,6 +98,6 @@ def is_covered_by_consent(accepted: Task, revision: Task) -> bool:
         and after.min_peers >= before.min_peers
         and revision.colluders >= accepted.colluders
         and (revision.ends or math.inf) <= (accepted.ends or math.inf)
-        and (revision.updates == accepted.updates or (accepted.updates, revision.updates) == ("immediate", "batched"))
+        and is_at_least_as_strict(revision.updates, accepted.updates)
         and bool(revision.is_extensible) <= bool(accepted.is_extensible)
     )

@@ -51,8 +51,11 @@ PRIVATE_MODELS: Final = (
 LEDGER: Final = "ledger"
 """The capability to run secure aggregation with a per-dataset ledger and without value ranges."""
 
-UPDATE_POLICIES: Final = ("immediate", "batched")
-"""When changes enter the model. Only "batched" protects against the differencing of two aggregates."""
+PER_SITE: Final = "per-site"
+"""The update policy that hides single edits but not a site's totals, and the HELLO capability of peers that apply it."""
+
+UPDATE_POLICIES: Final = ("immediate", PER_SITE, "batched")
+"""When changes enter the model, from the weakest protection against differencing attacks to the strongest."""
 
 START_TIMEOUT_S: Final = 24 * 3600
 """Seconds for which the first aggregate waits for the expected devices, so that every owner has a working day to answer."""
@@ -133,7 +136,7 @@ class Task(Structure):
     needs : tuple of str, optional
         The capabilities required to participate.
     updates : str, optional
-        When changed data enters secure aggregation, "immediate" or "batched". Only "batched" protects against differencing attacks.
+        When changed data enters secure aggregation: "batched" hides each device's totals, "per-site" single edits, "immediate" neither.
     expected : tuple of bytes, optional
         The ids of the devices that the first aggregation waits for.
     is_extensible : bool, optional
@@ -428,6 +431,13 @@ def open_task(card: bytes, version: str | None = None) -> tuple[PeerId, Task | U
         return signer, build(Task, fields)
     header = (fields["name"], fields["about"], fields["model"], fields["network"], fields["author"], fields["created"], fields.get("ends"))
     return signer, UnsupportedTask(*header, unknown)
+
+
+def is_at_least_as_strict(policy: str | None, other: str | None) -> bool:
+    """Return True if an update policy protects everything that `other` does. None, for a card without a policy, equals only itself."""
+    if policy is None or other is None:
+        return policy == other
+    return UPDATE_POLICIES.index(policy) >= UPDATE_POLICIES.index(other)
 
 
 def settings_of(task: Task) -> dict[str, Any]:

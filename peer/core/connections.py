@@ -22,7 +22,7 @@ from protocol.revocations import REVOCATION
 from protocol.secagg.fixed_cohort_sessions import STEPS
 from protocol.secagg.groups import GROUPS
 from protocol.secagg.session import SUMS
-from protocol.tasks import TASK
+from protocol.tasks import PER_SITE, TASK
 
 from . import events as ev
 from .audit_witnesses import AuditWitnesses
@@ -228,5 +228,5 @@ class ConnectionManager:
     def _build_hello(self) -> Hello:
         capabilities = (LATER_CARDS, INVITER) if self._membership.identity.may_invite else (LATER_CARDS,)
         revocations, tasks = self._membership.revocations.digest(), self._table.digest()
-        advertised = (*capabilities, WITNESS, SUMS, GROUPS, PLANS, STEPS, *self.extension_capabilities)
+        advertised = (*capabilities, WITNESS, SUMS, GROUPS, PLANS, STEPS, PER_SITE, *self.extension_capabilities)
         return Hello(versions=(VERSION,), agent=self._agent, capabilities=advertised, revocations=revocations, tasks=tasks)

@@ -50,7 +50,8 @@ class Terms:
     quorum: int
     floor: int
     min_rows: int
-    is_immediate: bool = False
+    updates: str = "batched"
+    """The update policy: "batched", "per-site" or "immediate"."""
     expected: tuple[bytes, ...] = ()
     start_by: float = 0.0
     noun: str = "task"
@@ -59,6 +60,11 @@ class Terms:
     is_exempt: bool = False
     sums_subsets: bool = False
     """True if the scope also sums over subsets of its members. The inputs must then be all fresh or all waived (SPEC 10.2.6)."""
+
+    @property
+    def is_batched(self) -> bool:
+        """True if the scope hides each device's totals. Accepting any other policy approves a waiver."""
+        return self.updates == "batched"
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +215,7 @@ class ReleasePlanner:
         set to all participants, because revealing one input later could expose the rest of its cluster.
         """
         graph, members = self._graph, tuple(self._inputs)
-        if self._terms.is_immediate:
+        if not self._terms.is_batched:
             return None
         for key in self._offers[members[0]].unchanged or ():
             if (version := graph.versions.get(key)) is None or (version.scope, version.members) != (self._terms.scope, members):
@@ -320,7 +326,7 @@ class ReleasePlanner:
         those that expose less data.
         """
         roles = list(plan.roles.values())
-        delays_updates = self._terms.is_immediate and plan.version is not None
+        delays_updates = not self._terms.is_batched and plan.version is not None
         missing = [len(needed) for needed in self._find_missing(plan)]
         return *missing, delays_updates, len(plan.waivers), roles.count("correction"), "new" in roles
 

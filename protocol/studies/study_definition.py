@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ..messages import DIGEST
-from ..wire import Bool, Bytes, Float, Many, Nested, OutOfBounds, Structure, Text, UInt, optional, wire
+from ..wire import Bool, Bytes, Choice, Float, Many, Nested, OutOfBounds, Structure, Text, UInt, optional, wire
 from .queries import MAX_COLUMNS, MAX_COMPARISONS, NAME, Comparison, Query, StudyColumn
 
 STUDY: Final = "study"
@@ -40,12 +40,20 @@ class StudyCard(Structure):
     has_exact_times: bool = wire(Bool())
     epsilon: float | None = optional(Float(0.1, 100.0))
     person: str | None = optional(NAME)
+    updates: str | None = optional(Choice(("immediate", "per-site")))
 
     def validate(self) -> None:
+        if self.epsilon and self.updates:
+            raise OutOfBounds("a study with an epsilon has no update policy")
         if len({self.person, *(column.name for column in self.columns)}) <= len(self.columns):
             raise OutOfBounds("a column is named twice")
         if self.has_exact_times if self.epsilon else self.person:
             raise OutOfBounds("exact times exclude epsilon, and a privacy unit requires it")
+
+    @property
+    def update_policy(self) -> str:
+        """The update policy. "batched" is written by omitting `updates`, so that release 0.3.0 can read such a card."""
+        return self.updates or "batched"
 
     @property
     def quorum(self) -> int:

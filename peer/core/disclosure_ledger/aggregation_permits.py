@@ -256,7 +256,7 @@ class LedgerCoordinator(StatementGossip):
         self._expire_approvals(dataset)
         self._resolve_interrupted(dataset, now)
         is_approved = bool(record.waivers) or any(scope.waiver_since is not None for scope in record.scopes.values())
-        is_approved |= any(state.terms.is_immediate and (state.status == "ready" or state.record.number > 0) for state in states)
+        is_approved |= any(not state.terms.is_batched and (state.status == "ready" or state.record.number > 0) for state in states)
         requests = (request for offers in self.offers.values() for request in owner_approvals.list_requests(me, offers, self.graph))
         is_eager = any(state.record.is_eager and state.is_compared for state in states)
         is_needed = is_approved and (is_eager or any(own in self.graph.resolve_all(request.activate) for request in requests))

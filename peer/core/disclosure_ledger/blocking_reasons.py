@@ -162,7 +162,7 @@ class LedgerReporter:
         ready = graph.resolve_all(peer + terms.scope for peer, offer in self._ledger.offers[terms.scope].items() if offer.status == "ready")
         if not terms.sums_subsets:
             return f", or {terms.min_rows} new training rows on each of {terms.quorum} protected devices"
-        return "" if terms.is_immediate or ready & graph.begun else f", or {terms.min_rows} new training rows on every device"
+        return "" if not terms.is_batched or ready & graph.begun else f", or {terms.min_rows} new training rows on every device"
 
     def _explain_absence(self, peers: tuple[PeerId, ...], names: str) -> tuple[str, str | None]:
         later = "after 30 days of absence, the other owners can agree to go on without a device"

@@ -119,6 +119,7 @@ class ScopeState:
         inexact = {release.version.id for release in altered if release.version is not None}
         unchanged, copies, correctable = ([v for v in report[key] if v not in inexact] for key in ("unchanged", "copies", "correctable"))
         unchanged += sorted(v.id for v in graph.get_versions(self._me + self.dataset.id) if self._may_adopt(v))
+        is_approved = record.waiver_since is not None or record.correctable_view == self.view
         return Offer(
             *head,
             is_current=self.is_current or None,
@@ -126,7 +127,7 @@ class ScopeState:
             unchanged=tuple(unchanged[:MAX_LISTED]) or None,
             copies=tuple(copies) or None,
             correctable=tuple(correctable) or None,
-            may_correct=self.terms.is_immediate or record.waiver_since is not None or record.correctable_view == self.view or None,
+            may_correct=self.terms.updates == "immediate" or is_approved or None,
             request=self.request,
         )
 
@@ -150,7 +151,7 @@ class ScopeState:
 
         Return the time at which to call again, or infinity if no change is pending.
         """
-        wanted, is_urgent = self.decision.request, self.terms.is_immediate and self.decision.cause == "waiving"
+        wanted, is_urgent = self.decision.request, not self.terms.is_batched and self.decision.cause == "waiving"
         if self.decision.cause == "loading":
             wanted = replace(self.request, activate=()) if self.request is not None and self.request.activate else self.request
         elif wanted not in (None, self.request) and now < self.decided_at + SETTLE_S and not is_urgent:

@@ -14,6 +14,7 @@ from .membership import INVITER
 from .partial_view import View
 
 OLDER_MEMBERS: Final = "older-members"
+MEMBER_CAPABILITIES: Final = "member-capabilities"
 
 
 class MemberVersions:
@@ -23,6 +24,8 @@ class MemberVersions:
         self._links, self._view = links, view
         self._older: dict[str, bytes | None] = dict(saved.values.get(OLDER_MEMBERS, {}))
         """The most private mode, b"open" or b"sums", that each older member supports."""
+        self._capabilities: dict[str, bytes] = dict(saved.values.get(MEMBER_CAPABILITIES, {}))
+        """The capabilities that each member last advertised, one per line."""
         self._changes = links.changes
 
     def update(self) -> list[Action]:
@@ -34,7 +37,13 @@ class MemberVersions:
         modes = {peer: None if NOTICES in words else b"sums" if SUMS in words else b"open" for peer, words in newest.items()}
         changed = {peer: mode for peer, mode in modes.items() if self._older.get(peer) != mode}
         self._older |= changed
-        return [Persist(tuple(StoreValue(OLDER_MEMBERS, peer, mode) for peer, mode in changed.items()))] if changed else []
+        records = [StoreValue(OLDER_MEMBERS, peer, mode) for peer, mode in changed.items()]
+        for peer, words in newest.items():
+            encoded = "\n".join(words).encode()
+            if self._capabilities.get(peer) != encoded:
+                self._capabilities[peer] = encoded
+                records.append(StoreValue(MEMBER_CAPABILITIES, peer, encoded))
+        return [Persist(tuple(records))] if records else []
 
     def describe(self) -> list[dict[str, Any]]:
         """Describe the other members as JSON values. `is_capable` means that a member supports secure aggregation."""
@@ -45,6 +54,7 @@ class MemberVersions:
                 "is_online": any(not self._links.is_guest(link) for link in self._links.get_established(peer)),
                 "is_capable": self._older.get(peer.hex()) != b"open",
                 "is_current": self._older.get(peer.hex()) is None,
+                "capabilities": self._capabilities.get(peer.hex(), b"").decode().splitlines(),
                 "may_invite": any(link.hello and INVITER in link.hello.capabilities for link in self._links.get_established(peer)),
             }
             for peer in sorted(self._view.neighbours, key=self._view.name)

@@ -47,7 +47,7 @@ class LedgerTasks:
             task.quorum,
             floor,
             task.thresholds.min_rows,
-            is_immediate=task.updates == "immediate",
+            updates=task.updates or "batched",
             expected=expected,
             start_by=task.start_deadline if expected else 0.0,
             group=part.group,

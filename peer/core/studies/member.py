@@ -38,7 +38,8 @@ class Member:
         """The discovery question for which the file was last read."""
         self._reads = 0
         self._view: str | None = None
-        self._terms = Terms(log.id, log.card.name, log.card.quorum, log.card.quorum, DEFAULT_MIN_ROWS, noun="study")
+        card = log.card
+        self._terms = Terms(log.id, card.name, card.quorum, card.quorum, DEFAULT_MIN_ROWS, updates=card.update_policy, noun="study")
 
     @property
     def ledger(self) -> LedgerCoordinator:

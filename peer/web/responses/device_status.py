@@ -77,6 +77,7 @@ class Member(ResponseModel, frozen=True):
     is_capable: bool
     may_invite: bool
     is_current: bool
+    capabilities: list[str]
     version: str | UnsetType | None = UNSET
     platform: str | UnsetType | None = UNSET
     python: str | UnsetType | None = UNSET
