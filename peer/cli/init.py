@@ -13,7 +13,7 @@ import click
 from .datasets.commands import format_profile
 from .datasets.options import extend_map_suggestion, resolve_storable_source, select_sheet, sheet_option
 from .datasets.profile_cache import cache_profile, load_profile
-from .output import get_output
+from .output import CommandOutput, get_output
 from .root_command import Command
 
 if TYPE_CHECKING:
@@ -27,8 +27,13 @@ if TYPE_CHECKING:
 @click.option("--target", metavar="COLUMN", help="Column to predict.")
 @sheet_option
 @click.option("--name", help="Name shown to other devices (default: the host name).")
+@click.option(
+    "--updates",
+    type=click.Choice(["batched", "per-site", "immediate"]),
+    help="Update policy of new tasks and studies: per-site for an organisation's records, batched for a person's or a household's.",
+)
 @click.option("--force", is_flag=True, help="Create a new network even if this device belongs to one. The old identity is backed up.")
-def init(source: str | None, sheet: str | None, target: str | None, name: str | None, force: bool) -> None:
+def init(source: str | None, sheet: str | None, target: str | None, name: str | None, updates: str | None, force: bool) -> None:
     """Set up this device as a peer.
 
     This shares nothing. Running it again changes only the options that you pass.
@@ -36,12 +41,17 @@ def init(source: str | None, sheet: str | None, target: str | None, name: str | 
     from protocol.identity import format_short_id
 
     from ..home.config import Home, save_config
+    from ..home.default_updates import ENVIRONMENT_VARIABLE, with_default_updates
 
     out = get_output()
     home, source = Home(out.home), select_sheet(out, source, sheet)
     before, config = prepare_config(home, source, target, name)
     # Read the file first, so that nothing is created if it is unusable.
     profile = load_profile(out, config.rows.source, target) if source is not None and config.rows.source is not None else None
+    if updates is None and before is None and out.is_terminal and not os.environ.get(ENVIRONMENT_VARIABLE):
+        updates = _ask_for_update_policy(out)
+    if updates is not None:
+        config = with_default_updates(config, updates)
     identity, is_new = _ensure_identity(home, force)
     config, task_messages, remedy = _update_task_sources(home, before, config)
     if config != before:
@@ -54,6 +64,8 @@ def init(source: str | None, sheet: str | None, target: str | None, name: str | 
     ]
     if is_new:
         lines.append("It is the only member of its network until it invites another device or joins another network.")
+    if updates is not None:
+        lines.append(f"New tasks and studies use --updates {updates}. To change that: chinwag init --updates POLICY")
     if profile is not None:
         lines += format_profile(out, profile)
     result: dict[str, Any] = {
@@ -68,6 +80,18 @@ def init(source: str | None, sheet: str | None, target: str | None, name: str | 
         remedy or ("chinwag status" if home.control.exists() else "chinwag start"),
         "then, in another terminal: chinwag invite, or chinwag join LINK" if is_new else "",
     )
+
+
+def _ask_for_update_policy(out: CommandOutput) -> str:
+    """Ask whose data the device holds, and return the update policy that suits the answer."""
+    from ..home.default_updates import CHOICES, QUESTION
+
+    out.print_info(out.strong(QUESTION))
+    for number, choice in enumerate(CHOICES, start=1):
+        out.print_info(f"  {number}  {choice.label}", f"     {choice.consequence}")
+    # The default is the stricter policy, so that pressing Enter gives up no protection.
+    answer: int = click.prompt("Choose", type=click.IntRange(1, len(CHOICES)), default=len(CHOICES), err=True)
+    return CHOICES[answer - 1].updates
 
 
 def _update_task_sources(home: Home, before: Config | None, config: Config) -> tuple[Config, list[str], str | None]:

@@ -39,6 +39,8 @@ DEFAULT_PAGE_PORT: Final = 8787
 
 INIT: Final = "chinwag init"
 
+UpdatePolicy = Literal["batched", "per-site", "immediate"]
+
 
 class ConfigError(Exception):
     """The configuration or home folder is unusable. `sentence` states the problem, and `next` optionally suggests a fix."""
@@ -131,6 +133,9 @@ class PeerTable(toml.Table, frozen=True):
     tree_max_depth: Annotated[int, Meta(ge=1, description="refuse deeper boosted trees")] = 16
     default_privacy: Annotated[
         Literal["open", "sums"] | None, Meta(description="privacy mode of new tasks; CHINWAG_DEFAULT_PRIVACY and --privacy override it")
+    ] = None
+    default_updates: Annotated[
+        UpdatePolicy | None, Meta(description="update policy of new tasks and studies; CHINWAG_DEFAULT_UPDATES and --updates override it")
     ] = None
 
     def __post_init__(self) -> None:

@@ -22,6 +22,7 @@ from ..noise_forecast import NoiseForecast, forecast_noise
 from ..requests import Acceptance, RequestModel
 from ..responses import Number, ResponseModel
 from ..routing import json_route, parse_query, read_json_body, resolve_task
+from . import default_updates
 from .boosting_privacy_limits import enforce_tree_limits
 
 if TYPE_CHECKING:
@@ -307,6 +308,7 @@ def routes(daemon: Daemon) -> list[Route]:
         json_route("POST", "/data/target", set_target, Understood, takes=Aim, command="chinwag init --target"),
         json_route("POST", "/data/layout", set_layout, Understood, takes=TableLayout, command="chinwag init --header"),
         *_create_preview_routes(daemon),
+        *default_updates.routes(daemon),
     ]
 
 

@@ -68,6 +68,8 @@ async def tour_study_routes(folder):
     sources, study = [write_site(folder, k) for k in range(3)], "/studies/ages"
     async with run_network(folder, "analyst", "clinic", "reviewer") as daemons:
         analyst, _, reviewer = daemons
+        assert (await get(reviewer, "/default-updates"))["updates"] is None
+        assert (await post(reviewer, "/default-updates", {"updates": "batched"}))["updates"] == "batched"
 
         async def approve_and_wait(question):
             path = f"{study}/questions/{question['number']}"

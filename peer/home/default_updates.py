@@ -1,0 +1,60 @@
+"""The update policy that this device proposes for new tasks and studies.
+
+The owner chooses it once, by saying whose data the device holds. The terminal and the web page ask the same question.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Final, NamedTuple, get_args
+
+import msgspec
+
+from .config import Config, ConfigError, Home, UpdatePolicy, load_config
+
+ENVIRONMENT_VARIABLE: Final = "CHINWAG_DEFAULT_UPDATES"
+
+POLICIES: Final[tuple[str, ...]] = get_args(UpdatePolicy)
+
+QUESTION: Final = "Whose data does this device hold?"
+
+
+class PolicyChoice(NamedTuple):
+    """One answer to the first-run question, with the policy that it selects and the consequence for the owner."""
+
+    updates: str
+    label: str
+    consequence: str
+
+
+CHOICES: Final = (
+    PolicyChoice(
+        "per-site",
+        "An organisation's records about many people or things",
+        "Other members can work out this site's totals, but not a single edit. Nothing waits for another owner's approval.",
+    ),
+    PolicyChoice(
+        "batched",
+        "One person's or one household's data",
+        "Other members see only totals over several devices. Changes can wait for new rows or approvals on other devices.",
+    ),
+)
+
+
+def load_default_updates(home: Home) -> str | None:
+    """Return the default update policy, or None if the owner has not chosen one. Callers then use "batched".
+
+    The environment overrides `config.toml`. Raises ConfigError.
+    """
+    policy = os.environ.get(ENVIRONMENT_VARIABLE)
+    if not policy:
+        return load_config(home).peer.default_updates
+    if policy not in POLICIES:
+        raise ConfigError(f"{ENVIRONMENT_VARIABLE} is {policy!r}.", "set it to batched, per-site or immediate, or unset it")
+    return policy
+
+
+def with_default_updates(config: Config, policy: str) -> Config:
+    """Return a copy of the configuration with another default update policy."""
+    peer = msgspec.structs.replace(config.peer, default_updates=policy)
+    return msgspec.structs.replace(config, peer=peer)

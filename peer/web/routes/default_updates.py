@@ -1,0 +1,71 @@
+"""REST endpoints that read and set the default update policy, which the page asks for at its first run."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from starlette.requests import Request
+
+from ...api_client import ControlError, Exit
+from ...home.config import ConfigError, UpdatePolicy, load_config, save_config
+from ...home.default_updates import CHOICES, ENVIRONMENT_VARIABLE, QUESTION, load_default_updates, with_default_updates
+from ..requests import RequestModel
+from ..responses import ResponseModel
+from ..routing import ApiRoute, json_route, read_json_body
+
+if TYPE_CHECKING:
+    from ...daemon.process_lifecycle import Daemon
+
+
+class DefaultUpdatesChange(RequestModel, frozen=True):
+    """A request to set the update policy of new tasks and studies."""
+
+    updates: UpdatePolicy
+
+
+class UpdatesChoice(ResponseModel, frozen=True):
+    """One answer to the question about whose data the device holds."""
+
+    updates: str
+    label: str
+    consequence: str
+
+
+class DefaultUpdates(ResponseModel, frozen=True):
+    """The update policy of new tasks and studies. `updates` is null until the owner has answered `question` with one of `choices`."""
+
+    updates: str | None
+    question: str
+    choices: list[UpdatesChoice]
+
+
+def read_default_updates(daemon: Daemon) -> str | None:
+    """Return the default update policy, or None if there is none. Raises ControlError if the setting is invalid."""
+    try:
+        return load_default_updates(daemon.home)
+    except ConfigError as error:
+        raise ControlError(error.sentence, error.next, Exit.USAGE) from None
+
+
+def routes(daemon: Daemon) -> list[ApiRoute]:
+    async def get_default(request: Request) -> Mapping[str, Any]:
+        """Return the update policy of new tasks and studies, with the question that chooses it."""
+        choices = [choice._asdict() for choice in CHOICES]
+        return {"updates": read_default_updates(daemon), "question": QUESTION, "choices": choices}
+
+    async def set_default(request: Request) -> Mapping[str, Any]:
+        """Set the update policy of new tasks and studies."""
+        params = await read_json_body(request, DefaultUpdatesChange)
+        current = read_default_updates(daemon)
+        if os.environ.get(ENVIRONMENT_VARIABLE) and current != params.updates:
+            raise ControlError(f"{ENVIRONMENT_VARIABLE} sets the policy to {current}.", "unset it, then restart Chinwag", Exit.REFUSED)
+        save_config(daemon.home, with_default_updates(load_config(daemon.home), params.updates))
+        return await get_default(request)
+
+    command = "chinwag init --updates"
+    return [
+        json_route("GET", "/default-updates", get_default, DefaultUpdates, command=command),
+        json_route("POST", "/default-updates", set_default, DefaultUpdates, takes=DefaultUpdatesChange, command=command),
+    ]
