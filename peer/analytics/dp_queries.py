@@ -69,27 +69,48 @@ class Allowance:
 
         `cells` holds each local row's group index. Without `values`, rows are counted.
         """
-        encoded = encode_rows(np.ones((len(frame), 1)) if values is None else values, count_person_rows(frame))
-        sums = np.zeros((size + 1, encoded.shape[1]), np.int64)
-        np.add.at(sums, cells, encoded)
-        return (yield from self.release(sums[:size]))
+        if values is None:
+            values = np.ones((len(frame), 1))
+        return (yield from self.release(sum_contributions(values, cells, size, list_persons(frame))))
 
 
-def count_person_rows(frame: Frame) -> Ints:
-    """Return, for each row, the number of rows of the same person. Rows without an identifier count as one person."""
+def list_persons(frame: Frame) -> Ints | None:
+    """Return the index of each row's person, or None if the privacy unit is the row. Rows without an identifier are one person."""
     if PERSON not in frame.values:
-        return np.ones(len(frame), np.int64)
-    _, person, counts = np.unique(frame.values[PERSON], return_inverse=True, return_counts=True)
-    return counts[person]
+        return None
+    return np.asarray(np.unique(frame.values[PERSON], return_inverse=True)[1], np.int64)
 
 
-def encode_rows(values: Floats, person_rows: Ints) -> Ints:
-    """Clip rows and convert them to fixed point, bounding each person's total contribution to unit norm for differential privacy.
+def sum_contributions(values: Floats, cells: Ints, size: int, persons: Ints | None) -> Ints:
+    """Sum the rows of each cell in fixed point, so that one row or person changes the result by a norm of less than `UNIT`.
 
-    `person_rows` gives, for each row, the number of rows that belong to the same person.
+    Parameters
+    ----------
+    values : ndarray of shape (n_rows, n_values)
+        Each row's contribution, which is clipped to unit norm.
+    cells : ndarray of shape (n_rows,)
+        Each row's cell, or -1 to leave the row out.
+    size : int
+        The number of cells.
+    persons : ndarray of shape (n_rows,) or None
+        Each row's person. The rows of one person share a total weight of 1.
     """
-    clipped = clip_rows(values)
-    return np.asarray(np.sign(clipped) * (np.abs(clipped) // person_rows[:, None]))
+    if persons is None:
+        encoded = clip_rows(values)
+    else:
+        # Truncating each weighted row would lose up to one unit per row, which biases the sums of people with many rows.
+        # A person's rows are therefore added in floating point and truncated once per cell. The norms of these parts add up to at most 1.
+        finite = np.where(np.abs(values) < 1e150, values, 0.0)
+        norms = np.maximum(np.linalg.norm(finite, axis=1), 1.0)
+        weighted = finite / (norms * np.bincount(persons)[persons])[:, None]
+        keys, part_of_row = np.unique(persons * (size + 1) + cells + 1, return_inverse=True)
+        parts = np.zeros((len(keys), values.shape[1]))
+        np.add.at(parts, part_of_row, weighted)
+        encoded = clip_rows(parts)
+        cells = keys % (size + 1) - 1
+    sums = np.zeros((size + 1, encoded.shape[1]), np.int64)
+    np.add.at(sums, cells, encoded)
+    return sums[:size]
 
 
 def get_bounds(frame: Frame, variable: Variable) -> tuple[float, float]:

@@ -11,8 +11,9 @@ import numpy as np
 from protocol.studies.queries import Query
 
 from ..learning.secagg.multi_step_algorithm import Algorithm
+from ..privacy.mechanism import clip_rows
 from .design_matrix import Factor, evaluate_columns, expand_terms
-from .dp_queries import Allowance, count_person_rows, encode_rows, get_bounds
+from .dp_queries import Allowance, get_bounds, list_persons
 from .local_table import Floats, Frame, Ints
 from .query_results import Answer
 from .regression import unstandardize
@@ -36,15 +37,17 @@ def fit_logistic(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[
     low, high = np.array([_bound_product(frame, factors) for factors in columns.values()]).reshape(-1, 2).T
     centre, half, size = (low + high) / 2, (high - low) / 2, len(columns) + 1
     X = np.clip((evaluate_columns(frame, list(columns.values())) - centre) / half, -1.0, 1.0)
-    Z, person_rows = np.column_stack([np.ones(len(y)), X]) / math.sqrt(size), count_person_rows(frame)
+    Z = np.column_stack([np.ones(len(y)), X]) / math.sqrt(size)
+    persons = list_persons(frame)
     part, beta = allowance.split(2 * NEWTON_STEPS), np.zeros(size)
     floor = part.deviation * math.sqrt(size) / 4  # This is about the spectral norm of the noise in the information matrix.
     for _ in range(NEWTON_STEPS):
         mu = (1 + np.tanh(Z @ beta / 2)) / 2
-        information = (yield from part.release(_sum_outer_products(Z, 4 * mu * (1 - mu), person_rows))) / 4
+        information = (yield from part.release(_sum_outer_products(Z, 4 * mu * (1 - mu), persons))) / 4
         values, vectors = np.linalg.eigh((information + information.T) / 2)
         inverse = vectors / np.maximum(values, floor) @ vectors.T
-        beta = beta + inverse @ (yield from part.release(encode_rows((y - mu)[:, None] * Z, person_rows).sum(axis=0)))
+        (score,) = yield from part.sum_cells(frame, np.zeros(len(y), np.int64), 1, (y - mu)[:, None] * Z)
+        beta = beta + inverse @ score
     beta, covariance = unstandardize(beta / math.sqrt(size), (inverse + part.deviation**2 * inverse @ inverse) / size, centre, half)
     method = "Noisy logistic regression with 95% intervals that include the noise"
     answer = tabulate_coefficients(method, ["Intercept", *columns], beta, covariance, "odds_ratio", has_tests=False)
@@ -58,10 +61,19 @@ def _bound_product(frame: Frame, factors: tuple[Factor, ...]) -> tuple[float, fl
     return min(corners), max(corners)
 
 
-def _sum_outer_products(Z: Floats, weights: Floats, person_rows: Ints) -> Ints:
+def _sum_outer_products(Z: Floats, weights: Floats, persons: Ints | None) -> Ints:
+    """Sum the weighted outer products of the rows in fixed point. Rows have a norm of at most 1, and weights are at most 1."""
     size = Z.shape[1]
-    total, block = np.zeros(size**2, np.int64), BLOCK_VALUES // size**2
-    for rows in (slice(start, start + block) for start in range(0, len(Z), block)):
-        products = np.einsum("n,ni,nj->nij", weights[rows], Z[rows], Z[rows])
-        total += encode_rows(products.reshape(-1, size**2), person_rows[rows]).sum(axis=0)
+    total = np.zeros(size**2, np.int64)
+    if persons is None:
+        block = BLOCK_VALUES // size**2
+        for start in range(0, len(Z), block):
+            rows = slice(start, start + block)
+            products = np.einsum("n,ni,nj->nij", weights[rows], Z[rows], Z[rows])
+            total += clip_rows(products.reshape(-1, size**2)).sum(axis=0)
+    elif len(persons):
+        ends = np.cumsum(np.bincount(persons))
+        for own in np.split(np.argsort(persons, kind="stable"), ends[:-1]):
+            mean = Z[own].T * weights[own] @ Z[own] / len(own)
+            total += clip_rows(mean.reshape(1, -1))[0]
     return total.reshape(size, size)
