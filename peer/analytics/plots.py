@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import textwrap
 from bisect import bisect_right
 from html import escape
 from itertools import cycle
@@ -18,8 +20,22 @@ MAX_LANES: Final = 40
 COLOURS: Final = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000", "#8c564b")
 MARKERS: Final = "●○×+■□▲△"
 
-WIDTH, LANE, CURVE_HEIGHT = 640, 22, 240
-"""Sizes in SVG pixels."""
+WIDTH: Final = 400
+FONT_SIZE: Final = 14
+"""Sizes in SVG units. On a phone that shows the image 343 pixels wide, the text is 12 pixels high."""
+
+ZOOM: Final = 1.2
+"""Pixels per SVG unit where there is room."""
+
+TOP: Final = 12
+MARGIN: Final = 28
+LINE: Final = 19
+LANE: Final = 38
+CURVE_LEFT: Final = 72
+CURVE_HEIGHT: Final = 220
+
+LINE_CHARS: Final = 48
+"""The number of characters that fit the width of the image."""
 
 TEXT_WIDTH, TEXT_HEIGHT = 48, 11
 """The size of a terminal plot in characters."""
@@ -33,11 +49,23 @@ def _has_lanes(plot: Plot) -> bool:
     return plot.kind in ("intervals", "counts")
 
 
+def _find_reference(plot: Plot) -> float | None:
+    """Return the value that the x axis must include and mark, if there is one."""
+    if plot.is_log:
+        return 1.0
+    if plot.reference is not None:
+        return plot.reference
+    if plot.kind == "bars" or plot.axis.startswith("mean "):
+        return None
+    return 0.0
+
+
 def _find_x_range(plot: Plot) -> tuple[float, float]:
     count = {"bars": 2, "intervals": 3}.get(plot.kind, 1)
     values = [value for series in plot.series for point in series.points for value in point[:count]]
-    if plot.kind != "bars" and not plot.axis.startswith("mean "):
-        values.append(0.0)
+    reference = _find_reference(plot)
+    if reference is not None:
+        values.append(reference)
     return min(values), max(values) if max(values) > min(values) else min(values) + max(abs(values[0]), 1.0)
 
 
@@ -45,46 +73,91 @@ def _find_top(plot: Plot) -> float:
     return max(max(point[-1] for series in plot.series for point in series.points), 1e-300)
 
 
-def _shorten(name: str) -> str:
-    return escape_unprintable(name if len(name) <= 28 else name[:27] + "…", is_one_line=True)
+def _shorten(name: str, limit: int = 28) -> str:
+    if len(name) > limit:
+        name = name[: max(limit - 1, 8)] + "…"
+    return escape_unprintable(name, is_one_line=True)
 
 
 def render_svg(plot: Plot) -> str:
     """Render a query result's plot as a standalone SVG image with a white background."""
-    has_lanes = _has_lanes(plot)
-    left = 24 + 7 * max(len(_shorten(series.name)) for series in plot.series) if has_lanes else 72
-    bottom = 16 + (LANE * len(plot.series) if has_lanes else CURVE_HEIGHT)
-    x = ChartScale(*_find_x_range(plot), left, WIDTH - 28)
-    marks = [_draw_text((left + WIDTH) / 2, bottom + 36, plot.axis)]
-    for tick in x.ticks(6):
-        marks.append(f'<path d="M{x(tick):.1f} 12V{bottom + 4}" stroke="{"#ddd" if tick else "#777"}"/>')
-        marks.append(_draw_text(x(tick), bottom + 18, f"{tick:g}"))
-    marks += _draw_lanes(plot, x) if has_lanes else _draw_curves(plot, x, ChartScale(0.0, _find_top(plot), bottom, 16))
-    legend = [] if has_lanes else [series.name for series in plot.series if series.name]
-    for index, name in enumerate(legend):
-        column, row = left + 190 * (index % 3), bottom + 54 + 18 * (index // 3)
-        marks.append(f'<path d="M{column} {row - 4}h16" stroke="{COLOURS[index]}" stroke-width="3"/>')
-        marks.append(_draw_text(column + 22, row, _shorten(name), "start"))
-    height = bottom + 48 + 18 * ((len(legend) + 2) // 3)
-    size = f'width="{WIDTH}" height="{height}"'
-    attributes = f'xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 {WIDTH} {height}" font-family="sans-serif" font-size="12"'
-    return f'<svg {attributes}><rect {size} fill="#fff"/>{"".join(marks)}</svg>'
+    if _has_lanes(plot):
+        bottom = TOP + LANE * len(plot.series)
+        x = ChartScale(*_find_x_range(plot), MARGIN, WIDTH - MARGIN, plot.is_log)
+        marks = _draw_x_axis(plot, x, bottom) + _draw_lanes(plot, x)
+        legend = []
+    else:
+        bottom = TOP + CURVE_HEIGHT
+        x = ChartScale(*_find_x_range(plot), CURVE_LEFT, WIDTH - MARGIN)
+        y = ChartScale(0.0, _find_top(plot), bottom, TOP)
+        marks = _draw_x_axis(plot, x, bottom) + _draw_curves(plot, x, y)
+        legend = [series.name for series in plot.series if series.name]
+    height = bottom + 2 * LINE + 4
+    for line in textwrap.wrap(escape_unprintable(plot.axis, is_one_line=True), LINE_CHARS):
+        marks.append(_draw_text((x.start + x.end) / 2, height, line))
+        height += LINE
+    for name, colour in zip(legend, cycle(COLOURS)):
+        marks.append(f'<path d="M{CURVE_LEFT} {height - 4}h16" stroke="{colour}" stroke-width="3"/>')
+        marks.append(_draw_text(CURVE_LEFT + 22, height, _shorten(name), "start"))
+        height += LINE
+    size = f'width="{round(WIDTH * ZOOM)}" height="{round(height * ZOOM)}" viewBox="0 0 {WIDTH} {height}"'
+    attributes = f'xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="{FONT_SIZE}"'
+    return f'<svg {attributes}><rect width="{WIDTH}" height="{height}" fill="#fff"/>{"".join(marks)}</svg>'
 
 
 def _draw_text(x: float, y: float, text: str, anchor: str = "middle") -> str:
     return f'<text x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}" fill="#333">{escape(text)}</text>'
 
 
-def _draw_lanes(plot: Plot, x: ChartScale) -> list[str]:
+def _draw_x_axis(plot: Plot, x: ChartScale, bottom: int) -> list[str]:
+    ticks = x.ticks()
+    if len(ticks) < 3:
+        ticks = ChartScale(x.low, x.high, x.start, x.end).ticks()
     marks = []
-    for index, series in enumerate(plot.series):
-        y, (value, *interval) = 16 + LANE * (index + 0.5), series.points[0]
-        low, high = interval or (0.0, value)
-        marks.append(_draw_text(x.start - 10, y + 4, _shorten(series.name), "end"))
-        marks.append(f'<path d="M{x(low):.1f} {y}H{x(high):.1f}" stroke="{COLOURS[0]}" stroke-width="{2 if interval else 14}"/>')
-        if interval:
-            marks.append(f'<circle cx="{x(value):.1f}" cy="{y}" r="4" fill="{COLOURS[0]}"/>')
+    labelled_to = -math.inf
+    for tick in ticks:
+        marks.append(f'<path d="M{x(tick):.1f} {TOP}V{bottom + 4}" stroke="#e4e4e4"/>')
+        label = f"{tick:g}"
+        half_width = len(label) * FONT_SIZE * 0.3
+        if x(tick) - half_width > labelled_to:
+            marks.append(_draw_text(x(tick), bottom + LINE, label))
+            labelled_to = x(tick) + half_width + 4
+    reference = _find_reference(plot)
+    if reference is not None:
+        marks.append(f'<path d="M{x(reference):.1f} {TOP}V{bottom + 4}" stroke="#999"/>')
     return marks
+
+
+def _draw_lanes(plot: Plot, x: ChartScale) -> list[str]:
+    """Draw one bar or interval per series. Its label is above it, which leaves the whole width of a phone to the axis."""
+    marks = []
+    colour = COLOURS[0]
+    for index, series in enumerate(plot.series):
+        baseline = TOP + LANE * index + FONT_SIZE
+        y = baseline + 12
+        value, *interval = series.points[0]
+        figures = _format_point(value, interval)
+        marks.append(_draw_text(8, baseline, _shorten(series.name, LINE_CHARS - len(figures)), "start"))
+        marks.append(_draw_text(WIDTH - 8, baseline, figures, "end"))
+        if not interval:
+            marks.append(f'<path d="M{x(0):.1f} {y}H{x(value):.1f}" stroke="{colour}" stroke-width="12"/>')
+        elif series.is_summary:
+            corners = f"M{x(interval[0]):.1f} {y}L{x(value):.1f} {y - 6}L{x(interval[1]):.1f} {y}L{x(value):.1f} {y + 6}z"
+            marks.append(f'<path d="{corners}" fill="{COLOURS[1]}" stroke="{COLOURS[1]}"/>')
+        else:
+            marks.append(f'<path d="M{x(interval[0]):.1f} {y}H{x(interval[1]):.1f}" stroke="{colour}" stroke-width="2"/>')
+            marks.append(f'<circle cx="{x(value):.1f}" cy="{y}" r="4" fill="{colour}"/>')
+    return marks
+
+
+def _format_point(value: float, interval: list[float]) -> str:
+    if not interval:
+        return format_cell(value)
+    digits = 3 if abs(value) < 1000 else 6
+    low, high = interval
+    if low == high:
+        return f"{value:.{digits}g}"
+    return f"{value:.{digits}g} [{low:.{digits}g}, {high:.{digits}g}]"
 
 
 def _draw_curves(plot: Plot, x: ChartScale, y: ChartScale) -> list[str]:
@@ -104,28 +177,29 @@ def _draw_curves(plot: Plot, x: ChartScale, y: ChartScale) -> list[str]:
 
 def render_text(plot: Plot) -> list[str]:
     """Draw a plot in at most 80 terminal columns."""
-    x = ChartScale(*_find_x_range(plot), 0, TEXT_WIDTH - 1)
+    x = ChartScale(*_find_x_range(plot), 0, TEXT_WIDTH - 1, plot.is_log)
     positions = [x.low + (x.high - x.low) * column / (TEXT_WIDTH - 1) for column in range(TEXT_WIDTH)]
     if _has_lanes(plot):
-        rows = [(_shorten(series.name), _write_lane(series, x)) for series in plot.series]
+        rows = [(_shorten(series.name), _write_lane(series, x, _find_reference(plot))) for series in plot.series]
     else:
         rows = _write_steps(plot, positions) if plot.kind == "steps" else _write_bars(plot, positions)
     margin, low = max(len(label) for label, _ in rows), format_cell(x.low)
-    below = [low + format_cell(x.high).rjust(TEXT_WIDTH - len(low)), plot.axis.center(TEXT_WIDTH)]
+    title = textwrap.wrap(plot.axis, TEXT_WIDTH)
+    below = [low + format_cell(x.high).rjust(TEXT_WIDTH - len(low)), *(line.center(TEXT_WIDTH) for line in title)]
     if plot.kind == "steps":
         below += [f"{marker} {_shorten(series.name)}" for series, marker in zip(plot.series, cycle(MARKERS)) if series.name]
     lines = [*(f"{label:>{margin}} │{marks}" for label, marks in rows), f"{'':{margin}} └{'─' * TEXT_WIDTH}"]
     return [line.rstrip() for line in (*lines, *(" " * (margin + 2) + text for text in below))]
 
 
-def _write_lane(series: Series, x: ChartScale) -> str:
+def _write_lane(series: Series, x: ChartScale, reference: float | None) -> str:
     value, *interval = (round(x(number)) for number in series.points[0])
     if not interval:
         return "█" * (value + 1)
     marks = ["─" if interval[0] <= column <= interval[1] else " " for column in range(TEXT_WIDTH)]
-    if x.low < 0 <= x.high:
-        marks[round(x(0))] = "┊"
-    marks[value] = "●"
+    if reference is not None and reference > x.low:
+        marks[round(x(reference))] = "┊"
+    marks[value] = "◆" if series.is_summary else "●"
     return "".join(marks)
 
 

@@ -21,32 +21,56 @@ class StudyError(ValueError):
     """A federated analytics request is invalid or cannot be answered. Later queries are unaffected."""
 
 
-class Series(msgspec.Struct):
-    """One series of a plot. Its points are (x, y) for steps, (left, right, height) for bars and (estimate, low, high) for intervals."""
+class Series(msgspec.Struct, omit_defaults=True):
+    """One series of a plot. Its points are (x, y) for steps, (left, right, height) for bars and (estimate, low, high) for intervals.
+
+    A forest plot draws a series with `is_summary` as a diamond.
+    """
 
     name: str
     points: list[list[float]]
+    is_summary: bool = False
 
 
-class Plot(msgspec.Struct):
-    """The data for plotting a query result as step curves, a histogram, confidence intervals or one horizontal bar per count."""
+class Plot(msgspec.Struct, omit_defaults=True):
+    """The data for plotting a query result as step curves, a histogram, confidence intervals or one horizontal bar per count.
+
+    For intervals, `reference` is the value that means no effect, and `is_log` selects a logarithmic axis.
+    """
 
     kind: Literal["steps", "bars", "intervals", "counts"]
     axis: str
     series: list[Series]
+    reference: float | None = None
+    is_log: bool = False
 
     def __post_init__(self) -> None:
         size = {"steps": 2, "counts": 1}.get(self.kind, 3)
         for series in self.series:
             series.points = [list(map(float, p)) for p in series.points if len(p) == size and all(abs(v) < 1e100 for v in p)]
         self.series = [series for series in self.series if series.points]
+        if self.is_log:
+            self.series = [series for series in self.series if min(series.points[0]) > 0]
+
+
+class Section(msgspec.Struct):
+    """A further table of an answer, such as the joint tests of a regression. Its first `keys` columns label the rows."""
+
+    title: str
+    columns: list[str]
+    keys: int
+    table: list[list[Cell]]
+
+    def __post_init__(self) -> None:
+        _check_shape(self.columns, self.keys, self.table)
 
 
 class Answer(msgspec.Struct):
     """The result table of a federated statistical query, with the method used, test statistics and an optional plot.
 
     The first `keys` columns label the rows. In the others, text such as "<5" marks a suppressed value and None an undefined one. `rows`
-    counts the rows that match the filter, and `missing` those among them that lack each variable.
+    counts the rows that match the filter, and `missing` those among them that lack each variable. `event` names the outcome that was
+    counted as the event, and `covariance` is the covariance matrix of a regression's coefficients.
     """
 
     method: str
@@ -61,10 +85,22 @@ class Answer(msgspec.Struct):
     rows: int | None = None
     missing: dict[str, Cell] = {}
     suppressed: int = 0
+    event: str | None = None
+    covariance: list[list[float | None]] | None = None
+    sections: list[Section] = []
 
     def __post_init__(self) -> None:
-        if not 0 <= self.keys < len(self.columns) or any(len(row) != len(self.columns) for row in self.table):
-            raise ValueError("the table does not match its columns")
+        _check_shape(self.columns, self.keys, self.table)
+
+    def name_event(self, event: str) -> None:
+        """Record the outcome that was counted as the event, such as "status = dead"."""
+        self.event = event
+        self.notes.append(f"The event is {event}.")
+
+
+def _check_shape(columns: Sequence[str], keys: int, table: Sequence[Sequence[Cell]]) -> None:
+    if not 0 <= keys < len(columns) or any(len(row) != len(columns) for row in table):
+        raise ValueError("the table does not match its columns")
 
 
 def build_answer(method: str, keys: Sequence[str], values: Sequence[str], rows: Iterable[Iterable[Any]], **statistics: Any) -> Answer:
@@ -76,6 +112,12 @@ def build_answer(method: str, keys: Sequence[str], values: Sequence[str], rows: 
     suppressed = sum(any(isinstance(cell, str) for cell in row[len(keys) :]) for row in table)
     cells = {name: _to_cell(value) for name, value in statistics.items()}
     return Answer(method, [*keys, *values], len(keys), table, statistics=cells, suppressed=suppressed)
+
+
+def build_section(title: str, keys: Sequence[str], values: Sequence[str], rows: Iterable[Iterable[Any]]) -> Section:
+    """Build a further table of an answer. The arguments are those of `build_answer`."""
+    table = [[_to_cell(value) for value in row] for row in rows]
+    return Section(title, [*keys, *values], len(keys), table)
 
 
 def _to_cell(value: Any) -> Cell:
