@@ -6,9 +6,13 @@ from typing import Final
 
 from protocol.studies.study_definition import StudyCard
 
+from ..core.tasks.consent_text import describe_update_policies
 from ..privacy.accounting import DELTA
 
-TRUST_WARNING: Final = "A determined analyst can work out individual rows by combining answers. Accept only if you trust this analyst."
+TRUST_WARNING: Final = (
+    "Every member sees the answers, and by combining them could work out individual rows. Accept only if you trust the analyst and the "
+    "members."
+)
 
 OPTIONAL_WARNING: Final = (
     "As an optional device, you waive differencing protection for this dataset in all studies and tasks, for good. By comparing answers "
@@ -19,7 +23,8 @@ OPTIONAL_WARNING: Final = (
 def list_disclosures(card: StudyCard, analyst: str) -> list[str]:
     """Return the consent text that tells a device owner what joining an analytics study reveals, with the main caveat last."""
     sentences = [
-        f"{analyst} may ask up to {card.questions:,} questions about these columns. Every member sees each question and its answer.",
+        f"{analyst} may ask up to {card.questions:,} questions about these columns and values computed from them. "
+        "Every member sees each question and its answer.",
         f"Only masked sums leave this device. They are added up over at least {card.quorum} devices.",
         "This device keeps a frozen copy of the rows. The file is read again when the analyst starts or refreshes the study.",
     ]
@@ -32,8 +37,20 @@ def list_disclosures(card: StudyCard, analyst: str) -> list[str]:
             f"unless {card.colluders + 1} or more devices collude.",
         ]
     sentences.append(f"Answers are exact. Cells and categories with fewer than {card.min_cell} rows over all devices are suppressed.")
-    sentences.append("If this device is absent for 30 days, the others may agree to go on without it, which exposes its statistics.")
+    sentences += _list_policy_disclosures(card)
     sentences.append("All members of the network see whether this device's rows are new or have changed, and which tasks share them.")
     if card.has_exact_times:
         sentences.append("Survival curves reveal each event time and the censoring between event times, for every group.")
     return [*sentences, TRUST_WARNING]
+
+
+def _list_policy_disclosures(card: StudyCard) -> list[str]:
+    if card.update_policy == "batched":
+        return ["If this device is absent for 30 days, the others may agree to go on without it, which exposes its statistics."]
+    sentences = [describe_update_policies(card.quorum)[card.update_policy], "Answers can name this site and give its own results."]
+    if card.quorum == 2:
+        sentences.append(
+            "With only two sites, the other site can work out this site's totals from every answer. Each site suppresses its own "
+            "small cells."
+        )
+    return sentences

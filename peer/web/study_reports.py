@@ -17,6 +17,7 @@ from ..analytics.display import format_statistics, format_table, list_footnotes
 from ..analytics.plots import is_drawable
 from ..analytics.query_results import OTHER, Answer
 from ..analytics.query_text import format_query
+from ..consent.short_forms import ShortForm, build_question_form, build_study_form
 from ..core.events import Seconds
 from ..core.studies.analyst import Wait
 from ..core.studies.coordinator import Studies
@@ -53,6 +54,10 @@ class StudyReporter:
     @property
     def disclosure(self) -> list[str]:
         return list_disclosures(self.log.card, self._context.view.name(self.log.analyst))
+
+    @property
+    def form(self) -> ShortForm:
+        return build_study_form(self.log.card, self._context.view.name(self.log.analyst), self.disclosure)
 
     def get_answer(self, number: int) -> Answer | None:
         """Return the stored result of the study's query with this sequence number, or None if it is missing or malformed."""
@@ -91,6 +96,8 @@ class StudyReporter:
             "is_reviewed": enrolment is not None and enrolment.is_reviewed,
             "columns": describe_columns(self.get_schema() if self.analyst and not record.is_closed else card.columns),
             "disclosure": self.disclosure,
+            "form": self.form.to_dict(),
+            "held_forms": [self._build_question_form(number).to_dict() for number in self._list_held()],
             "optional_warning": None if card.epsilon else OPTIONAL_WARNING,
             "devices": self._list_devices(),
             "asked": log.asked,
@@ -117,6 +124,9 @@ class StudyReporter:
 
     def _list_names(self, peers: Iterable[bytes]) -> list[str]:
         return sorted(self._context.view.name(PeerId(peer)) for peer in peers)
+
+    def _build_question_form(self, number: int) -> ShortForm:
+        return build_question_form(self.form, number, describe_answer(self.log.questions[number], None)["text"])
 
     def _list_held(self) -> list[int]:
         return [k for k in self.member.state.queue if k in self.log.unfinished and self.member.get_readiness(k) == "held"]

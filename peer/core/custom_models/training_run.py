@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from protocol.custom_models.task_definition import MAX_PARAMETERS, MAX_ROBUST_PARTNERS, OPTIMIZER_SLOTS, CustomTask
 
 from ...consent.grants import DenialReason
+from ...consent.short_forms import build_custom_form
 from ...formatting import format_bytes
 from ..tasks.summary import UnsupportedTaskOffer
 from .checkpoints import Checkpoint
@@ -54,6 +55,7 @@ class CustomRun(UnsupportedTaskOffer):
             "thresholds": {"min_rows": task.thresholds.min_rows, "min_peers": task.quorum},
             "privacy": task.privacy,
             "disclosure": disclosures,
+            "form": build_custom_form(task, [*disclosures, REMOVAL]).to_dict(),
             "leaves": " ".join(disclosures),
             "removal": REMOVAL,
             "stopping": f"You can stop at any time, and nothing more leaves this device. {REMOVAL}",

@@ -62,8 +62,8 @@ def list_disclosures(task: Task) -> list[str]:
     sentences = _list_secure_disclosures(task, summary) if task.has_private_sums else _list_open_disclosures(summary)
     if task.is_extensible and (task.is_classification or list_categories(task)):
         sentences.append(
-            "Participants may add their own classes and frequent categories to the card. All members see these names and who added "
-            "them, and your consent covers the extended card."
+            "Participants may add their own classes and frequent categories to the task. All members see these names and who added "
+            "them. You are not asked again when that happens."
         )
     for edit in DISCLOSURE_EDITORS:
         sentences = edit(task, sentences)
@@ -77,7 +77,7 @@ def describe_disclosure(task: Task) -> str:
 
 def _describe_category_counts(summary: dict[str, Any]) -> str:
     which = "each pair" if summary["texts"] == "pair" else "each"
-    return f"; among them how many of its rows have {which} of the card's categories" if summary["texts"] else ""
+    return f"; among them how many of its rows have {which} of the task's categories" if summary["texts"] else ""
 
 
 def _list_open_disclosures(summary: dict[str, Any]) -> list[str]:
@@ -105,16 +105,18 @@ def _list_noisy_disclosures(task: Task) -> list[str]:
 
 def _list_secure_disclosures(task: Task, summary: dict[str, Any]) -> list[str]:
     scored = f" and {summary['scores']:,} of how well the model does on held-out rows," if summary["scores"] else ""
-    groups = f", or of {min_group_size(task.colluders)} or more where many take part" if task.may_have_groups else ""
-    sentences = [f"{summary['sums']:,} sums over its rows,{scored} masked, so that others see only the total of all devices{groups}."]
+    sentences = [f"{summary['sums']:,} sums over its rows,{scored} masked, so that others see only the total of all devices."]
+    if task.may_have_groups:
+        size = min_group_size(task.colluders)
+        sentences.append(f"A large network is divided into groups of {size} or more devices. Participants see the total of each group.")
     if summary["weights"]:
         sentences.append("Every training step adds further sums over its rows, which are masked in the same way.")
-    sentences.append(
-        f"Not hidden: what only this device has, such as the only rows of a class{' or category' if summary['texts'] else ''}, "
-        f"and anything if {_spell_number(task.colluders + 1)} others work together."
-    )
+    rarity = "class or category" if summary["texts"] else "class"
+    sentences.append(f"A total does not hide what only this device has, such as the only rows of a {rarity}.")
+    colluders = _spell_number(task.colluders + 1)
+    sentences.append(f"If {colluders} other participants share what they know, they may be able to work out this device's own sums.")
     if task.thresholds.min_peers <= 3:
-        sentences.append("While only three devices take part, each of the others can compute the total of you and the third.")
+        sentences.append("With only three devices, a participant can subtract its own sums and get the total of the other two.")
     if task.updates is None:
         quorum = _spell_number(task.quorum)
         return [*sentences, f"New rows are added, and a departed device's rows are removed, when {quorum} devices have new data."]
@@ -126,7 +128,7 @@ def _list_secure_disclosures(task: Task, summary: dict[str, Any]) -> list[str]:
 
 
 def describe_update_policies(quorum: int | None) -> dict[str, str]:
-    """Return a user-facing explanation of the "batched" and "immediate" model update policies, including their privacy risks.
+    """Return a user-facing explanation of each model update policy, including its privacy risks.
 
     `quorum` is the number of devices that need new rows for a batched update, or None if all do.
     """
@@ -136,8 +138,14 @@ def describe_update_policies(quorum: int | None) -> dict[str, str]:
             f"Updates are batched: a join, edit or departure waits until {count} devices have new rows, or until the "
             "owners whom it would expose approve."
         ),
+        "per-site": (
+            "Updates are per site: members can work out this site's totals, including those of small groups within it, such as a rare "
+            "category. They cannot work out a single edit, because a change is shared only when enough rows are new or you "
+            "approve it. Taking part ends the protection of batched updates for these rows, for good. An immediate or open task on the "
+            "same rows would expose single edits."
+        ),
         "immediate": (
-            "Updates are immediate: every join, edit and departure enters the model at once. A member who compares two totals can "
+            "Updates are immediate: every join, edit and departure takes effect at once. A member who compares two totals can "
             "derive what one device added, changed or withdrew, down to a single row. Taking part gives up protection against this "
             "for these rows in every task."
         ),
@@ -161,7 +169,7 @@ def describe_removal(task: Task) -> str:
     when = f"as soon as {_spell_number(task.quorum)} of them have new data, or sooner if you let them compute this device's sums"
     if task.has_submodels:
         when = "as soon as all of them have new data, or sooner if every owner gives up protection against the comparison of totals"
-    if task.updates == "immediate":
+    if task.updates in ("immediate", "per-site"):
         when = "right away, which lets them compute this device's sums"
     return (
         f"The others' next model is made without its rows, {when}. If fewer than {_spell_number(task.thresholds.min_peers)} devices "

@@ -12,6 +12,7 @@ from protocol.tensors import BadManifest
 from protocol.wire import OutOfBounds, WireError
 
 from ... import __version__
+from ...consent.short_forms import build_task_form
 from ...learning.local_statistics import layout
 from ...learning.multi_model_tasks.consent_text import describe_structure
 from ..events import TaskId
@@ -151,6 +152,7 @@ def describe(task_id: bytes, task: Task) -> dict[str, Any]:
         "expected": [peer.hex() for peer in task.expected or ()],
         "leaves": " ".join(disclosure := list_disclosures(task)),
         "disclosure": disclosure,
+        "form": build_task_form(task, [*disclosure, describe_withdrawal(task)]).to_dict(),
         "removal": describe_removal(task),
         "waiver": WAIVER_SCOPE if task.uses_ledger else None,
         "leaving": disclosure_summary(task),

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from protocol.vertical import MAX_EVALUATION_ROWS, VerticalCard, count_blocks
 
+from ...consent.short_forms import build_scores_form, build_vertical_form
 from .stored_state import VerticalTask, scores_reveal_values
 
 WARNING: Final = (
@@ -82,6 +83,12 @@ def describe_task(
         state = "ready"
     else:
         state = "failed" if task.error else "waiting"
+    disclosures = list_disclosures(task, names[0])
+    form = build_vertical_form(card, task.position, names[0], task.table.join_on, [*disclosures, WARNING])
+    request_form = None
+    if "request" in task.report:
+        request = task.report["request"]
+        request_form = build_scores_form(form, request["rows"], request["examples"]).to_dict()
     return {
         "id": task.id.hex(),
         "name": card.name,
@@ -97,7 +104,9 @@ def describe_task(
         "parties": [{"name": name, "columns": list(party.columns)} for name, party in zip(names, card.parties, strict=True)],
         "estimated_s": seconds,
         "estimated_bytes": size,
-        "disclosures": list_disclosures(task, names[0]),
+        "form": form.to_dict(),
+        "request_form": request_form,
+        "disclosures": disclosures,
         "warning": WARNING,
         "reuse_warning": REUSE_WARNING,
         "disclose_values": task.terms.disclose_values,

@@ -46,7 +46,7 @@ def edit_tree_disclosures(task: Task, sentences: list[str]) -> list[str]:
         "These totals can reveal single rows. Many rows, and in a small table most, are at some point alone in a histogram cell. A "
         f"participant who knows a person's other columns can then read that person's {task.target.name}. The bins also locate outliers.",
         f"The trees have at least {settings.min_leaf:,} rows per leaf, {settings.bins} bins per column and depth {settings.depth}. Larger "
-        "leaves, fewer bins and less depth expose fewer rows, but only differential privacy (--epsilon) gives a guarantee.",
+        "leaves, fewer bins and less depth expose fewer rows, but only differential privacy gives a guarantee.",
         *sentences[1:],
     ]
 

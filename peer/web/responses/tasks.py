@@ -6,6 +6,7 @@ from typing import Literal
 
 from msgspec import UNSET, UnsetType
 
+from ...consent.short_forms import ShortForm
 from .base import Number, ResponseModel
 from .device_status import Outlet
 
@@ -139,6 +140,7 @@ class Task(ResponseModel, frozen=True, kw_only=True):
     leaves: str
     leaving: Leaving | None
     disclosure: list[str]
+    form: ShortForm | UnsetType = UNSET
     removal: str
     waiver: str | None
     model_title: str

@@ -6,6 +6,7 @@ from typing import Literal
 
 from msgspec import UNSET, UnsetType
 
+from ...consent.short_forms import ShortForm
 from .base import ResponseModel
 
 
@@ -60,7 +61,8 @@ class VerticalReport(ResponseModel, frozen=True):
 class VerticalTaskStatus(ResponseModel, frozen=True):
     """The definition and state of a vertical federated learning task.
 
-    The first of `parties` created the task and holds any labels. `progress` is the completed fraction of training.
+    The first of `parties` created the task and holds any labels. `progress` is the completed fraction of training. `form` is the consent
+    text of the task, and `request_form` that of a request for scores that waits for the owner.
     """
 
     id: str
@@ -77,6 +79,8 @@ class VerticalTaskStatus(ResponseModel, frozen=True):
     parties: list[DeviceColumns]
     estimated_s: int
     estimated_bytes: int
+    form: ShortForm
+    request_form: ShortForm | None
     disclosures: list[str]
     warning: str
     reuse_warning: str

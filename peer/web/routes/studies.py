@@ -22,6 +22,7 @@ from ...analytics.display import format_csv
 from ...analytics.plots import is_drawable, render_svg
 from ...analytics.query_results import Answer, StudyError
 from ...api_client import ControlError, Exit, match_tasks
+from ...consent.short_forms import build_study_form
 from ...core.events import ExtensionCommand, Seconds
 from ...core.studies.commands import find_repeat
 from ...core.studies.coordinator import Studies
@@ -117,7 +118,9 @@ class StudyApi:
         if not params.dry_run:
             await submit_command(self._daemon, ExtensionCommand(Studies.name, "create", {"card": signed}))
         fields = {"id": card_id(signed).hex(), "name": card.name, "about": card.about, "columns": describe_columns(card.columns)}
-        return fields | {"disclosure": list_disclosures(card, self._studies.context.view.name(identity.peer))}
+        analyst = self._studies.context.view.name(identity.peer)
+        disclosure = list_disclosures(card, analyst)
+        return fields | {"disclosure": disclosure, "form": build_study_form(card, analyst, disclosure).to_dict()}
 
     async def accept(self, request: Request) -> Mapping[str, Any]:
         """Contribute a dataset to a study, after checking that it has the study's columns."""

@@ -8,6 +8,7 @@ from msgspec import Meta, field
 
 from ...analytics.query_results import Answer
 from ...analytics.request_schemas import QuestionRequest, StudyOptions
+from ...consent.short_forms import ShortForm
 from ..requests import RequestModel
 from ..responses import ResponseModel
 
@@ -81,6 +82,7 @@ class StudyProposal(ResponseModel, frozen=True):
     about: str
     columns: list[StudyColumnSummary]
     disclosure: list[str]
+    form: ShortForm
 
 
 class StudyDevice(ResponseModel, frozen=True):
@@ -109,6 +111,7 @@ class StudySummary(StudyProposal, frozen=True):
     asked: int
     questions: int
     held: list[int]
+    held_forms: list[ShortForm]
     epsilon: float | None
     privacy_unit: str | None
     epsilon_spent: float | None

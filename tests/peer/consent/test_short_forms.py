@@ -1,0 +1,146 @@
+"""The short form of every kind of request is short, and its details are complete."""
+
+from dataclasses import replace
+
+import pytest
+
+from peer.analytics import consent_text as study_text
+from peer.cli.consent.short_form import format_columns, format_request
+from peer.cli.output import CommandOutput, GlobalOptions
+from peer.consent import short_forms
+from peer.core.custom_models import training_run
+from peer.core.disclosure_ledger.blocking_reasons import CORRECTION_EXPOSURE
+from peer.core.tasks import consent_text, summary
+from peer.core.vertical import task_summary
+from peer.core.vertical.stored_state import TableSettings, VerticalTask
+from protocol.custom_models.task_builder import draft_custom_task
+from protocol.custom_models.task_definition import SharedTensor
+from protocol.model_registry import KINDS
+from protocol.studies.queries import StudyColumn
+from protocol.studies.study_definition import StudyCard
+from protocol.task_drafts import draft_private_task, draft_task
+from protocol.tasks import LEDGER, UPDATE_POLICIES, Column, Target, Thresholds
+from protocol.vertical import JoinRule, VerticalCard, VerticalParty
+
+COLUMNS = ("age", "sex", "kappa", "lambda", "creatinine", "mgus")
+LONG_ABOUT = "We would like to find out " + "a lot more and " * 30 + "the end."
+
+
+def make_task(model="lda", updates=None, about="", names=COLUMNS):
+    kind = KINDS[model]
+    columns = tuple(Column(name, False, is_category=kind.has_texts or None) for name in names)
+    target = Target("death" if kind.has_target else "", ("no", "yes") if kind.does == "classifies" else ())
+    privacy = {"privacy": "sums", "updates": updates, "thresholds": Thresholds(1, 3), "needs": (LEDGER,)} if updates else {}
+    return draft_task(columns, target, model, name="mortality", about=about, **privacy)
+
+
+def describe_task(task):
+    disclosures = [*consent_text.list_disclosures(task), consent_text.describe_withdrawal(task)]
+    return summary.describe(bytes(32), task) | {"author_name": "north"}, disclosures
+
+
+def describe_custom(protocol, about):
+    fields = {"initial": bytes(32), "network": bytes(32), "author": bytes(32)}
+    task = draft_custom_task("x-rays", [SharedTensor("weights", "F32", (10,))], {"protocol": protocol, "about": about}, **fields)
+    disclosures = training_run.list_disclosures(task)
+    return {"form": short_forms.build_custom_form(task, disclosures).to_dict(), "author_name": "north"}, disclosures
+
+
+def make_study(about, **terms):
+    columns = tuple(StudyColumn(name, True, low=0.0, high=100.0) for name in COLUMNS)
+    card = StudyCard(bytes(32), bytes(32), bytes(16), "cohort", about, columns, 5, 500, 1, False)
+    card = replace(card, **terms)
+    disclosures = study_text.list_disclosures(card, "north")
+    return short_forms.build_study_form(card, "north", disclosures), disclosures
+
+
+def describe_vertical(position, about, key="form"):
+    parties = (VerticalParty(b"n" * 32, ("spend",), 1), VerticalParty(b"s" * 32, COLUMNS, 6))
+    card = VerticalCard(bytes(16), "churn", about, "lda", "churned", 1, False, JoinRule("text", 0), 1000, parties)
+    task = VerticalTask(card.encode(), position, TableSettings("customers.csv", "customer", columns=dict.fromkeys(COLUMNS, "number")))
+    task.report["request"] = {"digest": "", "rows": 40, "examples": ["c-001", "c-002", "c-003", "c-004", "c-005"]}
+    description = task_summary.describe_task(task, ["north", "south"], {})
+    return {"form": description[key]}, [*task_summary.list_disclosures(task, "north"), task_summary.WARNING]
+
+
+def list_requests(about):
+    """Return an example of each kind of request, as its description and the sentences that its details must contain."""
+    requests = {f"task, {updates}": describe_task(make_task("lda", updates, about)) for updates in UPDATE_POLICIES}
+    requests |= {f"trees, {updates}": describe_task(make_task("boosted-classifier", updates, about)) for updates in UPDATE_POLICIES}
+    for model in ("logistic", "k-means", "min-max-scaling", "categories"):
+        requests[f"open task, {model}"] = describe_task(make_task(model, about=about))
+    requests["private task"] = describe_task(draft_private_task(make_task(about=about), 3.0))
+    requests |= {f"custom model, {protocol}": describe_custom(protocol, about) for protocol in ("synchronous", "gossip")}
+
+    studies = {
+        "study, batched": {},
+        "study, per-site": {"updates": "per-site"},
+        "study, immediate": {"updates": "immediate"},
+        "private study": {"epsilon": 2.0},
+        "private study of persons": {"epsilon": 2.0, "person": "patient"},
+    }
+    for name, terms in studies.items():
+        form, disclosures = make_study(about, **terms)
+        requests[name] = {"form": form.to_dict()}, disclosures
+    form, disclosures = make_study(about)
+    question = short_forms.build_question_form(form, 3, about or "mean age by sex")
+    requests["question under review"] = {"form": question.to_dict()}, disclosures
+
+    requests["vertical task, lead"] = describe_vertical(0, about)
+    requests["vertical task, partner"] = describe_vertical(1, about)
+    requests["request for scores"] = describe_vertical(1, about, "request_form")
+    approval = {"kind": "correction", "exposes": CORRECTION_EXPOSURE, "devices": []}
+    requests["correction"] = {"form": short_forms.build_approval_form("mortality", approval).to_dict()}, [CORRECTION_EXPOSURE]
+    return requests
+
+
+REQUESTS = list_requests(LONG_ABOUT)
+
+
+def render(description):
+    return format_request(CommandOutput(GlobalOptions()), description, dataset="patients")
+
+
+@pytest.fixture(autouse=True)
+def small_terminal(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+
+
+@pytest.mark.parametrize("kind", REQUESTS)
+def test_form_is_within_the_word_limit(kind):
+    description, _ = REQUESTS[kind]
+    text = " ".join(" ".join(render(description)).split())
+    without_columns = text.replace(format_columns(description["form"]), "")
+    assert len(without_columns.split()) <= short_forms.MAX_WORDS
+
+
+@pytest.mark.parametrize("kind", REQUESTS)
+def test_details_state_every_disclosure(kind):
+    description, disclosures = REQUESTS[kind]
+    assert disclosures
+    assert set(disclosures) <= set(description["form"]["details"])
+
+
+def test_long_description_is_cut_and_kept_in_the_details():
+    form = REQUESTS["task, batched"][0]["form"]
+    assert form["about"].endswith("…")
+    assert LONG_ABOUT in form["details"][0]
+
+
+@pytest.mark.parametrize("updates", UPDATE_POLICIES)
+def test_wide_table_fits_a_small_terminal_and_shows_its_target(updates):
+    names = [f"measurement_{number}" for number in range(500)]
+    description, _ = describe_task(make_task("boosted-classifier", updates, LONG_ABOUT, names))
+    lines = render(description)
+    assert len(lines) <= 20  # The question and a few notes follow.
+    assert max(map(len, lines)) <= 80
+    assert "From patients: death (the target), measurement_0," in lines[3] + lines[4]
+    assert description["form"]["columns"] == names
+
+
+def test_every_model_that_shows_values_names_them_as_its_risk():
+    for model, kind in KINDS.items():
+        task = make_task(model, "batched" if kind.is_boosted else None)
+        description, _ = describe_task(task)
+        if description["leaving"]["shows"]:
+            assert "participant sees" in description["form"]["risk"]
