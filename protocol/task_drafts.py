@@ -12,6 +12,7 @@ from typing import Any
 
 from .model_registry import KINDS
 from .multi_model_tasks import SUBMODELS
+from .stored_statistics import STORED_STATISTICS
 from .tasks import ABILITIES, DERIVED_COLUMNS, DIFFERENTIAL_PRIVACY, LEDGER, MIN_VERSION, Column, Target, Task, Thresholds
 
 NO_TARGET = Target("", ())
@@ -28,6 +29,7 @@ def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
         DIFFERENTIAL_PRIVACY: fields.get("epsilon") is not None,
         MIN_VERSION: fields.get("min_version") is not None,
         SUBMODELS: any(fields.get(name) for name in ("clusters", "extra_targets", "optional_columns")),
+        STORED_STATISTICS: bool(fields.get("stores_statistics")),
     }
     return tuple(name for name in ABILITIES if is_required[name]) or None
 

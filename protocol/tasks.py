@@ -18,6 +18,7 @@ from .messages import DIGEST
 from .model_registry import KINDS, MODELS
 from .multi_model_tasks import MAX_CLUSTERS, MAX_TARGETS, SUBMODELS, check_submodels
 from .signed_envelopes import open_card
+from .stored_statistics import STORED_STATISTICS, check_stored_statistics
 from .task_fields import DATE_PARTS as DATE_PARTS
 from .task_fields import MAX_CATEGORY_BYTES as MAX_CATEGORY_BYTES
 from .task_fields import MAX_CLASSES as MAX_CLASSES
@@ -66,7 +67,7 @@ MAX_EXPECTED: Final = 64
 MIN_VERSION: Final = "min-version"
 """The capability to honour a task's `min_version`."""
 
-ABILITIES: Final[tuple[str, ...]] = (DERIVED_COLUMNS, LEDGER, DIFFERENTIAL_PRIVACY, MIN_VERSION, SUBMODELS)
+ABILITIES: Final[tuple[str, ...]] = (DERIVED_COLUMNS, LEDGER, DIFFERENTIAL_PRIVACY, MIN_VERSION, SUBMODELS, STORED_STATISTICS)
 """Optional capabilities that a task can require.
 
 A new field that changes the meaning of other fields must come with one, so that older peers do not participate.
@@ -176,6 +177,7 @@ class Task(Structure):
     extra_targets: tuple[Target, ...] | None = optional(Many(Nested(Target), MAX_TARGETS - 1, low=1))
     optional_columns: bool | None = optional(Bool())
     cluster: str | None = optional(Text(64))
+    stores_statistics: bool | None = optional(Bool())
 
     def validate(self) -> None:
         names = [c.name for c in self.columns] + [self.target.name]
@@ -213,6 +215,7 @@ class Task(Structure):
         if self.min_version is not None and not (parse_version(self.min_version) and MIN_VERSION in (self.needs or ())):
             raise OutOfBounds(f"a minimum version has three numbers, such as 1.2.3, and requires {MIN_VERSION}")
         check_submodels(self)
+        check_stored_statistics(self)
 
     def _check_epsilon(self) -> None:
         if self.epsilon is None:

@@ -1,4 +1,4 @@
-"""Churn models that determine when each peer is offline: a synthetic day of phone usage, or a trace from a CSV file.
+"""Churn models that determine when each peer is offline: a day of phone usage, independent sessions, shifts, or a trace from a CSV file.
 
 Phones participate while they charge on Wi-Fi, mostly at night. In the synthetic model, the probability of being online follows a daily
 cosine, each phone is shifted by up to three time zones, and session lengths are exponentially distributed. This reproduces the shape,
@@ -8,6 +8,7 @@ but not the figures, of the measurements by Hegedűs, Danner and Jelasity (JPDC 
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +32,11 @@ MAX_ZONE_OFFSET_DAYS: Final = 0.125
 STEPS_PER_SESSION: Final = 10
 """The number of simulation steps per mean session. A finer resolution has no measurable effect."""
 
+SESSION_SPREAD: Final = 1.0
+"""The standard deviation of the log duration of a session. Nine sessions in ten last between a fifth and five times the median."""
+
+WARM_UP_SESSIONS: Final = 50
+"""The number of median sessions simulated before the run, so that peers start at independent points of their cycles."""
 
 COLUMNS: Final = ("peer", "on_s", "off_s")
 """The columns of a trace: a zero-based peer index and an online interval in seconds. An empty `off_s` leaves the peer online."""
@@ -51,9 +57,13 @@ def compute_absences(churn: Churn, count: int, seconds: float, folder: str, rng:
             return []
         case "phones":
             return [absence for k in range(count) for absence in _simulate_phone(k, churn, end, end < seconds, rng)]
+        case "sessions":
+            return _invert_intervals({k: _draw_sessions(churn, end, rng) for k in range(count)}, end, end < seconds)
+        case "shifts":
+            return _invert_intervals({k: _list_shifts(churn, k / count, end) for k in range(count)}, end, end < seconds)
     if churn.trace is None:
         raise ChurnTraceError("[churn] kind = 'trace' requires the setting 'trace', which names the CSV file of online intervals.")
-    return _read_absences(Path(folder) / churn.trace, count, end, end < seconds)
+    return _invert_intervals(_read_online_intervals(Path(folder) / churn.trace, count), end, end < seconds)
 
 
 def _simulate_phone(k: int, churn: Churn, end: float, comes_back: bool, rng: np.random.Generator) -> list[Absence]:
@@ -79,10 +89,34 @@ def _simulate_phone(k: int, churn: Churn, end: float, comes_back: bool, rng: np.
     return intervals if is_on else [*intervals, (k, off_at, end if comes_back else None)]
 
 
-def _read_absences(path: Path, count: int, end: float, comes_back: bool) -> list[Absence]:
-    """Read a CSV file of the times when peers are online, and return their offline intervals. Unlisted peers are offline throughout."""
+def _draw_sessions(churn: Churn, end: float, rng: np.random.Generator) -> list[tuple[float, float]]:
+    """Draw one peer's online intervals. Online and offline periods alternate and are log-normally distributed."""
+    offline_ratio = (1.0 - churn.online) / churn.online
+    sessions = []
+    start = -WARM_UP_SESSIONS * churn.session_s / churn.online
+    while start < end:
+        stop = start + churn.session_s * rng.lognormal(sigma=SESSION_SPREAD)
+        if stop > 0.0:
+            sessions.append((max(start, 0.0), stop))
+        start = stop + offline_ratio * churn.session_s * rng.lognormal(sigma=SESSION_SPREAD)
+    return sessions
+
+
+def _list_shifts(churn: Churn, phase: float, end: float) -> list[tuple[float, float]]:
+    """List the online intervals of a peer whose daily shift starts at the fraction `phase` of the day."""
+    shifts = []
+    for day in range(-1, math.ceil(end / churn.day_s)):
+        start = (day + phase) * churn.day_s
+        stop = start + churn.online * churn.day_s
+        if stop > 0.0:
+            shifts.append((max(start, 0.0), stop))
+    return shifts
+
+
+def _invert_intervals(online: Mapping[int, list[tuple[float, float]]], end: float, comes_back: bool) -> list[Absence]:
+    """Convert each peer's online intervals to offline intervals. A peer without intervals is offline throughout."""
     intervals: list[Absence] = []
-    for peer, spans in _read_online_intervals(path, count).items():
+    for peer, spans in online.items():
         off_at = 0.0
         for on, off in sorted(spans):
             if off_at < on and off_at < end:

@@ -5,6 +5,7 @@ Edits are derived backwards from each peer's full partition, so the final data m
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
@@ -35,6 +36,29 @@ def apply_script(plans: Sequence[PeerPlan], faults: Sequence[Fault]) -> tuple[tu
                 script.append(Fault(fault.at, "rows_change", (k,), rows=rows))
                 peers[k] = replace(peers[k], rows=_undo_edit(fault, rows))
     return tuple(peers), tuple(reversed(script))
+
+
+def schedule_growth(
+    plans: Sequence[PeerPlan], initial: float, every_s: float, seconds: float
+) -> tuple[tuple[PeerPlan, ...], tuple[Fault, ...]]:
+    """Let each peer start with the fraction `initial` of its rows and append the rest evenly, every `every_s` seconds of the run."""
+    steps = math.ceil(seconds / every_s) - 1
+    peers = []
+    faults = []
+    for k, plan in enumerate(plans):
+        rows = plan.rows
+        if rows is None or steps == 0:
+            peers.append(plan)
+            continue
+        first = max(round(initial * len(rows)), 1)
+        peers.append(replace(plan, rows=rows.take(np.arange(first))))
+        count = first
+        for step in range(1, steps + 1):
+            grown = first + (len(rows) - first) * step // steps
+            if grown > count:
+                count = grown
+                faults.append(Fault(step * every_s, "rows_change", (k,), rows=rows.take(np.arange(count))))
+    return tuple(peers), tuple(faults)
 
 
 def _undo_edit(fault: Fault, rows: Rows) -> Rows:

@@ -1,8 +1,8 @@
 """Evaluation of a scenario's expectations (`[[finding]]` entries) against the results of each matching cell and seed.
 
 `measure` selects the quantity: the mean, worst or median test score of the honest peers; `agreeing`, the fraction of them at most half a
-percentage point below the pooled baseline; `exchanges` or `kilobytes` per peer; the `spread` of their models; or a baseline score.
-`minus` names a second measure to subtract.
+percentage point below the pooled baseline; `exchanges` or `kilobytes` per peer; the `spread` of their models; the share of all
+`devices` or `rows` in the running peers' models; or a baseline score. `minus` names a second measure to subtract.
 
 Measures are taken at the end of the run, at time `at_s`, or when each peer has completed `after_exchanges` exchanges. `peers` restricts
 them to the late peers, the slow peers, the others, or those `present` (online) at that time.
@@ -15,7 +15,7 @@ from __future__ import annotations
 from statistics import fmean, median
 from typing import Final
 
-from .results import HOLDS, CellResult, Sample
+from .results import HOLDS, NOT_OBSERVED, CellResult, Sample
 from .scenario import Cell, assign_peer_roles
 from .settings import Expectation
 
@@ -48,6 +48,8 @@ def _evaluate(expectation: Expectation, cell: Cell, result: CellResult) -> str:
     needed = {"pooled" if name == "agreeing" else name for name in (expectation.measure, expectation.minus)}
     if absent := [name for name in ("pooled", "alone", "fedavg", "scaffold") if name in needed and name not in result.baselines]:
         return f"This cell has no {absent[0]} baseline."
+    if expectation.measure in ("devices", "rows") and not result.coverage:
+        return f"{NOT_OBSERVED}only the simulator measures the share of {expectation.measure} in the model."
     value = compute_measure(expectation.measure, samples, expectation, result)
     if expectation.minus is not None:
         value -= compute_measure(expectation.minus, samples, expectation, result)
@@ -111,4 +113,8 @@ def compute_measure(measure: str, samples: list[Sample], expectation: Expectatio
         case "spread":
             at = max(sample[0] for sample in samples) if expectation.at_s is None else expectation.at_s
             return next((value for when, value in reversed(result.spread) if when <= at), float("inf"))
+        case "devices" | "rows":
+            earlier = [point for point in result.coverage if expectation.at_s is None or point[0] <= expectation.at_s]
+            _, devices, rows = earlier[-1] if earlier else (0.0, 0.0, 0.0)
+            return devices if measure == "devices" else rows
     return result.baselines[measure]

@@ -188,6 +188,11 @@ def _render_cell(seed_results: Sequence[CellResult]) -> str:
         _render_figure(f"Communication graph by quarter (seed {first.seed})", _plot_quarters(first)),
         _render_figure(f"Exchanges over time (seed {first.seed})", _plot_activity(first)),
     ]
+    if first.coverage:
+        chart = charts.render_line_chart(
+            _build_coverage_curves(seed_results), x="time", show_x=_format_seconds, show_y=_format_percent, within=(0.0, 1.0)
+        )
+        figures.insert(3, _render_figure("Share of devices and rows in the model", chart))
     if first.faults:
         figures.append(_render_figure(f"Faults (seed {first.seed})", _plot_faults(first)))
     title = format_cell_label(first.axes) if first.axes else "Learning curves"
@@ -231,6 +236,18 @@ def _build_time_curves(seed_results: Sequence[CellResult]) -> list[ChartLine]:
             worst.append((stop, fmean([min(v) for v in values]), None))
     drawn = [ChartLine(MEAN_CURVE_LABEL, means, "green"), ChartLine("worst peer", worst, "green", is_thin=True)]
     return drawn + _build_baseline_lines(seed_results, stops)
+
+
+def _build_coverage_curves(seed_results: Sequence[CellResult]) -> list[ChartLine]:
+    by_time: dict[float, list[tuple[float, float]]] = {}
+    for result in seed_results:
+        for at, devices, rows in result.coverage:
+            by_time.setdefault(at, []).append((devices, rows))
+    times = sorted(by_time)
+    stops = [times[k] for k in _subsample_indices(len(times), 2 * POINTS)]
+    device_points = [(at, *_estimate_band([devices for devices, _ in by_time[at]])) for at in stops]
+    row_points = [(at, *_estimate_band([rows for _, rows in by_time[at]])) for at in stops]
+    return [ChartLine("devices", device_points, "green"), ChartLine("rows", row_points, "blue")]
 
 
 def _build_baseline_lines(seed_results: Sequence[CellResult], stops: Sequence[float]) -> list[ChartLine]:

@@ -115,6 +115,8 @@ class CellResult(msgspec.Struct, frozen=True):
     """The invariant violations, each with its name, time, message and preceding events."""
     samples: tuple[Sample, ...] = ()
     """The time series of all peers, which is stored in metrics.csv."""
+    coverage: tuple[tuple[float, float, float], ...] = ()
+    """A time series of (time, share of the devices, share of their rows) in the model. Only the simulator measures it."""
 
     @property
     def key(self) -> tuple[str, int]:

@@ -160,6 +160,7 @@ def run_cell(cell: Cell, seed: int, on: RunBackend = "sim") -> tuple[CellResult,
         faults=tuple(_serialize_fault(fault) for fault in world.faults),
         talked=count_pair_exchanges(outcome.trace, [plan.name for plan in world.peers], outcome.seconds),
         spread=tuple((at, value) for at, value in outcome.spread),
+        coverage=outcome.coverage,
         violations=tuple(_serialize_violation(violation) for violation in outcome.violations),
         samples=tuple((s.at, s.peer, s.exchanges, s.bytes_sent, s.score) for s in outcome.samples),
     )

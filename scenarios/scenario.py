@@ -18,18 +18,20 @@ from typing import Any, Final
 
 import numpy as np
 
+from peer.core.model_state.stored_statistics import uses_stored_statistics
 from peer.home import toml
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
 from peer.tabular.rare_categories import merge_rare_categories
 from protocol.model_registry import KINDS
 from protocol.multi_model_tasks import draft_submodels
+from protocol.stored_statistics import MAX_CONTRIBUTORS, MAX_STATISTICS_BYTES, may_store_statistics
 from protocol.task_drafts import draft_private_task, replace_task
 from protocol.tasks import MAX_EXPECTED, Settings, Task, Thresholds
 from protocol.wire import WireError
 
 from . import churn, heterogeneous_data, partition, topology
-from .dataset_edits import apply_script
+from .dataset_edits import apply_script, schedule_growth
 from .datasets import Dataset, concatenate_rows, load_dataset
 from .settings import TABLES, Attack, Churn, Data, Expectation, NetworkTable, Peers, Protocol, ScenarioHeader, ScheduledFault, Stop
 from .settings_validation import reject_duplicate_values, reject_ineffective_settings
@@ -270,6 +272,9 @@ def build_world(cell: Cell, seed: int) -> World:
     except topology.NoSuchGraph as error:
         raise ScenarioError(f"[peers] {error}.") from None
     plans, faults = apply_script(plans, _schedule_faults(cell, count, seed))
+    if cell.data.grows_every_s is not None:
+        plans, appends = schedule_growth(plans, cell.data.initial, cell.data.grows_every_s, cell.stop.seconds)
+        faults = tuple(sorted((*faults, *appends), key=lambda fault: fault.at))
     world = World(
         peers=plans,
         test=partitioned.dataset.test,
@@ -309,6 +314,9 @@ def _build_card(cell: Cell, task: Task, plans: Sequence[PeerPlan]) -> Task | Non
     if task.has_submodels and (cell.attack.kind != "none" or protocol.rounds != "gossip" or protocol.epsilon is not None):
         raise ScenarioError("Clusters and several targets rule out [attack], epsilon and other rounds than gossip.")
     if protocol.privacy == "open":
+        if _keeps_absent_peers(cell, task, len(plans)):
+            thresholds = Thresholds(protocol.min_rows, protocol.min_peers)
+            return replace_task(task, stores_statistics=True, encoding=protocol.encoding, thresholds=thresholds)
         needs_card = KINDS[task.model].has_texts or task.has_submodels
         return replace(task, thresholds=Thresholds(protocol.min_rows, protocol.min_peers)) if needs_card else None
     if cell.attack.kind != "none":
@@ -327,6 +335,25 @@ def _build_card(cell: Cell, task: Task, plans: Sequence[PeerPlan]) -> Task | Non
         return task
     rows = concatenate_rows([plan.rows for plan in plans if plan.rows is not None])
     return draft_private_task(_declare_ranges(task, rows), protocol.epsilon)
+
+
+def _keeps_absent_peers(cell: Cell, task: Task, count: int) -> bool:
+    """Return True if an open task stores each peer's statistics. Raise `ScenarioError` if that was requested but is impossible."""
+    protocol = cell.protocol
+    if protocol.absent == "forgotten" or (protocol.absent == "auto" and cell.churn.kind == "none"):
+        return False
+    is_possible = (
+        cell.attack.kind == "none"
+        and count <= MAX_CONTRIBUTORS
+        and may_store_statistics(task.model, protocol.rounds, has_submodels=task.has_submodels)
+        and uses_stored_statistics(replace_task(task, stores_statistics=True))
+    )
+    if protocol.absent == "kept" and not is_possible:
+        raise ScenarioError(
+            f'[protocol] absent = "kept" needs at most {MAX_CONTRIBUTORS} peers and {MAX_STATISTICS_BYTES // 1024} KiB of statistics, '
+            "and rules out [attack], k-means, robust rounds, clusters and several targets."
+        )
+    return is_possible
 
 
 def _declare_ranges(task: Task, rows: Rows) -> Task:

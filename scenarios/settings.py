@@ -6,7 +6,7 @@ The parser, its error messages and `docs/reference/scenarios.md` all follow thes
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, get_args
 
 import msgspec
 from msgspec import Meta
@@ -43,6 +43,10 @@ class Data(Table, frozen=True):
     test: Annotated[float, Meta(gt=0, lt=1, description="fraction of rows held out for testing")] = 0.25
     rows: Annotated[Annotated[int, Meta(ge=2)] | None, Meta(description="maximum rows per file or dataset; all if not set")] = None
     site: Annotated[str | None, Meta(description="column that names each row's site, for the sites partition")] = None
+    grows_every_s: Annotated[
+        Annotated[float, Meta(ge=0.1)] | None, Meta(description="interval at which each peer appends rows; files are complete if not set")
+    ] = None
+    initial: Annotated[float, Meta(gt=0, lt=1, description="fraction of its rows with which a growing file starts")] = 0.1
 
 
 class Peers(Table, frozen=True):
@@ -78,10 +82,10 @@ class NetworkTable(Table, frozen=True):
 class Churn(Table, frozen=True):
     """The `[churn]` table, which determines when peers are online. A peer shuts down cleanly and resumes from its persisted state."""
 
-    kind: Annotated[Literal["none", "phones", "trace"], Meta(description="phones: a synthetic day; trace: a CSV file")] = "none"
-    online: Annotated[float, Meta(gt=0, lt=1, description="fraction of phones online, averaged over the day")] = 0.5
+    kind: Annotated[Literal["none", "phones", "sessions", "shifts", "trace"], Meta(description="availability model")] = "none"
+    online: Annotated[float, Meta(gt=0, lt=1, description="fraction of the time that a peer is online")] = 0.5
     day_s: Annotated[float, Meta(ge=1, description="length of a day")] = 600.0
-    session_s: Annotated[float, Meta(ge=0.1, description="mean duration of an online session")] = 60.0
+    session_s: Annotated[float, Meta(ge=0.1, description="mean (phones) or median (sessions) duration of an online period")] = 60.0
     trace: Annotated[str | None, Meta(description="CSV file with the columns peer, on_s, off_s")] = None
     until_s: Annotated[
         Annotated[float, Meta(ge=0)] | None, Meta(description="time after which all peers stay online; never if not set")
@@ -121,7 +125,10 @@ class Protocol(Table, frozen=True):
     ] = None
     privacy: Annotated[Literal["open", "sums"], Meta(description="open: gossip averaging; sums: secure aggregation")] = "open"
     updates: Annotated[Literal["batched", "immediate"], Meta(description="update policy of secure aggregation")] = "batched"
-    rounds: Annotated[Literal["gossip", "robust"], Meta(description="round protocol of an open task; sums are synchronous")] = "gossip"
+    rounds: Annotated[Literal["gossip", "robust"], Meta(description="round protocol of an open task")] = "gossip"
+    absent: Annotated[
+        Literal["auto", "kept", "forgotten"], Meta(description="an offline peer's rows in an open task; auto keeps them under [churn]")
+    ] = "auto"
     clusters: Annotated[int, Meta(ge=1, le=8, description="maximum number of clusters, chosen by validation loss")] = 1
     epsilon: Annotated[  # The upper bound is the default cap on a device's privacy budget.
         Annotated[float, Meta(ge=0.1, le=10)] | None, Meta(description="differential privacy of secure aggregation; no noise if not set")
@@ -130,6 +137,8 @@ class Protocol(Table, frozen=True):
     def __post_init__(self) -> None:
         if self.rounds == "robust" and (self.privacy == "sums" or not KINDS[self.model].is_trained):
             raise ValueError("robust rounds need an open task and a gradient-trained model, such as logistic")
+        if self.absent != "auto" and self.privacy != "open":
+            raise ValueError('absent applies only to privacy = "open"')
         if self.clusters > 1 and not KINDS[self.model].has_target:
             raise ValueError("clusters need a predictive model")
         if self.epsilon is not None and (self.privacy, self.updates, self.min_rows) != ("sums", "batched", 1):
@@ -197,14 +206,18 @@ class ScheduledFault(Table, frozen=True):
             raise ValueError(f"{self.kind} takes a value from {minimum:g} to {maximum:g}, not {self.value:g}")
 
 
-MEASURES: Final = ("mean", "worst", "median", "pooled", "alone", "fedavg", "scaffold", "exchanges", "kilobytes", "spread", "agreeing")
+Measure = Literal[
+    "mean", "worst", "median", "pooled", "alone", "fedavg", "scaffold", "exchanges", "kilobytes", "spread", "agreeing", "devices", "rows"
+]
+
+MEASURES: Final = get_args(Measure)
 
 
 class Expectation(Table, frozen=True):
     """A `[[finding]]` entry of a scenario file: an assertion that a metric, such as the peers' mean score, lies within given bounds."""
 
     says: Annotated[str, Meta(description="description of the expectation")]
-    measure: Literal["mean", "worst", "median", "pooled", "alone", "fedavg", "scaffold", "exchanges", "kilobytes", "spread", "agreeing"]
+    measure: Measure
     minus: Annotated[
         Literal["mean", "worst", "median", "pooled", "alone", "fedavg", "scaffold"] | None, Meta(description="measure to subtract")
     ] = None
@@ -239,9 +252,9 @@ SETTING_DEPENDENCIES: Final[dict[tuple[str, str], tuple[str, tuple[str, ...]]]] 
     ("data", "site"): ("partition", ("sites",)),
     ("peers", "degree"): ("topology", ("regular", "cities")),
     ("peers", "cities"): ("topology", ("cities",)),
-    ("churn", "online"): ("kind", ("phones",)),
-    ("churn", "day_s"): ("kind", ("phones",)),
-    ("churn", "session_s"): ("kind", ("phones",)),
+    ("churn", "online"): ("kind", ("phones", "sessions", "shifts")),
+    ("churn", "day_s"): ("kind", ("phones", "shifts")),
+    ("churn", "session_s"): ("kind", ("phones", "sessions")),
     ("churn", "trace"): ("kind", ("trace",)),
     ("attack", "share"): ("kind", ATTACK_KINDS),
     ("protocol", "encoding"): ("model", tuple(name for name, kind in KINDS.items() if kind.is_trained)),

@@ -7,14 +7,17 @@ or late join scheduled after the end of the run never happens.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from peer.home.toml import SettingError
 
-from .settings import SETTING_DEPENDENCIES
+from .settings import SETTING_DEPENDENCIES, Data
 
 if TYPE_CHECKING:
     from .scenario import Cell
+
+MAX_APPENDS: Final = 1000
+"""Maximum number of appends per peer. Every version of a growing file is held in memory."""
 
 
 def reject_duplicate_values(table: str, key: str, values: Sequence[Any], names: Sequence[str]) -> None:
@@ -40,7 +43,22 @@ def reject_ineffective_settings(cells: Sequence[Cell]) -> None:
             raise SettingError(("[fault]",), None, '[[fault]] approve has no effect without privacy = "sums".')
     if all(cell.protocol.privacy == "open" and cell.protocol.updates == "immediate" for cell in cells):
         raise SettingError(("protocol",), "updates", '[protocol] updates has no effect without privacy = "sums".')
+    for cell in cells:
+        _check_growth(cell)
     with_late = [cell for cell in cells if cell.peers.late]
     if with_late and all(cell.peers.late_at_s >= cell.stop.seconds for cell in with_late):
         at, end = with_late[0].peers.late_at_s, with_late[0].stop.seconds
         raise SettingError(("peers",), "late", f"[peers] late: peers join at {at:g} s (late_at_s), but the run is over after {end:g} s.")
+
+
+def _check_growth(cell: Cell) -> None:
+    """Raise SettingError if the settings of growing files have no effect, conflict with scheduled edits or need too many versions."""
+    every_s = cell.data.grows_every_s
+    if every_s is None:
+        if cell.data.initial != Data().initial:
+            raise SettingError(("data",), "initial", "[data] initial has no effect without grows_every_s.")
+        return
+    if not 1 < cell.stop.seconds / every_s <= MAX_APPENDS:
+        raise SettingError(("data",), "grows_every_s", f"[data] grows_every_s must allow from 1 to {MAX_APPENDS:,} appends during the run.")
+    if any(fault.kind in ("append", "correct", "rows_change") for fault in cell.faults):
+        raise SettingError(("data",), "grows_every_s", "[data] grows_every_s cannot be combined with faults that edit the rows.")

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from protocol.exchange import Offer, Refusal, Subject
 from protocol.identity import PeerId, raw_public_key
-from protocol.tensors import digest, encode
+from protocol.tensors import Arrays, digest, encode
 
 from ..consent.audit_log import CARD, AuditEntry
 from ..consent.grants import DenialReason, DeviceConditions, DisclosureRequest, Grant, compute_retry_delay, find_denial_reason
@@ -131,6 +131,29 @@ class EgressGate:
         self._mark_exact(participation)
         payload = encode(part.manifest, snapshot.arrays, snapshot.encoding, snapshot.seed)
         return Offer(snapshot.epoch, part.manifest, part.schema, snapshot.encoding, snapshot.weight, payload, digest(payload))
+
+    def encode_stored_statistics(self, participation: Participation, own: Arrays, last: float | None, now: Seconds) -> bytes | None:
+        """Serialize this device's own statistics for a signed card, or return None if the owner's terms forbid a new one now.
+
+        `last` is the time at which the previous card was signed.
+        """
+        if self.find_denial(self.get_consent(participation), None, now, self.started_at if last is None else last) is not None:
+            return None
+        return encode(participation.statistics.manifest, own, participation.statistics.encoding, None)
+
+    def release_stored_statistics(self, participation: Participation, to: PeerId, payload: bytes, number: int, now: Seconds) -> bool:
+        """Return True, and write an audit entry, if this device's own statistics may be sent to a peer that will store and forward them.
+
+        The recipient passes them on, so they are withheld from everyone if the owner limits the recipients.
+        """
+        consent = self.get_consent(participation)
+        if consent.grant is None or consent.grant.only is not None or self.find_denial(consent, to, now) is not None:
+            return False
+        self._grant_names[to, Subject(consent.id, "statistics")] = consent.grant_name
+        self._mark_exact(participation)
+        fields = (consent.id, consent.name, "statistics", to, self._name_of(to), len(payload), digest(payload), number)
+        self.log_disclosure(AuditEntry(now, *fields, is_own=True))
+        return True
 
     def release_masked_input(
         self, participation: Participation, part: str, number: int, to: PeerId, masked_input: bytes, now: Seconds

@@ -14,6 +14,7 @@ from .overlay.connection_table import Link
 from .persisted_records import Saved
 from .protocol_extension import Extension, NodeContext
 from .software_distribution import Releases
+from .statistics_forwarding import StatisticsForwarding
 from .studies.coordinator import Studies
 from .tasks.lifecycle import TaskLifecycle
 from .vertical.coordinator import VerticalCoordinator
@@ -26,6 +27,7 @@ EXTENSIONS: Final[list[type[Extension]]] = [
     VerticalCoordinator,
     CustomModels,
     Releases,
+    StatisticsForwarding,
 ]
 
 E = TypeVar("E", bound=Extension)

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from protocol.model_registry import KINDS
 from protocol.secagg.cohort import MAX_COHORT_SIZE
+from protocol.stored_statistics import MAX_CONTRIBUTORS, STORED_STATISTICS, may_store_statistics
 from protocol.tasks import DEFAULT_COLLUDERS, MAX_EXPECTED
 from protocol.versions import parse_version
 
@@ -123,11 +124,20 @@ def _plan_open_task(card: dict[str, Any], choices: TaskChoices, members: Sequenc
         card["is_extensible"] = choices.propose is not False
     if choices.updates is not None:
         card["updates"] = choices.updates  # Validation reports the contradiction.
+    if _can_store_statistics(card, members):
+        card["stores_statistics"] = True
     if has_submodels(card) and (older := [member["name"] for member in members if not member["is_current"]]):
         return [f"Too old to take part in this task until Chinwag is updated there: {join_names(older)}."]
     is_newer = card.get("is_extensible") is not None or any(column.get("source") for column in card["columns"])
     too_old = [member["name"] for member in members if is_newer and not member["is_capable"]]
     return [f"{join_names(too_old)} may run a Chinwag that is too old for categories and dates."] if too_old else []
+
+
+def _can_store_statistics(card: Mapping[str, Any], members: Sequence[Member]) -> bool:
+    """Return True if an open task's model and all known members allow stored statistics, which keep absent devices in the model."""
+    if len(members) >= MAX_CONTRIBUTORS or not all(STORED_STATISTICS in member.get("capabilities", ()) for member in members):
+        return False
+    return bool(members) and may_store_statistics(card["model"], card.get("protocol") or "gossip", has_submodels=has_submodels(card))
 
 
 def _plan_secure_task(card: dict[str, Any], choices: TaskChoices, me: str, members: Sequence[Member]) -> list[str]:

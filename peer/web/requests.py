@@ -120,6 +120,7 @@ class NewTask(RequestModel, frozen=True):
     cluster_names: tuple[str, ...] | None = None
     extra_targets: tuple[NewTarget, ...] | None = None
     optional_columns: bool | None = None
+    stores_statistics: bool | None = None
 
     def build_card(self, network: bytes, author: bytes, created: int) -> Task:
         """Build an unsigned task definition from this request. Raises WireError naming the invalid field."""

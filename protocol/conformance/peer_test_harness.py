@@ -38,13 +38,14 @@ from protocol.messages import (
     decode_message,
 )
 from protocol.secagg.participation_records import Statements
+from protocol.stored_statistics import StatisticsIndex
 from protocol.task_notices import Notices
 from protocol.wire import WireError
 
 from .case import Failed, Hung, Unclean, Unimplemented, WrongCode
 from .fixtures import Kit
 
-UNSOLICITED: Final = (Entry, Notices, Ping, Records, Renew, Resolve, Revocation, Statements, TaskCard, Total, Witness)
+UNSOLICITED: Final = (Entry, Notices, Ping, Records, Renew, Resolve, Revocation, Statements, StatisticsIndex, TaskCard, Total, Witness)
 """Messages that a target may send at any time."""
 
 M = TypeVar("M", bound=Message)

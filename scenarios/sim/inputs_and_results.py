@@ -193,3 +193,5 @@ class Outcome:
     spread: list[tuple[float, float]]
     seconds: float
     violations: tuple[Violation, ...]
+    coverage: tuple[tuple[float, float, float], ...] = ()
+    """A time series of (time, share of the devices, share of their rows) in the model, averaged over the running peers."""

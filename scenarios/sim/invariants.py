@@ -35,6 +35,7 @@ from peer.core.overlay.partial_view import MAX_CANDIDATES, MAX_NEIGHBOURS
 from peer.core.persisted_records import Apply, EraseTask, HoldState, KeepPause, KeepResult, KeepTask, Prepare, Settle
 from peer.learning.local_statistics import layout
 from protocol.exchange import Epoch
+from protocol.identity import PeerId
 from protocol.merge_rules import merge_array
 from protocol.secagg.masking import hash_arrays
 from protocol.tasks import Task
@@ -385,7 +386,10 @@ class InvariantChecker:
             participants = [k for k in component if self._is_participant(k)]
             if not participants:
                 continue
-            own = [self._states[k, "own"].arrays for k in participants]
+            contributors = self._list_contributors(participants)
+            if contributors is None:
+                continue
+            own = [self._states[k, "own"].arrays for k in contributors]
             expected = {n: sum(o[n] for o in own) / len(own) for n in own[0] if n != "starter" and n not in self._names_of_bounds}
             bounds = {spec.name: reduce(partial(merge_array, spec), (o[spec.name] for o in own)) for spec in self._bounds}
             for number in participants:
@@ -405,6 +409,19 @@ class InvariantChecker:
                         f"the statistics of {self._name(number)} are off by {error:.3g} from those of the {len(participants)} peers present"
                     )
                     self._record_violation("pooled", message)
+
+    def _list_contributors(self, participants: list[int]) -> list[int] | None:
+        """Return the peers whose statistics a connected group must use: its own members, and absent peers whose statistics it stores.
+
+        Return None if an absent peer's rows have changed, because the group may rightly hold an earlier version.
+        """
+        result = self._hosts[participants[0]].disk.results.get((self._task_id, "statistics"))
+        listed = {self._numbers[PeerId(bytes.fromhex(peer))] for peer in result.facts.get("devices", ())} if result is not None else set()
+        reachable = next(component for component in self.components() if participants[0] in component)
+        absent = sorted(listed.difference(reachable))
+        if any(k in self._rows_changed for k in absent):
+            return None
+        return participants + absent
 
     def _check_same_aggregate(self) -> None:
         for component in self.components():

@@ -29,6 +29,7 @@ from protocol.tasks import Column, Target, Task, Thresholds
 from protocol.tensors import Arrays
 
 from .byzantine import install_attack
+from .coverage import measure_coverage
 from .event_queue import EventQueue
 from .faults import FaultInjector
 from .host import CORE_FAILED_EVENT, START, HostContext, SimulatedHost
@@ -85,6 +86,7 @@ class Simulation:
         self._unfinished = len(self.hosts)
         self._samples: list[Sample] = []
         self._spread: list[tuple[float, float]] = []
+        self._coverage: list[tuple[float, float, float]] = []
         context = HostContext(self.queue, self.network, seed, world.sync_ms / 1000.0, self._record_event, self.invariants.check_transaction)
         for host in self.hosts:
             host.attach(context)
@@ -110,9 +112,9 @@ class Simulation:
             }
             for p, s in zip(self.world.peers, self._samples[-len(self.hosts) :], strict=True)
         ]
-        return Outcome(
-            self._samples, self.trace.events, self.invariants.verdicts(), peers, self._spread, self.queue.now, self.invariants.violations()
-        )
+        verdicts = self.invariants.verdicts()
+        violations = self.invariants.violations()
+        return Outcome(self._samples, self.trace.events, verdicts, peers, self._spread, self.queue.now, violations, tuple(self._coverage))
 
     def start(self, host: SimulatedHost) -> None:
         """Boot a simulated device, make it join the learning task and start its peer discovery. Do nothing if it is already running."""
@@ -186,6 +188,8 @@ class Simulation:
             self._samples.append(Sample(now, host.number, self.exchanges[host.number], self.network.bytes_sent[host.number], score))
             if published is not None and host.is_up:
                 models.append(np.concatenate([np.ravel(a) for a in (published[1] or published[0]).values()]))
+        if (shares := measure_coverage(self.hosts, self.task_id)) is not None:
+            self._coverage.append((now, *shares))
         if models:
             rows = np.stack(models)
             mean = rows.mean(0)

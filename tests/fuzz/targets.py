@@ -37,6 +37,7 @@ from .ledger import fuzz_release_rule
 from .node import fuzz_node, kit
 from .releases import fuzz_releases
 from .secagg import fuzz_secagg
+from .stored_statistics import fuzz_stored_statistics
 from .studies import fuzz_questions, fuzz_studies
 from .sums import fuzz_sums
 from .vertical import fuzz_vertical
@@ -316,5 +317,6 @@ TARGETS: dict[str, Callable[[bytes], None]] = {
     "questions": fuzz_questions,
     "vertical": fuzz_vertical,
     "releases": fuzz_releases,
+    "statistics": fuzz_stored_statistics,
 }
 """Fuzz targets by name. Each corpus file is named after its target."""

@@ -156,3 +156,18 @@ def test_invalid_trace_error_names_the_problem(tmp_path: Path, content: bytes | 
 def test_trace_churn_requires_file() -> None:
     with pytest.raises(churn.ChurnTraceError, match="names the CSV file"):
         churn.compute_absences(Churn(kind="trace"), 3, 100.0, ".", make_rng())
+
+
+def count_online(absences, count, at):
+    return count - sum(off <= at and (on is None or at < on) for _, off, on in absences)
+
+
+def test_sessions_keep_the_requested_share_online() -> None:
+    found = churn.compute_absences(Churn(kind="sessions", online=0.3, session_s=10.0), 200, 1000.0, ".", make_rng())
+    for at in (0.0, 500.0, 999.0):
+        assert 45 < count_online(found, 200, at) < 75
+
+
+def test_shifts_overlap_in_pairs() -> None:
+    found = churn.compute_absences(Churn(kind="shifts", online=0.375, day_s=24.0), 4, 48.0, ".", make_rng())
+    assert [count_online(found, 4, hour + 0.5) for hour in range(48)] == [2, 2, 2, 1, 1, 1] * 8

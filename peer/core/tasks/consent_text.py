@@ -17,6 +17,7 @@ from ...learning.models import kind_of
 from ...learning.multi_model_tasks.consent_text import edit_submodel_disclosures
 from ...learning.trees.privacy_limits import edit_tree_disclosures
 from ...privacy.accounting import DELTA
+from ..model_state.stored_statistics import uses_stored_statistics
 
 DISCLOSURE_EDITORS: Final[list[Callable[[Task, list[str]], list[str]]]] = [
     # Each function receives a task and the sentences so far, and returns them adapted to one optional feature.
@@ -26,6 +27,13 @@ DISCLOSURE_EDITORS: Final[list[Callable[[Task, list[str]], list[str]]]] = [
 
 WAIVER_SCOPE: Final = "If this takes a waiver, it also exposes every later change to these rows, in all tasks, and cannot be undone."
 """The consequence of approving in advance in a task that uses the ledger."""
+
+STORED_STATISTICS_DISCLOSURES: Final = (
+    "Open mode: every member can see this device's own sums, and by comparing them over time, each change to its rows.",
+    "The other participants store and forward these sums, so its rows stay in the model while it is switched off. "
+    "Limiting the recipients stops this for the whole task.",
+)
+"""The sentences that replace the last two of an open task if it stores each device's statistics."""
 
 MAX_NAMES: Final = 6
 """Number of device names in a sentence, beyond which the rest are counted."""
@@ -60,6 +68,8 @@ def list_disclosures(task: Task) -> list[str]:
         return _list_noisy_disclosures(task)
     summary = disclosure_summary(task)
     sentences = _list_secure_disclosures(task, summary) if task.has_private_sums else _list_open_disclosures(summary)
+    if uses_stored_statistics(task):
+        sentences[-2:] = STORED_STATISTICS_DISCLOSURES
     if task.is_extensible and (task.is_classification or list_categories(task)):
         sentences.append(
             "Participants may add their own classes and frequent categories to the task. All members see these names and who added "
@@ -163,6 +173,8 @@ def describe_removal(task: Task) -> str:
     if task.epsilon is not None:
         return "The model is trained only once, so its rows stay in it, protected by the noise."
     if not task.has_private_sums:
+        if has_exact_unlearning(task) and uses_stored_statistics(task):
+            return "Each of the others rebuilds its model without its rows as soon as it hears of this, directly or through another device."
         if has_exact_unlearning(task):
             return "The others then rebuild their model without its rows, within two hours at the latest."
         return "What the others' model has learned from its rows fades as they go on training, and some of it may stay."

@@ -16,6 +16,7 @@ from ..model_state.evaluation import EvaluationPart
 from ..model_state.iterative_statistics import IterationParametersPart, IterativeStatistics
 from ..model_state.robust_weights import RobustWeights
 from ..model_state.statistics import StatisticsPart
+from ..model_state.stored_statistics import StoredStatistics, uses_stored_statistics
 from ..model_state.weights import WeightsPart
 from ..secagg.model_weights import SecureWeights
 from ..secagg.statistics import SecureEvaluation, SecureIterativeStatistics, SecureStatistics
@@ -42,6 +43,8 @@ def create_parts(context: TaskContext, period_s: float | None, random: Random) -
         classes["statistics"] = IterativeStatistics
     elif context.task.protocol == "robust":
         classes["weights"] = RobustWeights
+    elif uses_stored_statistics(context.task):
+        classes["statistics"] = StoredStatistics
     for name in context.task.parts:
         context.parts[name] = classes[name](context, period_s, random)
     first = context.parts["statistics"]

@@ -31,6 +31,7 @@ from . import (  # noqa: F401
     result_download,
     revocation,
     software_releases,
+    stored_statistics,
     studies,
     task_notices,
     tasks,

@@ -11,6 +11,7 @@ from .owner_actions import OWNER_MUTANTS
 from .relay import RELAY_MUTANTS
 from .releases import RELEASE_MUTANTS
 from .secagg import SECAGG_MUTANTS
+from .stored_statistics import STORED_STATISTICS_MUTANTS
 from .studies import STUDY_MUTANTS
 from .submodels import SUBMODEL_MUTANTS
 from .vertical import VERTICAL_MUTANTS
@@ -450,5 +451,6 @@ MUTANTS = (
     *SECAGG_MUTANTS,
     *VERTICAL_MUTANTS,
     *RELEASE_MUTANTS,
+    *STORED_STATISTICS_MUTANTS,
     *SUBMODEL_MUTANTS,
 )

@@ -1,0 +1,112 @@
+"""Conformance tests for the signed statistics that members of an open task store and forward (SPEC 19)."""
+
+from __future__ import annotations
+
+from protocol.frames import encode_frame
+from protocol.identity import Identity
+from protocol.messages import Fetch, Result
+from protocol.signed_envelopes import sign_card
+from protocol.stored_statistics import (
+    SHARED,
+    STATISTICS_CARD,
+    STORED_STATISTICS,
+    WITHDRAWN,
+    DeviceStatistics,
+    IndexEntry,
+    StatisticsCard,
+    StatisticsIndex,
+    StatisticsRequest,
+    open_statistics,
+)
+from protocol.tensors import Arrays, decode, encode
+
+from ..case import Failed, case
+from ..fixtures import ROWS, STATISTICS, Kit
+from ..peer_test_harness import Trial, Wire
+from .exchange_fixtures import READY_S, check_arrays_close
+from .exchange_fixtures import ROWS as OURS
+from .task_fixtures import OWNER, TaskFixture, accept_task
+
+
+def expect_index(wire: Wire, fixture: TaskFixture) -> StatisticsIndex:
+    """Return the tested peer's next index for this task, skipping those of earlier cases' tasks."""
+    index: StatisticsIndex = wire.expect_matching(lambda m: isinstance(m, StatisticsIndex) and m.task == fixture.id, "an index", READY_S)
+    return index
+
+
+def start_task(t: Trial) -> tuple[TaskFixture, Wire]:
+    """Make the tested peer accept a task with stored statistics. Return once it has announced its own card."""
+    wire = t.handshake(needs=(STORED_STATISTICS,))
+    fixture = accept_task(t, ROWS, stores_statistics=True, needs=(STORED_STATISTICS,))
+    expect_index(wire, fixture)
+    return fixture, wire
+
+
+def sign_statistics(t: Trial, fixture: TaskFixture, signer: Identity, arrays: Arrays) -> StatisticsCard:
+    content = DeviceStatistics(fixture.id, 1, int(t.kit.now), SHARED, encode(STATISTICS, arrays, "f64", None))
+    return StatisticsCard(sign_card(STATISTICS_CARD, content.encode(), signer.key))
+
+
+def offer_statistics(t: Trial, fixture: TaskFixture, wire: Wire, arrays: Arrays) -> Identity:
+    """Forward the card of a member that the tested peer has never met, and return that member."""
+    signer = t.kit.new_member()
+    wire.send_messages(StatisticsIndex(fixture.id, (IndexEntry(signer.peer, 1, int(t.kit.now)),)))
+    wire.expect(StatisticsRequest, task=fixture.id, peer=signer.peer)
+    wire.send_messages(sign_statistics(t, fixture, signer, arrays))
+    return signer
+
+
+def wait_for_index(wire: Wire, fixture: TaskFixture, signer: bytes, number: int = 1) -> StatisticsIndex:
+    """Return the tested peer's first index that lists a card of `signer` with at least this number."""
+    while True:
+        index = expect_index(wire, fixture)
+        if any(entry.peer == signer and entry.number >= number for entry in index.entries):
+            return index
+
+
+@case("19.1.3", "a peer that leaves replaces its statistics by a withdrawn card", profile=OWNER)
+def withdrawal(t: Trial) -> None:
+    fixture, wire = start_task(t)
+    wire.send_messages(StatisticsIndex(fixture.id, ()))
+    [own] = expect_index(wire, fixture).entries
+    fixture.leave()
+    wait_for_index(wire, fixture, own.peer, own.number + 1)
+    wire.send_messages(StatisticsRequest(fixture.id, own.peer))
+    _, content = open_statistics(wire.expect(StatisticsCard).card)
+    if content.state != WITHDRAWN:
+        raise Failed(f"the card of a peer that has left is {content.state}")
+
+
+@case("19.1.4", "the result is the mean of the stored statistics", profile=OWNER)
+def result_is_the_mean(t: Trial) -> None:
+    fixture, wire = start_task(t)
+    forwarded = Kit.statistics(OURS)
+    signer = offer_statistics(t, fixture, wire, forwarded)
+    wait_for_index(wire, fixture, signer.peer)
+    xid = t.kit.xid()
+    wire.send_messages(Fetch(xid=xid, task=fixture.id, part="statistics"))
+    result = wire.expect(Result, xid=xid)
+    own = Kit.statistics(ROWS, starter=1.0)
+    expected = {name: (own[name] + forwarded[name]) / 2 for name in own}
+    check_arrays_close(decode(STATISTICS, wire.receive_payload(xid, result.size), "f64"), expected, "the result")
+
+
+@case("19.2.1", "malformed messages about stored statistics are skipped", profile=OWNER)
+def malformed_messages(t: Trial) -> None:
+    wire = t.handshake(needs=(STORED_STATISTICS,))
+    for kind in (StatisticsIndex, StatisticsRequest, StatisticsCard):
+        wire.send(b"".join(encode_frame(kind.TYPE, payload) for payload in (b"", b"\xc1", b"\x80")))
+    wire.expect_alive()
+
+
+@case("19.2.2", "unsolicited and impossible statistics are not stored", profile=OWNER)
+def ignored_cards(t: Trial) -> None:
+    fixture, wire = start_task(t)
+    valid = Kit.statistics(OURS)
+    unsolicited = t.kit.new_member()
+    wire.send_messages(sign_statistics(t, fixture, unsolicited, valid))
+    impossible = offer_statistics(t, fixture, wire, {name: 1e30 * values for name, values in valid.items()})
+    honest = offer_statistics(t, fixture, wire, valid)
+    stored = {entry.peer for entry in wait_for_index(wire, fixture, honest.peer).entries}
+    if stored & {unsolicited.peer, impossible.peer}:
+        raise Failed("the target stored a card that it must ignore")
