@@ -90,7 +90,7 @@ class CommandOutput:
 
     def print_info(self, *lines: str) -> None:
         """Print informational lines unless --json or --quiet is set."""
-        if not self.is_json and not self.settings.is_quiet:
+        if lines and not self.is_json and not self.settings.is_quiet:
             self._print(lines)
 
     def next(self, command: str | None, hint: str = "") -> None:

@@ -7,22 +7,17 @@ from __future__ import annotations
 
 import difflib
 import re
-import unicodedata
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal, TypeVar
 
 import msgspec
 from msgspec import Meta
 
-from protocol.model_registry import KINDS
-from protocol.task_drafts import derive_needs
-from protocol.tasks import DEFAULT_MIN_ROWS, Task
-from protocol.versions import parse_version
-from protocol.wire import WireError
-
-from .. import __version__
 from ..api_client import ControlError, Exit
+from ..drafting.task_request import NewColumn, NewSettings, NewTarget, NewThresholds
+from ..drafting.task_request import NewTask as NewTask
 from ..home.config import TaskTable
+from ..request_model import RequestModel as RequestModel
 
 MIN_INVITE_S = 60
 """Minimum lifetime of an invite in seconds, which leaves time to type it on another device."""
@@ -34,108 +29,6 @@ DEFAULT_INVITE_S = 600
 
 MAX_AUDIT_ENTRIES = 10_000
 """Maximum number of audit log entries per response, about 4 MB."""
-
-
-class RequestModel(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Base class of request bodies, which rejects unknown fields."""
-
-
-class NewColumn(RequestModel, frozen=True):
-    """A feature column in a request to create a task. `is_gappy` is true if it may have missing values."""
-
-    name: str
-    is_gappy: bool = False
-    unit: str | None = None
-    low: float | None = None
-    high: float | None = None
-    is_category: bool | None = None
-    source: str | None = None
-    texts: tuple[str, ...] | None = None
-    is_other: bool | None = None
-    part: str | None = None
-
-
-class NewTarget(RequestModel, frozen=True):
-    """The target column of a new task. `low` and `high` bound a numeric target under secure aggregation."""
-
-    name: str = ""
-    classes: tuple[str, ...] = ()
-    low: float | None = None
-    high: float | None = None
-
-
-class NewThresholds(RequestModel, frozen=True):
-    """The minimum number of devices, and of rows per device, that a new task requires.
-
-    Under secure aggregation, `max_rows` limits the rows per device, and `colluders` is the number of colluding devices to tolerate.
-    """
-
-    min_rows: int = DEFAULT_MIN_ROWS
-    min_peers: int = 2
-    max_rows: int | None = None
-    colluders: int | None = None
-
-
-class NewSettings(RequestModel, frozen=True):
-    """The model hyperparameters in a request to create a task. Omitted fields use the model's defaults."""
-
-    size: int | None = None
-    gamma: float | None = None
-    hidden: tuple[int, ...] | None = None
-    strategy: str | None = None
-    solver: str | None = None
-    seed: int | None = None
-    learning_rate: float | None = None
-    depth: int | None = None
-    bins: int | None = None
-    min_leaf: int | None = None
-    column_fraction: float | None = None
-    patience: int | None = None
-    class_weight: str | None = None
-
-
-class NewTask(RequestModel, frozen=True):
-    """A request to create a task. The daemon adds the network, author, creation time and required capabilities."""
-
-    name: str
-    columns: tuple[NewColumn, ...]
-    model: str
-    target: NewTarget = NewTarget()
-    about: str = ""
-    alpha: float | None = None
-    protocol: str = "gossip"
-    encoding: str = "int8"
-    privacy: str = "open"
-    thresholds: NewThresholds = NewThresholds()
-    ends: int | None = None
-    settings: NewSettings | None = None
-    is_evaluated: bool = False
-    updates: str | None = None
-    expected: tuple[Annotated[str, Meta(pattern="^[0-9a-f]{64}$")], ...] | None = None
-    is_extensible: bool | None = None
-    epsilon: float | None = None
-    min_version: str | None = None
-    clusters: int | None = None
-    prunes_clusters: bool | None = None
-    cluster_names: tuple[str, ...] | None = None
-    extra_targets: tuple[NewTarget, ...] | None = None
-    optional_columns: bool | None = None
-    stores_statistics: bool | None = None
-
-    def build_card(self, network: bytes, author: bytes, created: int) -> Task:
-        """Build an unsigned task definition from this request. Raises WireError naming the invalid field."""
-        if self.ends is not None and self.ends <= created:
-            raise WireError("Task.ends: the task would be over before it begins")
-        fields = _normalize(msgspec.to_builtins(self))
-        fields["is_evaluated"] = self.is_evaluated or None
-        if self.alpha is None:
-            fields["alpha"] = KINDS[self.model].alpha if self.model in KINDS else 0.0
-        if self.expected is not None:
-            fields["expected"] = tuple(sorted(set(map(bytes.fromhex, self.expected))))
-        if parse_version(self.min_version) > parse_version(__version__):
-            raise WireError(f"Task.min_version: this device itself runs {__version__}")
-        needs = derive_needs(fields | {"columns": self.columns})
-        return Task(**fields, needs=needs, network=network, author=author, created=created)
 
 
 class ServingChoice(RequestModel, frozen=True):
@@ -237,16 +130,3 @@ def _collect_field_names(schema: type[RequestModel]) -> set[str]:
 
 
 _NESTED_SCHEMAS: dict[type[RequestModel], tuple[type[RequestModel], ...]] = {NewTask: (NewColumn, NewTarget, NewThresholds, NewSettings)}
-
-
-def _normalize(value: Any) -> Any:
-    """Recursively drop fields that are None and normalize text to NFC, which the wire format requires."""
-    match value:
-        case dict():
-            return {k: _normalize(v) for k, v in value.items() if v is not None}
-        case list() | tuple():
-            return tuple(_normalize(v) for v in value)
-        case str():
-            return unicodedata.normalize("NFC", value)
-        case _:
-            return value

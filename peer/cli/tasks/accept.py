@@ -14,8 +14,9 @@ from ..output import CommandOutput, get_output
 from ..root_command import Command
 from ..vertical.commands import vertical_accept
 from .custom_models import accept_custom
-from .display import describe_at_once, find_task, format_acceptance, format_task_card, require_consent
-from .option_hooks import add_extension_options, call_hooks
+from .display import describe_at_once, find_task, format_acceptance, format_consent_request, require_consent
+from .local_choices import add_local_choices
+from .options import share_rare_columns_option
 
 if TYPE_CHECKING:
     from ...api_client import Control
@@ -34,7 +35,8 @@ NO_PROPOSAL: Final[Mapping[str, Any]] = {"classes": [], "categories": {}, "doubt
     default=None,
     help="Add the classes and frequent categories that the card lacks (default: unless a class looks like a renamed one).",
 )
-@add_extension_options("ACCEPT_OPTIONS")
+@click.option("--cluster", metavar="NAME", help='Train only with the devices that declare the same cluster. "" removes the declaration.')
+@share_rare_columns_option
 @add_dataset_options
 @vertical_accept
 def accept(name: str, **chosen: Any) -> None:
@@ -53,17 +55,32 @@ def accept(name: str, **chosen: Any) -> None:
     mapping, source = parse_mapping(chosen["texts"], card), select_sheet(out, chosen["source"], chosen["sheet"])
     fields = build_dataset_fields(source, chosen["test"], chosen["holdout"])
     fields |= {"at_once": True} if chosen["at_once"] else {}
-    out.print_info(*format_task_card(out, card), "")
+    dataset = source or _find_saved_source(out, card)
+    if dataset is None and card["decision"] == "offered" and not card.get("former_ids"):
+        message = f"This device has no rows for the task {card['name']!r} yet."
+        raise ControlError(message, out.settings.extend_command("--data", "FILE"), Exit.SCHEMA)
     proposal = find_proposal(control, card, fields.get("source"), mapping, chosen["propose"])
     if not chosen["is_sure"]:
         out.print_info(*_preview_rows(out, card, proposal, source, mapping))
     out.print_info(*format_proposal(card, proposal), *([describe_at_once(card)] if chosen["at_once"] else []))
-    call_hooks("edit_acceptance", out, card, fields, chosen)
+    add_local_choices(out, card, fields, chosen)
+    out.print_info(*format_consent_request(out, card, dataset), "")
     require_consent(out, chosen["is_sure"], "Take part in this task?")
     proposed = send_proposal(control, card, proposal)
     answer = accept_task(out, control, card["id"], card["name"], fields, mapping or None, mapping) | proposed
     out.print_result(answer, f"This device takes part in {out.strong(card['name'])}.", *format_acceptance(answer.get("report") or {}))
     out.next("chinwag watch")
+
+
+def _find_saved_source(out: CommandOutput, card: Mapping[str, Any]) -> str | None:
+    """Return the data file that config.toml names for a task, or else the device's default file."""
+    from ...home.config import Home, load_config
+
+    config = load_config(Home(out.home))
+    for key in (card["id"][:16], *(former[:16] for former in card.get("former_ids", ())), card["name"]):
+        if key in config.tasks and config.tasks[key].source:
+            return config.tasks[key].source
+    return config.rows.source
 
 
 def find_proposal(

@@ -12,9 +12,9 @@ import click
 
 from protocol.model_registry import KINDS
 
+from ..consent.short_form import format_request
 from ..output import CommandOutput, format_score, plural
 from .custom_models import format_custom_card
-from .option_hooks import call_hooks
 
 if TYPE_CHECKING:
     from protocol.tasks import Task, UnsupportedTask
@@ -133,6 +133,13 @@ def format_acceptance(report: dict[str, Any]) -> list[str]:
     return [summary, *report.get("notes", ())]
 
 
+def format_consent_request(out: CommandOutput, task: dict[str, Any], source: str | None) -> list[str]:
+    """Format the short form on which an owner decides, or the whole definition if the daemon is too old to provide that form."""
+    if "form" not in task:
+        return format_task_card(out, task)
+    return format_request(out, task, dataset=source and Path(source).name)
+
+
 def format_task_card(out: CommandOutput, task: dict[str, Any]) -> list[str]:
     """Format a task definition from the REST API as lines of text."""
     if "custom" in task:
@@ -153,7 +160,7 @@ def format_task_card(out: CommandOutput, task: dict[str, Any]) -> list[str]:
         *([f"  limit     {thresholds['max_rows']:,} rows per device"] if thresholds.get("max_rows", NO_LIMIT) < NO_LIMIT else []),
         *([f"  updates   {task['updates']}"] if task.get("updates") else []),
         f"  ends      {'closed by its author' if task.get('is_closed') else _format_end(task.get('ends'))}",
-        *(line for lines in call_hooks("format_card", task) for line in lines),
+        *_format_options(task),
     ]
     if task.get("leaves"):
         first, *others = task.get("disclosure") or [task["leaves"]]
@@ -163,10 +170,22 @@ def format_task_card(out: CommandOutput, task: dict[str, Any]) -> list[str]:
     return lines
 
 
+def _format_options(task: Mapping[str, Any]) -> list[str]:
+    """Return a line for each of the less common options that a task has."""
+    lines = []
+    if task.get("cluster"):
+        lines.append(f"  cluster   {task['cluster']}: this device trains only with that cluster")
+    if task.get("protocol") == "robust":
+        lines.append("  protocol  robust: devices count equally, and outlying weights are discarded")
+    if task.get("min_version"):
+        lines.append(f"  requires  Chinwag {task['min_version']} or newer")
+    return lines + [f"  {sentence}" for sentence in task.get("structure", ())]
+
+
 def _describe_model(task: dict[str, Any]) -> str:
     """Describe a task's target, model and hyperparameters."""
     model = task["model"]
-    kind = f"one of {len(task['classes'])} classes ({_format_names(task['classes'])})" if task["classes"] else "a number"
+    kind = f"one of {len(task['classes'])} classes ({format_names(task['classes'])})" if task["classes"] else "a number"
     clauses = [f"{task['target']}: {kind}, by {MODEL_TITLES.get(model, model)}" if task["target"] else MODEL_TITLES.get(model, model)]
     if (word := get_alpha_label(task)) is not None:
         clauses.append(f"{word} {task['alpha']:g}")
@@ -188,7 +207,7 @@ def _format_inputs(task: dict[str, Any]) -> list[str]:
     ranges = get_secagg_ranges(task)  # These are listed separately.
     direct = [_format_column(c | {"low": None, "high": None} if ranges else c) for c in task["columns"] if not c.get("source")]
     value_type = "text" if any(c.get("is_category") for c in task["columns"]) else "numbers"
-    lines = [f"{plural(len(direct), 'column')} of {value_type}: {_format_names(direct)}"] if direct else []
+    lines = [f"{plural(len(direct), 'column')} of {value_type}: {format_names(direct)}"] if direct else []
     return [*lines, *(f"{source}: {description}" for source, description in describe_source_columns(task["columns"]).items())]
 
 
@@ -206,7 +225,7 @@ def _format_ranges(ranges: Mapping[str, tuple[float, float]], columns: Iterable[
     groups: dict[str, list[str]] = {}
     for name, (low, high) in ranges.items():
         groups.setdefault(f"{low:g} to {high:g}{units.get(name, '')}", []).append(name)
-    return [f"{span}: {_format_names(names)}" for span, names in groups.items()]
+    return [f"{span}: {format_names(names)}" for span, names in groups.items()]
 
 
 def describe_source_columns(columns: Iterable[Mapping[str, Any]]) -> dict[str, str]:
@@ -256,13 +275,13 @@ def _describe_missing_values(task: dict[str, Any]) -> str:
     where = (
         "in any column"
         if len(allowed) == len(columns)
-        else f"in {_format_names(list(dict.fromkeys(c.get('source') or c['name'] for c in allowed)))}"
+        else f"in {format_names(list(dict.fromkeys(c.get('source') or c['name'] for c in allowed)))}"
     )
     filled = KINDS[task["model"]].gaps if any(c.get("is_gappy") for c in columns) else ""
     return f"are allowed {where}{filled}{'; in categorical columns they form a category' if any(c.get('texts') for c in columns) else ''}"
 
 
-def _format_names(names: list[str]) -> str:
+def format_names(names: list[str]) -> str:
     listed = ", ".join(names[:MAX_NAMES_SHOWN])
     return listed if len(names) <= MAX_NAMES_SHOWN else f"{listed} and {len(names) - MAX_NAMES_SHOWN} more"
 

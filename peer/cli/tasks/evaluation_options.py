@@ -9,16 +9,17 @@ from typing import Any, Final
 
 import click
 
-from ..output import CommandOutput
-
 VARIANTS: Final = ("shared", "personalized", "local", "best")
 
 OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--split-by": {"metavar": "COLUMN", "help": "Keep rows with the same value, such as a patient id, on one side of the split."},
     "--split-time": {"metavar": "COLUMN", "help": "Hold out the latest rows according to this date or number."},
-    "--sample-weight": {"metavar": "COLUMN", "help": "Trees: weight this device's training rows by a column; '' removes the weights."},
+    "--sample-weight": {"metavar": "COLUMN", "help": "Weight this device's training rows by a column; '' removes the weights."},
     "--use": {"type": click.Choice(VARIANTS), "help": "Model that this device serves, as in `chinwag model use` (default: shared)."},
-    "--class-weight": {"type": click.Choice(("balanced", "none")), "help": "Weight all classes equally in this device's predictions."},
+    "--class-weight": {
+        "type": click.Choice(("balanced", "none")),
+        "help": "Weight all classes equally in this device's predictions. --balance-classes changes the training of trees instead.",
+    },
     "--threshold": {
         "type": click.FloatRange(0, 1, min_open=True, max_open=True),
         "help": "Predict the positive class of a binary task when its probability exceeds this value (default: 0.5).",
@@ -55,23 +56,3 @@ def get_evaluation_fields() -> dict[str, Any]:
 def _collect(context: click.Context, option: click.Parameter, value: Any) -> None:
     if value is not None:
         context.meta.setdefault(__name__, {})[option.name] = value
-
-
-def prepare(out: CommandOutput, chosen: dict[str, Any]) -> None:
-    """Exclude the column that groups rows for the train/test split (--split-by), such as a patient id, from a new task's features."""
-    if (column := get_evaluation_fields().get("split_by")) and column not in chosen["drop"]:
-        chosen["drop"] = (*chosen["drop"], column)
-
-
-def edit_acceptance(out: CommandOutput, card: dict[str, Any], fields: dict[str, Any], chosen: dict[str, Any]) -> None:
-    """Turn on automatic model selection when the user joins a supervised task interactively without passing --use.
-
-    The device then predicts with whichever of the shared, personalized and local models wins in cross-validation.
-    """
-    is_prompted = out.is_terminal and not click.get_current_context().params.get("is_sure")
-    if is_prompted and card["target"] and card.get("decision") != "accepted" and "use" not in fields:
-        fields["use"] = "best"
-        out.print_info(
-            "This device will predict with the best of the shared, personalized and local models, which sends nothing more. "
-            "To keep the shared model, add --use shared."
-        )

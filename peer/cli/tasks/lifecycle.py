@@ -10,8 +10,9 @@ import click
 from ..datasets.options import ColumnValueParam, accept_task
 from ..output import get_output
 from ..root_command import Command
-from .display import MODEL_TITLES, find_task, format_task_card, require_consent
-from .new import EndDateParam, updates_option
+from .display import find_task, format_task_card, require_consent
+from .options import updates_option
+from .parameter_types import EndDateParam, ModelParam
 
 yes_option: Final = click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
 
@@ -40,7 +41,7 @@ def start(name: str, is_sure: bool) -> None:
 def close(name: str, is_sure: bool) -> None:
     """End TASK on all devices. They keep their models. Only its author can do this."""
     from ...api_client import Control
-    from ...web.task_revision import warn_of_older_members
+    from ...drafting.revision import warn_of_older_members
 
     out = get_output()
     control = Control.of(out.home)
@@ -53,7 +54,7 @@ def close(name: str, is_sure: bool) -> None:
 
 @click.command(cls=Command)
 @click.argument("name", metavar="TASK")
-@click.option("--model", type=click.Choice(list(MODEL_TITLES)), metavar="MODEL", help="Another model, with its default settings.")
+@click.option("--model", type=ModelParam(), metavar="MODEL", help="Another model, with its default settings.")
 @click.option("--about", help="Purpose of the task.")
 @click.option("--drop", metavar="COLUMN", multiple=True, help="Remove a column.")
 @click.option("--class", "classes", metavar="A,B,C", multiple=True, help="Add classes.")
@@ -71,7 +72,7 @@ def revise(name: str, is_sure: bool, **changes: Any) -> None:
     no option here, such as new columns, close the task and create it again under the same name.
     """
     from ...api_client import Control
-    from .card import group_values, split_values
+    from .schema import group_values, split_values
 
     out = get_output()
     control = Control.of(out.home)

@@ -20,10 +20,10 @@ from ...core.events import AddTask, ExtensionCommand, TaskId
 from ...core.tasks.consent_text import join_names
 from ...core.tasks.lifecycle import TaskLifecycle
 from ...core.tasks.summary import check_size, describe
+from ...drafting.revision import Revision, warn_of_older_members
 from ..requests import RequestModel
 from ..responses import ResponseModel, TaskNamed
 from ..routing import json_route, read_json_body, resolve_task, submit_command
-from ..task_revision import Revision, warn_of_older_members
 from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Preview
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -11,21 +10,21 @@ import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
-from protocol.model_registry import KINDS
 from protocol.multi_model_tasks import MAX_TARGETS
 from protocol.tasks import Task
-from protocol.wire import WireError
 
 from ...api_client import ControlError, Exit
-from ...core.multi_model_task_options import parse_clusters
-from ...core.new_task_defaults import TaskChoices, TaskPlan, plan_task
 from ...core.tasks.consent_text import describe_removal, describe_update_policies, list_disclosures, list_published
-from ...core.tasks.summary import check_size
+from ...drafting.builder import Draft, build_task
+from ...drafting.network_view import NetworkView
+from ...drafting.options import DraftError, TaskOptions, UpdatePolicy, parse_clusters
+from ...drafting.task_request import NewTarget, NewTask
 from ...home.config import ConfigError, TaskTable, load_default_privacy
+from ...home.default_updates import load_default_updates
 from ...learning.multi_model_tasks.consent_text import describe_structure
 from ...learning.trees.privacy_limits import TREE_ADVICE, suggest_tree_model
 from ..noise_forecast import NoiseForecast, forecast_noise
-from ..requests import NewTask, RequestModel, parse_body
+from ..requests import RequestModel
 from ..responses import Member, ResponseModel
 from ..routing import json_route, read_json_body
 from .boosting_privacy_limits import enforce_tree_limits
@@ -52,7 +51,7 @@ class PlanRequest(RequestModel, frozen=True):
 
     card: NewTask
     privacy: Literal["open", "sums"] | None = None
-    updates: Literal["immediate", "batched"] | None = None
+    updates: UpdatePolicy | None = None
     min_peers: int | None = None
     expected: tuple[str, ...] | None = None
     clusters: str | None = None
@@ -90,17 +89,16 @@ class Plan(ResponseModel, frozen=True):
 def routes(daemon: Daemon) -> list[Route]:
     async def plan(request: Request) -> Mapping[str, Any]:
         """Choose the privacy mode and start condition of a proposed task, and preview it. Nothing is created."""
-        params, identity, status = await read_json_body(request, PlanRequest), daemon.identity, daemon.status()
+        params = await read_json_body(request, PlanRequest)
+        status = daemon.status()
         try:
-            planned = await _complete_draft(daemon, params, status)
-            card = planned.card
-            task = parse_body(NewTask, msgspec.json.encode(card)).build_card(identity.network, identity.peer, int(daemon.clock.now()))
-            check_size(task)
-        except WireError as error:
-            problem = re.sub(r"^[A-Z]\w+\.(?=\w+:)", "", str(error))  # The class in "Settings.depth" means nothing to the author.
-            raise ControlError(f"The task cannot be created: {problem}.", None, Exit.SCHEMA) from None
+            draft = await _build_draft(daemon, params, status)
+        except DraftError as error:
+            raise ControlError(str(error), None, Exit.SCHEMA) from None
         except ConfigError as error:
             raise ControlError(error.sentence, error.next, error.exit) from None
+        task = draft.task
+        card = msgspec.to_builtins(draft.request)
         enforce_tree_limits(daemon, task)
         trees = suggest_tree_model(card)
         return {
@@ -108,8 +106,8 @@ def routes(daemon: Daemon) -> list[Route]:
             "published": [*list_published(task), *describe_structure(task)],
             "disclosure": list_disclosures(task),
             "removal": describe_removal(task),
-            "open_reason": planned.open_reason,
-            "warnings": planned.warnings,
+            "open_reason": draft.open_reason,
+            "warnings": list(draft.warnings),
             "members": status["members"],
             "update_policies": describe_update_policies(task.quorum),
             "recommendation": {"model": trees, "reason": f"{TREE_ADVICE}."} if trees else None,
@@ -119,36 +117,31 @@ def routes(daemon: Daemon) -> list[Route]:
     return [json_route("POST", "/tasks/plan", plan, Plan, takes=PlanRequest, command="chinwag task new")]
 
 
-async def _complete_draft(daemon: Daemon, params: PlanRequest, status: Mapping[str, Any]) -> TaskPlan:
-    """Complete a new task's definition with the options in the request and this device's default privacy settings."""
-    if params.card.model not in KINDS:
-        raise WireError(f"there is no model {params.card.model[:64]!r}")
-    card = await _add_submodels(daemon, msgspec.to_builtins(params.card), params)
-    default = load_default_privacy(daemon.home)
-    choices = TaskChoices(params.privacy, params.updates, params.min_peers, params.expected, default_privacy=default)
-    if params.noise is not None:
-        if params.privacy == "open":
-            raise WireError("differential privacy needs secure aggregation (masking)")
-        card, choices = _add_noise(card, params.noise), replace(choices, privacy="sums", updates="batched", propose=False)
-    planned = plan_task(card, choices, {**status, "cards": daemon.tasks()})
-    return replace(planned, card=_add_ranges(planned.card, await daemon.data_file.get_profile())) if planned.needs_ranges else planned
+async def _build_draft(daemon: Daemon, params: PlanRequest, status: Mapping[str, Any]) -> Draft:
+    """Build a task from the options in the request and the defaults of this device. Raises DraftError or ConfigError."""
+    options = TaskOptions(
+        privacy=params.privacy,
+        updates=params.updates,
+        min_peers=params.min_peers,
+        expected=params.expected,
+        clusters=parse_clusters(params.clusters),
+        extra_targets=tuple([await _describe_target(daemon, name) for name in params.extra_targets]),
+        optional_columns=params.optional_columns,
+    )
+    if (noise := params.noise) is not None:
+        categories = {column: tuple(values) for column, values in noise.categories.items()}
+        options = replace(options, epsilon=noise.epsilon, classes=tuple(noise.classes), categories=categories, ranges=noise.ranges)
+    network = NetworkView.from_status(
+        status, daemon.tasks(), default_privacy=load_default_privacy(daemon.home), default_updates=load_default_updates(daemon.home)
+    )
+    bounds = None
+    if not all(member.is_current for member in network.members):
+        profile = await daemon.data_file.get_profile()
+        bounds = (profile["data"] or {}).get("private")
+    return build_task(params.card, options, network, int(daemon.clock.now()), bounds=bounds)
 
 
-async def _add_submodels(daemon: Daemon, card: dict[str, Any], params: PlanRequest) -> dict[str, Any]:
-    """Return a task definition with the request's settings for clustering devices, predicting extra targets and allowing absent columns."""
-    try:
-        card = card | parse_clusters(params.clusters)
-    except ValueError as error:
-        raise ControlError(str(error), None, Exit.USAGE) from None
-    if params.extra_targets:
-        card["extra_targets"] = [await _describe_target(daemon, name) for name in params.extra_targets]
-        card["columns"] = [column for column in card["columns"] if (column["source"] or column["name"]) not in params.extra_targets]
-    if params.optional_columns:
-        card |= {"optional_columns": True, "columns": [column | {"is_gappy": not column["texts"]} for column in card["columns"]]}
-    return card
-
-
-async def _describe_target(daemon: Daemon, name: str) -> dict[str, Any]:
+async def _describe_target(daemon: Daemon, name: str) -> NewTarget:
     """Return the target definition (name and class labels) for predicting the column `name` of this device's data file.
 
     Raises ControlError if the column is unsuitable as a target.
@@ -156,16 +149,7 @@ async def _describe_target(daemon: Daemon, name: str) -> dict[str, Any]:
     profile = await daemon.data_file.profile_with_target(name)
     if profile["card"] is None:
         raise ControlError(profile["obstacle"], None, Exit.SCHEMA)
-    return dict(profile["card"]["target"])
-
-
-def _add_noise(card: dict[str, Any], noise: NoiseRequest) -> dict[str, Any]:
-    """Return a draft task definition with differential privacy enabled, using only the values and ranges that `noise` declares public."""
-    from ...tabular.dp_task_schema import make_private_card
-
-    bounds = {name: {"low": low, "high": high} for name, (low, high) in noise.ranges.items()}
-    *columns, target = (column | bounds.get(column["name"], {}) for column in (*card["columns"], card["target"]))
-    return make_private_card(card | {"columns": columns, "target": target}, noise.epsilon, noise.classes, noise.categories)
+    return msgspec.convert(profile["card"]["target"], NewTarget)
 
 
 async def _forecast(daemon: Daemon, task: Task) -> dict[str, Any] | None:
@@ -178,15 +162,3 @@ async def _forecast(daemon: Daemon, task: Task) -> dict[str, Any] | None:
     if profile["dataset"] is None:
         profile = await daemon.data_file.profile_with_target(profile["target"])
     return forecast_noise(task, daemon.node.budgets, profile, TaskTable().holdout)
-
-
-def _add_ranges(card: dict[str, Any], profile: Mapping[str, Any]) -> dict[str, Any]:
-    """Add column bounds and a row limit from the local data profile to a task definition.
-
-    Secure aggregation in version 0.2.0 requires them.
-    """
-    if (proposed := (profile["data"] or {}).get("private")) is None:
-        return card
-    ranges = {c["name"]: {"low": c.get("low"), "high": c.get("high")} for c in (*proposed["columns"], proposed["target"])}
-    *columns, target = (c | ranges.get(c["name"], {}) if c["low"] is None else c for c in (*card["columns"], card["target"]))
-    return card | {"columns": columns, "target": target, "thresholds": card["thresholds"] | proposed["thresholds"]}

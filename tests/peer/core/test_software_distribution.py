@@ -7,7 +7,6 @@ import pytest
 
 from peer import __version__
 from peer.core import events as ev
-from peer.core.new_task_defaults import TaskChoices, plan_task
 from peer.core.software_distribution import RETRY_S, Releases
 from peer.daemon.software_updater import UpdateAgent
 from peer.software_updates.bundles import import_bundle
@@ -92,13 +91,3 @@ def test_task_is_unsupported_below_its_minimum_version(fleet):
     fleet.run(3.0)
     unknown = {task["name"]: task["unknown"] for task in fleet.hosts[1].node.tasks()}
     assert (unknown[__version__], unknown["0.100.0"]) == ([], ["min_version 0.100.0"])
-
-
-def test_plan_names_outdated_devices_and_stays_private():
-    common = {"is_online": True, "is_capable": True, "is_current": True}
-    members = [common | {"id": name, "name": name, "version": version} for name, version in (("pi", "0.3.9"), ("nas", "0.3.10"))]
-    plan = plan_task(
-        {"model": "lda", "min_version": "0.3.10"}, TaskChoices(), {"peer": "me", "name": "me", "members": members, "tasks": []}
-    )
-    assert (plan.card["privacy"], plan.card["expected"]) == ("sums", ["me", "nas"])
-    assert plan.warnings[0] == "These devices need Chinwag 0.3.10 or newer to take part: pi."

@@ -1,8 +1,5 @@
 """Tests of columns that have one category in the author's file."""
 
-import pytest
-
-from peer.core.new_task_defaults import TaskChoices, plan_task
 from peer.tabular.category_proposals import find_proposal
 from peer.tabular.dataset_profile import derive_card_fields, profile_source
 from peer.tabular.loader import read_rows
@@ -22,10 +19,7 @@ def test_another_site_adds_the_second_category(make_file):
     assert read_rows(extended, other, {}).X[:, 1:].sum(axis=0).tolist() == [10, 0]
 
 
-@pytest.mark.parametrize(("choices", "kept"), [({}, ["sex: other"]), ({"propose": False}, []), ({"privacy": "open"}, [])])
-def test_only_extensible_secure_cards_keep_the_column(make_file, choices, kept):
+def test_preview_offers_the_column_for_extensible_cards(make_file):
     profile = inspect_source(make_file(CLINIC), "y", {"kinds": {}, "map": {}}, {})
-    card = profile["card"] | {"columns": profile["card"]["columns"] + profile["extensible_columns"]}
-    members = [{"id": name, "name": name, "is_online": True, "is_capable": True, "is_current": True} for name in "BC"]
-    plan = plan_task(card, TaskChoices(**choices), {"peer": "A", "name": "A", "members": members, "tasks": []})
-    assert [column["name"] for column in plan.card["columns"]] == ["age", *kept]
+    assert [column["name"] for column in profile["card"]["columns"]] == ["age"]
+    assert [column["name"] for column in profile["extensible_columns"]] == ["sex: other"]

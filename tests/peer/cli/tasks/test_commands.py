@@ -85,7 +85,7 @@ def test_units_come_from_header_unless_overridden(chinwag: Run, ready: Any, file
     file.write_text(CSV.replace("temp", "temp (°F)", 1).replace("rpm", "mass_kg", 1))
     assert "20 to 26 °F" in chinwag("data", "check").out
     ran = chinwag("task", "new", "pump-faults", "--yes")
-    assert "2 columns of numbers: temp (°F), mass_kg\n" in ran.out
+    assert "From meter.csv: fault (the target), temp (°F), mass_kg." in ran.out
     assert [c["unit"] for c in ready.body_of("POST /tasks")["columns"]] == ["°F", "kg"]
     assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {"source": str(file)}
     assert chinwag("task", "new", "pump-faults", "--yes", "--unit", "temp (°F)=°C").code == 0
@@ -104,9 +104,12 @@ def test_small_tasks_allow_missing_values_by_default(chinwag: Run, ready: Any, t
     assert [c["is_gappy"] for c in ready.body_of("POST /tasks")["columns"]] == [k == 3 for k in range(len(names))]
 
 
-def test_new_shows_disclosure_summary(chinwag: Run, ready: Any) -> None:
-    ran = chinwag("task", "new", "pump-faults", "--yes")
-    assert "the first partner in an epoch sees this device's own sums" in " ".join(ran.out.split())
+def test_new_shows_the_short_form_and_a_dry_run_the_details(chinwag, ready):
+    detail = "first partner in an epoch sees this device's own sums"
+    short = chinwag("task", "new", "pump-faults", "--yes").out
+    assert "Details  add --dry-run" in short
+    assert detail not in short
+    assert detail in chinwag("task", "new", "pump-faults", "--dry-run").out
 
 
 @pytest.mark.parametrize(
@@ -202,8 +205,7 @@ def test_new_lists_disclosed_categories(chinwag: Run, ready: Any, tmp_path: Path
     (tmp_path / "stay.csv").write_text("age,ward,seen,fault\n" + rows)
     options = ("--category", "ward=Maternity", "--parts", "seen=weekday", "--kind", "age=identifier")
     ran = chinwag("task", "new", "stays", "--yes", "--data", str(tmp_path / "stay.csv"), *options)
-    assert "sees this card, including these categories: ICU, Maternity, Surgery. It contains no counts" in " ".join(ran.out.split())
-    assert "how many of its rows have each pair of the card's categories" in " ".join(ran.out.split())
+    assert "its classes (no, yes), and these categories: ICU, Maternity, Surgery. It contains no counts" in ran.out
     columns = ready.body_of("POST /tasks")["columns"]
     assert [c["source"] for c in columns] == ["ward"] * 3 + ["seen"] * 6
     assert [c["is_gappy"] for c in columns] == [False] * 3 + [True] * 6
@@ -310,8 +312,8 @@ def test_mapping_suggestion_repeats_data_option(chinwag: Run, ready: Any, tmp_pa
         (("--model", "pca", "--target", "fault"), 2, "pca predicts nothing, so it has no target"),
         (("--model", "pca", "--gamma", "1"), 2, "pca has no setting gamma; it takes size"),
         (("--model", "lda", "--size", "3"), 2, "lda has no setting size"),
-        (("--model", "pca", "--evaluate"), 2, "pca has no target, so it cannot be evaluated"),
-        (("--model", "rff-ridge-classifier", "--gaps"), 2, "rff-ridge-classifier does not support missing values"),
+        (("--model", "pca", "--evaluate"), 2, "The model pca cannot be used with --evaluate"),
+        (("--model", "rff-ridge-classifier", "--gaps"), 2, "does not support missing values"),
         (("--model", "mlp-classifier", "--hidden", "64;32"), 2, "write 64 or 64,32"),
         (("--model", "mlp-classifier", "--hidden", "4096,4096"), 2, "more than 64 MiB"),
     ],
@@ -434,7 +436,7 @@ def test_regression_target_range_can_be_overridden(chinwag: Run, three: Any) -> 
 def test_open_default_is_explained(chinwag: Run, three: Any, words: tuple[str, ...], why: str | None) -> None:
     ran = chinwag("task", "new", "x", "--yes", *words)
     card = three.body_of("POST /tasks")
-    assert ("privacy" in card, card["thresholds"]["min_peers"]) == (False, 2)
+    assert (card["privacy"], card["thresholds"]["min_peers"]) == ("open", 2)
     assert card["columns"][0]["low"] is None
     assert (f"The task is open, so others see a single device's statistics: {why}." in ran.out) == (why is not None)
 
@@ -443,13 +445,13 @@ def test_two_devices_default_to_open_unless_secagg_is_requested(chinwag: Run, re
     assert (
         "secure aggregation needs 3 devices or more, and the network has 2 that can take part" in chinwag("task", "new", "x", "--yes").out
     )
-    assert "privacy" not in ready.body_of("POST /tasks")
+    assert ready.body_of("POST /tasks")["privacy"] == "open"
     assert chinwag("task", "new", "x", "--yes", "--colluders", "2", "--max-rows", "1000").code == 0
     assert ready.body_of("POST /tasks")["thresholds"] == {"min_rows": 20, "min_peers": 4, "max_rows": 1000, "colluders": 2}
     ran = chinwag("task", "new", "x", "--yes", "--privacy", "sums", "--min-peers", "2")
     assert (ran.code, "3 devices or more" in ran.err) == (2, True)
     ran = chinwag("task", "new", "x", "--yes", "--privacy", "sums", "--model", "categories")
-    assert (ran.code, "so it cannot use secure aggregation" in ran.err) == (2, True)
+    assert (ran.code, "cannot be used with --privacy secure" in ran.err) == (2, True)
 
 
 def test_default_privacy_comes_from_environment_or_config(chinwag, ready, sample, home, monkeypatch):
@@ -470,15 +472,14 @@ def test_default_privacy_comes_from_environment_or_config(chinwag, ready, sample
     assert "CHINWAG_DEFAULT_PRIVACY is 'public'" in chinwag("task", "new", "x", "--yes").err
 
 
-def test_prompt_asks_for_the_policy_and_for_offline_devices(chinwag, ready, sample, monkeypatch):
+def test_prompt_asks_only_about_offline_devices(chinwag, ready, sample, monkeypatch):
     members = [{"id": name * 64, "name": name, "is_online": name == "a", "is_capable": True, "is_current": True} for name in "ab"]
     ready.respond("GET /status", sample.status(members=members))
     monkeypatch.setattr("peer.cli.output.CommandOutput.is_terminal", True)
-    monkeypatch.setattr("click.prompt", lambda *_, **__: "immediate")
     monkeypatch.setattr("click.confirm", lambda *_, **__: True)
     assert chinwag("task", "new", "x").code == 0
     card = ready.body_of("POST /tasks")
-    assert (card["updates"], len(card["expected"])) == ("immediate", 3)
+    assert (card["updates"], len(card["expected"])) == ("batched", 3)
 
 
 def test_category_named_other_is_distinguished_from_unlisted_values():

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from peer.api_client import ControlError
-from peer.cli.tasks.tree_options import edit_card
+from peer.cli.tasks.tree_options import check_own_tree_limits
 from peer.daemon.data_sources import build_open_settings
 from peer.home.config import Config, Home, PeerTable, TaskTable, save_config
 from peer.learning.encoded_dataset import Rows
@@ -85,10 +85,10 @@ def test_estimator_submits_the_weights_of_all_batches(tmp_path):
 
 def test_author_cannot_publish_trees_beyond_the_own_limits(tmp_path):
     save_config(Home(tmp_path), Config(peer=PeerTable(name="north", tree_max_bins=8, tree_max_depth=3)))
-    out, card = Mock(home=tmp_path), {"model": "boosted-regressor"}
-    edit_card(out, card | {"settings": {"bins": 8, "depth": 2}}, card)
+    out = Mock(home=tmp_path)
+    check_own_tree_limits(out, replace(TASK, settings=Settings(bins=8, depth=2)))
     with pytest.raises(ControlError, match="own limits"):
-        edit_card(out, card | {"settings": {"depth": 3}}, card)
+        check_own_tree_limits(out, replace(TASK, settings=Settings(depth=3)))
     out.settings.extend_command.assert_called_once_with("--bins", "8")
 
 

@@ -1,20 +1,23 @@
-"""The API request that revises a task, and the construction of the revised task definition."""
+"""The request that revises a task, and the construction of the revised task definition."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any, Literal
+from typing import Any
 
 import msgspec
 
 from protocol.model_registry import KINDS
+from protocol.stored_statistics import may_store_statistics
 from protocol.task_drafts import replace_task
 from protocol.task_revisions import extend_task, list_categories
 from protocol.tasks import Task
 from protocol.wire import OutOfBounds
 
-from .requests import RequestModel
+from ..request_model import RequestModel
+from .options import DraftError, TaskOptions, UpdatePolicy
+from .rules import apply_rules
 
 
 class Revision(RequestModel, frozen=True):
@@ -31,7 +34,7 @@ class Revision(RequestModel, frozen=True):
     categories: dict[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
     min_rows: int | None = None
     min_peers: int | None = None
-    updates: Literal["immediate", "batched"] | None = None
+    updates: UpdatePolicy | None = None
     ends: int | None = None
     is_preview: bool = False
 
@@ -41,28 +44,45 @@ class Revision(RequestModel, frozen=True):
         `participants` holds the ids of the devices that the revised task should wait for before training starts.
         """
         self._check(task, now)
+        self._check_rules(task)
         extended = extend_task(task, self.classes, self.categories)
-        columns = tuple(column for column in extended.columns if column.origin not in self.drop)
-        changes: dict[str, Any] = {"columns": columns, "thresholds": replace(task.thresholds, **self._select("min_rows", "min_peers"))}
+        changes: dict[str, Any] = {
+            "columns": tuple(column for column in extended.columns if column.origin not in self.drop),
+            "thresholds": replace(task.thresholds, **self._select("min_rows", "min_peers")),
+        }
         if self.model is not None and self.model != task.model:
-            changes |= {"alpha": KINDS[self.model].alpha, "settings": None}
-        if self.updates is not None and not task.uses_ledger and task.has_private_sums:
-            changes["columns"] = tuple(replace(column, low=None, high=None) for column in columns)
-            changes |= {"target": replace(extended.target, low=None, high=None), "is_extensible": True}
+            changes["alpha"] = KINDS[self.model].alpha
+            changes["settings"] = None
+            if not may_store_statistics(self.model, task.protocol, has_submodels=task.has_submodels):
+                changes["stores_statistics"] = None
+        if self.updates is not None and task.has_private_sums and not task.uses_ledger:
+            # The task leaves the format of version 0.2.0, so it no longer needs ranges or a row limit.
+            changes["columns"] = tuple(replace(column, low=None, high=None) for column in changes["columns"])
+            changes["target"] = replace(extended.target, low=None, high=None)
             changes["thresholds"] = replace(changes["thresholds"], min_peers=self.min_peers or task.quorum, max_rows=None)
-        revised = replace_task(extended, **changes | self._select("about", "model", "alpha", "updates", "ends"))
+            changes["is_extensible"] = True
+        changes |= self._select("about", "model", "alpha", "updates", "ends")
+        revised = replace_task(extended, **changes)
         if revised == task and (self.min_peers is None or task.expected is None):
             raise OutOfBounds("nothing would change")
         expected = participants if revised.uses_ledger and self.min_peers is None else None
         return replace(revised, created=max(now, task.created + 1), expected=expected, amends=None, cluster=None)
+
+    def _check_rules(self, task: Task) -> None:
+        """Raise OutOfBounds if a change does not go with the task's other options, or would have no effect because of them."""
+        options = replace(TaskOptions.from_task(task), **self._select("model", "updates", "min_rows"))
+        try:
+            problems = apply_rules(options).warnings
+        except DraftError as error:
+            problems = (str(error),)
+        if problems:
+            raise OutOfBounds(problems[0][0].lower() + problems[0][1:].removesuffix("."))
 
     def _check(self, task: Task, now: int) -> None:
         if unknown := set(self.drop) - {column.origin for column in task.columns}:
             raise OutOfBounds(f"it has no column {min(unknown)[:128]!r}")
         if unknown := self.categories.keys() - list_categories(task).keys():
             raise OutOfBounds(f"it has no categorical column {min(unknown)[:128]!r}")
-        if self.model is not None and self.model not in KINDS:
-            raise OutOfBounds(f"there is no model {self.model[:64]!r}")
         if (self.ends or task.ends or now + 1) <= now:
             raise OutOfBounds("it would be over before it begins")
 

@@ -1,0 +1,168 @@
+"""The columns, target and model of a new task, as inferred from the author's data file and the options of `chinwag task new`."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import click
+
+from protocol.model_registry import KINDS
+
+from ...api_client import ControlError, Exit
+from ...drafting.task_request import NewTarget
+from ...home.config import Home, load_config
+from ...learning.measurement_units import needs_unit_conversion
+from ...tabular.column_profile import MAX_INTEGER_CLASSES
+from ...tabular.column_types import CATEGORY, DATE, PARTS
+from ...tabular.dataset_profile import CardFields, DataReport, derive_card_fields
+from ...tabular.unit_conversion import UNIT_KEY_SUFFIX
+from ..datasets.profile_cache import load_profile
+from ..output import CommandOutput
+from .evaluation_options import get_evaluation_fields
+
+
+@dataclass(frozen=True, slots=True)
+class TableSchema:
+    """The author's table, and the features and target that a task would use.
+
+    `dropped` names the columns that the options exclude. `mapping` is the column mapping with which the author joins the task.
+    """
+
+    profile: DataReport
+    fields: CardFields
+    dropped: frozenset[str]
+    mapping: dict[str, str]
+
+
+def infer_schema(out: CommandOutput, source: str, chosen: Mapping[str, Any], *, min_classes: int = 1) -> TableSchema:
+    """Read the file `source` and infer a task's columns from it. Raises DataError or ControlError if the options do not fit the file."""
+    target = _choose_target(out, chosen)
+    profile = _load_profile(out, source, target, chosen["model"], chosen)
+    units = dict(chosen["units"])
+    dropped = _list_dropped_columns(chosen)
+    for column in [*units, *dict(chosen["ranges"]), *dropped]:
+        _require_column(column, [each.name for each in profile.columns])
+    fields = _derive_fields(profile, target, chosen["model"], split_values(chosen["classes"]), chosen, min_classes)
+
+    mapping = dict(chosen["meanings"])
+    for feature in fields.columns:
+        # A unit given with --unit corrects the one in the file's header, so the values must not be converted.
+        if feature.unit and feature.name in units and needs_unit_conversion(feature.unit, units[feature.name]):
+            mapping[feature.name + UNIT_KEY_SUFFIX] = units[feature.name]
+    return TableSchema(profile, fields, frozenset(dropped), mapping)
+
+
+def infer_extra_target(out: CommandOutput, source: str, name: str, chosen: Mapping[str, Any]) -> NewTarget:
+    """Return the classes or the declared range of a further target column."""
+    profile = _load_profile(out, source, name, None, chosen)
+    classes = group_values(chosen["texts"]).get(name, [])
+    target = _derive_fields(profile, name, None, classes, chosen, min_classes=2).target
+    low, high = parse_ranges(chosen["ranges"]).get(name, (None, None))
+    return NewTarget(name, tuple(target.classes), low, high)
+
+
+def list_targets(chosen: Mapping[str, Any]) -> list[str]:
+    """Return the distinct columns that --target names, in the order given."""
+    return list(dict.fromkeys(chosen["target"]))
+
+
+def _list_dropped_columns(chosen: Mapping[str, Any]) -> list[str]:
+    """Return the columns that are no features: dropped ones, further targets, and those that split or weight the rows."""
+    evaluation = get_evaluation_fields()
+    auxiliary = [evaluation[name] for name in ("split_by", "sample_weight") if evaluation.get(name)]
+    return [*chosen["drop"], *auxiliary, *list_targets(chosen)[1:]]
+
+
+def _is_supervised(model: str | None) -> bool:
+    return model is None or KINDS[model].has_target
+
+
+def _choose_target(out: CommandOutput, chosen: Mapping[str, Any]) -> str | None:
+    model = chosen["model"]
+    targets = list_targets(chosen)
+    if targets and not _is_supervised(model):
+        remedy = out.settings.extend_command("--drop", targets[0])
+        raise ControlError(f"{model} predicts nothing, so it has no target.", remedy, Exit.USAGE)
+    if targets:
+        return targets[0]
+    target = load_config(Home(out.home)).rows.target
+    if target is None and _is_supervised(model):
+        raise ControlError("Specify the column to predict.", out.settings.extend_command("--target", "COLUMN"), Exit.USAGE)
+    return target
+
+
+def _load_profile(out: CommandOutput, source: str, target: str | None, model: str | None, chosen: Mapping[str, Any]) -> DataReport:
+    parts = group_values(chosen["parts"])
+    unknown = [part for values in parts.values() for part in values if part not in PARTS]
+    if unknown:
+        raise click.UsageError(f"{unknown[0]!r} is not a date feature; there are: {', '.join(PARTS)}.")
+    kinds = dict.fromkeys(group_values(chosen["texts"]), CATEGORY) | dict.fromkeys(parts, DATE) | dict(chosen["kinds"])
+    meanings = dict(chosen["meanings"])
+    if not _is_supervised(model):
+        return load_profile(out, source, None, kinds, meanings)
+    profile = load_profile(out, source, target, kinds, meanings)
+    if target not in kinds and _needs_categorical_target(profile, model):
+        return load_profile(out, source, target, kinds | {str(target): CATEGORY}, meanings)
+    return profile
+
+
+def _needs_categorical_target(profile: DataReport, model: str | None) -> bool:
+    """Return True if the user chose a classifier, but the target column's integer labels were detected as a numeric quantity."""
+    if model is None or KINDS[model].does != "classifies" or profile.classes:
+        return False
+    target = next(column for column in profile.columns if column.name == profile.target)
+    return MAX_INTEGER_CLASSES < target.distinct <= 2 * MAX_INTEGER_CLASSES
+
+
+def _derive_fields(
+    profile: DataReport, target: str | None, model: str | None, classes: Sequence[str], chosen: Mapping[str, Any], min_classes: int
+) -> CardFields:
+    is_boosted = model is not None and KINDS[model].is_boosted
+    return derive_card_fields(
+        profile,
+        model,
+        # Exclude the configured target from unsupervised tasks too, because their output may later be used to predict it.
+        leave_out={*_list_dropped_columns(chosen), target or ""},
+        more_classes=classes,
+        min_classes=min_classes,
+        more_texts=group_values(chosen["texts"]),
+        # Planning removes them unless the card is secure and extensible. Scripts keep their columns unless they pass --propose.
+        keep_single_categories=bool(chosen["propose"]) or not chosen["is_sure"] or is_boosted,
+        parts=group_values(chosen["parts"]),
+    )
+
+
+def _require_column(name: str, names: list[str]) -> None:
+    if name in names:
+        return
+    near = difflib.get_close_matches(name, names, 1)
+    hint = f"did you mean {near[0]!r}?" if near else f"it has {', '.join(names[:12])}."
+    raise ControlError(f"The file has no column {name!r}; {hint}", "chinwag data check", Exit.SCHEMA)
+
+
+def split_values(options: Iterable[str]) -> list[str]:
+    """Flatten comma-separated option values into one list: ["A,B", "C"] becomes ["A", "B", "C"]."""
+    return [value.strip() for text in options for value in text.split(",") if value.strip()]
+
+
+def group_values(options: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
+    """Collect comma-separated option values by column: [("ward", "A,B")] becomes {"ward": ["A", "B"]}."""
+    values: dict[str, list[str]] = {}
+    for column, text in options:
+        values.setdefault(column, []).extend(split_values([text]))
+    return values
+
+
+def parse_ranges(options: Iterable[tuple[str, str]]) -> dict[str, tuple[float, float]]:
+    """Parse the values of --range: [("temp", "-40:120")] becomes {"temp": (-40.0, 120.0)}. Raises UsageError."""
+    ranges = {}
+    for column, text in options:
+        low, _, high = text.partition(":")
+        try:
+            ranges[column] = (float(low), float(high))
+        except ValueError:
+            raise click.UsageError(f"{text!r} is not a range; write -40:120.") from None
+    return ranges

@@ -1,0 +1,175 @@
+"""The construction of a new task from the columns of a table, the author's options and the state of the network.
+
+The CLI and the REST API both call `build_task`. It is a library and not a route, because the CLI also drives older daemons.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from protocol.model_registry import KINDS
+from protocol.tasks import Task
+from protocol.wire import WireError
+
+from ..core.tasks.summary import check_size
+from .network_view import NetworkView
+from .options import NO_CLUSTERS, DraftError, TaskOptions
+from .planning import plan_task
+from .private_schema import declare_public_values
+from .rules import TITLES, apply_rules
+from .task_request import NewColumn, NewSettings, NewTarget, NewTask
+
+Bounded = TypeVar("Bounded", NewColumn, NewTarget)
+S = TypeVar("S", bound=msgspec.Struct)
+
+
+@dataclass(frozen=True, slots=True)
+class Draft:
+    """A valid task that has not been published yet.
+
+    `request` is the body of `POST /tasks`, and `task` the card that it yields, without an author or a network. If the task is open
+    although the author did not ask for that, `open_reason` says why secure aggregation is unavailable.
+    """
+
+    request: NewTask
+    task: Task
+    warnings: tuple[str, ...]
+    open_reason: str | None
+
+
+def build_task(
+    schema: NewTask,
+    options: TaskOptions,
+    network: NetworkView,
+    now: int,
+    *,
+    bounds: Mapping[str, Any] | None = None,
+    names: Mapping[str, str] = TITLES,
+) -> Draft:
+    """Build and validate a new task.
+
+    Parameters
+    ----------
+    schema : NewTask
+        The task's name, and the columns, target and model that were inferred from the author's table.
+    options : TaskOptions
+        The author's choices, which take precedence over the other fields of `schema`.
+    network : NetworkView
+        The members and the owner's defaults.
+    now : int
+        The Unix time in seconds.
+    bounds : mapping, optional
+        The result of `with_secure_aggregation` for the table. It is needed only if a member runs version 0.2.0.
+    names : mapping
+        The names that the calling interface has for the features in `rules.py`.
+
+    Raises
+    ------
+    DraftError
+        If the options contradict each other or do not yield a valid task.
+    """
+    resolved = apply_rules(options.with_schema(schema), names)
+    options = resolved.options
+    try:
+        request = _set_options(schema, options)
+        request = _set_columns(request, options)
+        plan = plan_task(request, options, network)
+        request = plan.request
+        if request.privacy == "sums" and request.updates is None and bounds is not None:
+            request = _set_observed_bounds(request, bounds)
+        request, range_warnings = _set_target_range(request, options)
+        task = _validate(request, now)
+    except (WireError, msgspec.ValidationError) as error:
+        problem = re.sub(r"^[A-Z]\w+\.(?=\w+:)", "", str(error))  # The class in "Settings.depth" means nothing to the author.
+        raise DraftError(f"The task cannot be created: {problem.rstrip('.')}.") from None
+    return Draft(request, task, (*resolved.warnings, *range_warnings, *plan.warnings), plan.open_reason)
+
+
+def _set_options(schema: NewTask, options: TaskOptions) -> NewTask:
+    """Copy the options that the card holds as they are."""
+    thresholds = _replace_given(schema.thresholds, min_rows=options.min_rows, max_rows=options.max_rows, colluders=options.colluders)
+    request = _replace_given(
+        schema,
+        about=options.about,
+        alpha=options.alpha,
+        encoding=options.encoding,
+        thresholds=thresholds,
+        ends=options.ends,
+        is_evaluated=options.is_evaluated or None,
+        epsilon=options.epsilon,
+        min_version=options.min_version,
+        extra_targets=options.extra_targets or None,
+        optional_columns=options.optional_columns or None,
+    )
+    if options.settings:
+        request = replace(request, settings=NewSettings(**options.settings))
+    if options.is_robust:
+        request = replace(request, protocol="robust")
+    clusters = options.clusters
+    if clusters != NO_CLUSTERS:
+        request = replace(request, clusters=clusters.count, prunes_clusters=clusters.is_pruned or None, cluster_names=clusters.names)
+    return request
+
+
+def _replace_given(record: S, **values: Any) -> S:
+    """Return a copy of `record` with those of the values that are not None."""
+    return replace(record, **{name: value for name, value in values.items() if value is not None})
+
+
+def _set_columns(request: NewTask, options: TaskOptions) -> NewTask:
+    """Apply the options that change the features: further targets, ranges, missing values and the declared categories."""
+    targets = {target.name for target in options.extra_targets}
+    columns = [_set_range(column, options.ranges) for column in request.columns if column.origin not in targets]
+    if options.has_gaps is not None:
+        # An indicator of a category has no missing values, because they form a category of their own.
+        columns = [replace(column, is_gappy=options.has_gaps and not column.texts) for column in columns]
+    request = replace(request, columns=tuple(columns))
+    if options.epsilon is not None:
+        request = declare_public_values(request, options)
+    return request
+
+
+def _set_range(value: Bounded, ranges: Mapping[str, tuple[float, float]]) -> Bounded:
+    if value.name not in ranges:
+        return value
+    low, high = ranges[value.name]
+    return replace(value, low=low, high=high)
+
+
+def _set_target_range(request: NewTask, options: TaskOptions) -> tuple[NewTask, list[str]]:
+    """Apply the author's range for the target. Return the request, and a warning if the task has no use for that range."""
+    if request.target.name not in options.ranges:
+        return request, []
+    if request.privacy != "sums" or KINDS[request.model].does != "estimates":
+        return request, [f"The range of {request.target.name} has no effect: only secure aggregation bounds a numeric target."]
+    return replace(request, target=_set_range(request.target, options.ranges)), []
+
+
+def _set_observed_bounds(request: NewTask, bounds: Mapping[str, Any]) -> NewTask:
+    """Add the ranges and the row limit that version 0.2.0 needs for secure aggregation, unless the author has chosen them."""
+    observed = [*bounds["columns"], bounds["target"]]
+    ranges = {value["name"]: (value["low"], value["high"]) for value in observed if value.get("low") is not None}
+    columns = []
+    for column in request.columns:
+        if column.low is None:
+            column = _set_range(column, ranges)
+        columns.append(column)
+    request = replace(request, columns=tuple(columns))
+    if request.target.low is None:
+        request = replace(request, target=_set_range(request.target, ranges))
+    max_rows = request.thresholds.max_rows or bounds["thresholds"].get("max_rows")
+    return replace(request, thresholds=replace(request.thresholds, max_rows=max_rows))
+
+
+def _validate(request: NewTask, now: int) -> Task:
+    """Validate a request as the daemon will, and return its card. Raises WireError or msgspec.ValidationError."""
+    decoded = msgspec.convert(msgspec.to_builtins(request), NewTask)
+    task = decoded.build_card(bytes(32), bytes(32), now)
+    check_size(task)
+    return task

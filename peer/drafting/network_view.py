@@ -1,0 +1,84 @@
+"""The facts about the network on which the defaults of a new task depend."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """Another member of the network.
+
+    `is_capable` is true if it supports secure aggregation (0.2.0), and `is_current` if it supports update policies too (0.3.0).
+    `capabilities` are those that it last advertised.
+    """
+
+    id: str
+    name: str
+    is_online: bool = True
+    is_capable: bool = True
+    is_current: bool = True
+    version: str | None = None
+    capabilities: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class EarlierTask:
+    """A task whose model includes this device's rows, with the names of its contributors. `columns` is None if they are unknown."""
+
+    name: str
+    contributors: frozenset[str]
+    columns: frozenset[str] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class NetworkView:
+    """The author's device, the other members, and the owner's defaults from config.toml or the environment."""
+
+    id: str
+    name: str
+    members: tuple[Member, ...] = ()
+    earlier_tasks: tuple[EarlierTask, ...] = ()
+    default_privacy: str | None = None
+    default_updates: str | None = None
+
+    @classmethod
+    def from_status(
+        cls,
+        status: Mapping[str, Any],
+        cards: Sequence[Mapping[str, Any]] = (),
+        *,
+        default_privacy: str | None = None,
+        default_updates: str | None = None,
+    ) -> NetworkView:
+        """Build the view from the daemon's responses to `GET /status` and `GET /tasks`."""
+        columns = {card["id"]: _list_source_columns(card["columns"]) for card in cards}
+        earlier_tasks = tuple(
+            EarlierTask(task["name"], frozenset(task["contributors"]), columns.get(task["id"]))
+            for task in status["tasks"]
+            if task.get("is_included")
+        )
+        return cls(status["peer"], status["name"], _read_members(status), earlier_tasks, default_privacy, default_updates)
+
+
+def _read_members(status: Mapping[str, Any]) -> tuple[Member, ...]:
+    if "members" not in status:  # A daemon of version 0.2.0 reports only their number.
+        return tuple(Member("", f"device {index + 2}", is_current=False) for index in range(status["summing_peers"]))
+    return tuple(
+        Member(
+            member["id"],
+            member["name"],
+            member["is_online"],
+            member["is_capable"],
+            member["is_current"],
+            member.get("version"),
+            tuple(member.get("capabilities", ())),
+        )
+        for member in status["members"]
+    )
+
+
+def _list_source_columns(columns: Iterable[Mapping[str, Any]]) -> frozenset[str]:
+    return frozenset(column.get("source") or column["name"] for column in columns)

@@ -1,0 +1,259 @@
+"""The defaults of a new task that depend on the network: its privacy mode, its update policy and the devices that it waits for."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from protocol.model_registry import KINDS
+from protocol.secagg.cohort import MAX_COHORT_SIZE
+from protocol.stored_statistics import MAX_CONTRIBUTORS, STORED_STATISTICS, may_store_statistics
+from protocol.tasks import DEFAULT_COLLUDERS, MAX_EXPECTED, PER_SITE
+from protocol.versions import parse_version
+
+from ..core.tasks.consent_text import join_names
+from .network_view import EarlierTask, Member, NetworkView
+from .options import TaskOptions
+from .task_request import NewTask
+
+DEFAULT_UPDATES: Final = "batched"
+
+DEFAULT_OPEN_PEERS: Final = 2
+"""Default minimum number of devices in an open task."""
+
+
+@dataclass(frozen=True, slots=True)
+class TaskPlan:
+    """A task request with its defaults, and warnings for its author.
+
+    If the task is open although the author did not ask for that, `open_reason` says why secure aggregation is unavailable.
+    """
+
+    request: NewTask
+    warnings: tuple[str, ...] = ()
+    open_reason: str | None = None
+
+
+def plan_task(request: NewTask, options: TaskOptions, network: NetworkView) -> TaskPlan:
+    """Fill in the privacy mode, update policy and start condition of a task request.
+
+    The default privacy mode considers offline members too, so that a sleeping device never makes a task less private.
+    """
+    privacy = options.privacy or network.default_privacy
+    open_reason = None
+    if privacy is None:
+        devices = _count_capable_devices(network.members)
+        open_reason = find_secagg_blocker(request.model, devices, options.min_peers, None, is_evaluated=request.is_evaluated)
+
+    warnings = []
+    outdated = [member for member in network.members if _is_outdated(member, request.min_version)]
+    members = [member for member in network.members if member not in outdated]
+    if outdated:
+        warnings.append(f"These devices need Chinwag {request.min_version} or newer to take part: {_join(outdated)}.")
+
+    propose = options.propose
+    if propose is None and request.extra_targets:
+        propose = False
+    if privacy == "open" or open_reason is not None:
+        plan = _plan_open_task(request, options.min_peers, propose, members)
+    else:
+        plan = _plan_secure_task(request, options, propose, network, members)
+    return TaskPlan(plan.request, (*warnings, *plan.warnings), open_reason)
+
+
+def find_secagg_blocker(
+    model: str, devices: int, min_peers: int | None, colluders: int | None, *, is_evaluated: bool = False
+) -> str | None:
+    """Return the reason why a task cannot default to secure aggregation, as a sentence fragment, or None if it can.
+
+    `devices` counts the capable members, including this one. `min_peers` and `colluders` are the author's options, or None.
+    """
+    kind = KINDS[model]
+    minimum = min_secagg_peers(colluders)
+    if not kind.is_summed:
+        return f"{kind.title} does not support secure aggregation"
+    if min_peers is not None and min_peers < minimum:
+        return f"secure aggregation needs {minimum} devices or more, and --min-peers is {min_peers}"
+    if devices < minimum:
+        return f"secure aggregation needs {minimum} devices or more, and the network has {devices} that can take part"
+    if devices > MAX_COHORT_SIZE and (is_evaluated or not kind.is_one_sum):
+        condition = "with --evaluate" if is_evaluated else f"for {kind.title}"
+        return f"secure aggregation {condition} supports at most {MAX_COHORT_SIZE} devices, and {devices} are here now"
+    return None
+
+
+def min_secagg_peers(colluders: int | None) -> int:
+    """Return the minimum cohort size for secure aggregation. In a smaller cohort, colluders could recover another device's input."""
+    return (colluders or DEFAULT_COLLUDERS) + 2
+
+
+def drop_single_categories(request: NewTask) -> NewTask:
+    """Remove the categorical columns that have only one known category. They are useful only if participants can add others."""
+    return replace(request, columns=tuple(column for column in request.columns if not column.has_single_category))
+
+
+def _count_capable_devices(members: Sequence[Member]) -> int:
+    """Count the devices that support secure aggregation, including this one. Offline ones count only up to the size of a cohort."""
+    capable = [member for member in members if member.is_capable]
+    online = 1 + sum(member.is_online for member in capable)
+    return max(online, min(1 + len(capable), MAX_COHORT_SIZE))
+
+
+def _is_outdated(member: Member, minimum: str | None) -> bool:
+    """Return True if a member is known to run a software version older than `minimum`."""
+    if minimum is None:
+        return False
+    return not member.is_current or parse_version(member.version or minimum) < parse_version(minimum)
+
+
+def _plan_open_task(request: NewTask, min_peers: int | None, propose: bool | None, members: Sequence[Member]) -> TaskPlan:
+    request = drop_single_categories(request)
+    request = replace(request, privacy="open", thresholds=replace(request.thresholds, min_peers=min_peers or DEFAULT_OPEN_PEERS))
+    older = [member for member in members if not member.is_current]
+    has_categories = any(column.texts for column in request.columns)
+    if propose is not None:
+        request = replace(request, is_extensible=propose)
+    elif has_categories and not older:
+        request = replace(request, is_extensible=True)
+    if _can_store_statistics(request, members):
+        request = replace(request, stores_statistics=True)
+
+    if request.has_submodels and older:
+        return TaskPlan(request, (_warn_of_old_members(older),))
+    needs_newer_peers = request.is_extensible is not None or any(column.source for column in request.columns)
+    oldest = [member for member in members if not member.is_capable]
+    if needs_newer_peers and oldest:
+        return TaskPlan(request, (f"{_join(oldest)} may run a Chinwag that is too old for categories and dates.",))
+    return TaskPlan(request)
+
+
+def _can_store_statistics(request: NewTask, members: Sequence[Member]) -> bool:
+    """Return True if an open task's model and all known members allow stored statistics, which keep absent devices in the model."""
+    if not 0 < len(members) < MAX_CONTRIBUTORS or not all(STORED_STATISTICS in member.capabilities for member in members):
+        return False
+    return may_store_statistics(request.model, request.protocol, has_submodels=request.has_submodels)
+
+
+def _plan_secure_task(
+    request: NewTask, options: TaskOptions, propose: bool | None, network: NetworkView, members: Sequence[Member]
+) -> TaskPlan:
+    request = replace(request, privacy="sums")
+    older = [member for member in members if member.is_capable and not member.is_current]
+    needs_policy = options.updates is not None or options.expected is not None or propose or request.has_submodels
+    if older and not needs_policy:
+        return _plan_task_without_policy(request, options.min_peers, members)
+
+    able = [member for member in members if member.is_current]
+    updates, warnings = _choose_updates(options.updates, network.default_updates, able)
+    if updates == PER_SITE:
+        able = [member for member in able if PER_SITE in member.capabilities]
+    thresholds = replace(request.thresholds, min_peers=options.min_peers or _count_required_devices(request))
+    request = replace(request, updates=updates, is_extensible=propose is not False, thresholds=thresholds)
+    if options.expected is not None:
+        request = replace(request, expected=tuple(sorted({network.id, *options.expected})))
+    elif options.min_peers is None:
+        online = [member.id for member in able if member.is_online]
+        request = replace(request, expected=tuple(sorted({network.id, *online[: MAX_EXPECTED - 1]})))
+    if not request.is_extensible:
+        request = drop_single_categories(request)
+    warnings += _warn_of_missing_members(request, members, able)
+    warnings += _warn_of_earlier_cohorts(request, network)
+    return TaskPlan(request, tuple(warnings))
+
+
+def _choose_updates(chosen: str | None, default: str | None, members: Sequence[Member]) -> tuple[str, list[str]]:
+    """Return a task's update policy, with a warning if the owner's default would exclude members and was therefore not applied."""
+    if chosen is not None:
+        return chosen, []
+    lacking = [member for member in members if PER_SITE not in member.capabilities]
+    if default == PER_SITE and lacking:
+        warning = (
+            f"The task uses batched updates instead of your default, per-site, so that {_join(lacking)} can take part without updating "
+            "Chinwag. To leave them out, choose per-site explicitly."
+        )
+        return DEFAULT_UPDATES, [warning]
+    return default or DEFAULT_UPDATES, []
+
+
+def _plan_task_without_policy(request: NewTask, min_peers: int | None, members: Sequence[Member]) -> TaskPlan:
+    """Plan secure aggregation in the format of version 0.2.0, which has no update policy and needs the range of every column."""
+    able = [member for member in members if member.is_capable]
+    older = [member for member in able if not member.is_current]
+    if min_peers is None:
+        online = 1 + sum(member.is_online for member in able)
+        min_peers = max(_count_required_devices(request), min(online, MAX_COHORT_SIZE))
+    request = drop_single_categories(request)
+    request = replace(request, thresholds=replace(request.thresholds, min_peers=min_peers))
+    warning = (
+        f"The task uses the format of Chinwag 0.2.0 so that {_join(older)} can take part: its ranges and categories come from "
+        "your file alone, and it has no update policy. To use the current format without them, choose an update policy (--updates)."
+    )
+    return TaskPlan(request, (warning, *_warn_of_missing_members(request, members, able)))
+
+
+def _count_required_devices(request: NewTask) -> int:
+    """Return the number of devices that gives each of a task's clusters a quorum. Pruned clusters may shrink to one."""
+    quorum = min_secagg_peers(request.thresholds.colluders)
+    if request.clusters is None or request.prunes_clusters:
+        return quorum
+    return quorum * request.clusters
+
+
+def _warn_of_missing_members(request: NewTask, members: Sequence[Member], able: Sequence[Member]) -> list[str]:
+    """Return warnings about the members that are too old for a secure task, or offline when it starts."""
+    warnings = []
+    too_old = [member for member in members if member not in able]
+    if too_old:
+        warnings.append(_warn_of_old_members(too_old))
+    required = request.thresholds.min_peers
+    offline = [member for member in able if not member.is_online]
+    unexpected = [member for member in offline if member.id not in (request.expected or ())]
+    devices = len(able) + 1
+    if devices < required:
+        warnings.append(f"The task needs {required} devices and only {devices} can take part, so it will wait until more have joined.")
+    elif devices - len(offline) < required:
+        warnings.append(f"The task needs {required} devices, so it will wait until more are online. Offline now: {_join(offline)}.")
+    elif unexpected and request.updates == "batched":
+        quorum = min_secagg_peers(request.thresholds.colluders)
+        condition = f"new rows on {quorum} devices, or an approval that exposes the late device's statistics"
+        if request.has_submodels:
+            condition = "new rows or approval from all"
+        warnings.append(f"The task will not wait for {_join(unexpected)} (offline). Joining later needs {condition}.")
+    return warnings
+
+
+def _warn_of_old_members(members: Iterable[Member]) -> str:
+    return f"Too old to take part in this task until Chinwag is updated there: {_join(members)}."
+
+
+def _warn_of_earlier_cohorts(request: NewTask, network: NetworkView) -> list[str]:
+    """Return a warning if a new task's participants differ from those of this device's earlier tasks on similar columns.
+
+    Aggregating the same rows in different groups allows a differencing attack, so the task may have to wait for approval.
+    """
+    if request.updates != "batched" or not request.expected:
+        return []
+    expected = {network.name, *(member.name for member in network.members if member.id in request.expected)}
+    related = [task for task in network.earlier_tasks if _may_share_rows(request, task)]
+    if not related or any(task.contributors == expected for task in related):
+        return []
+    latest = related[-1]
+    return [
+        f"The earlier task {latest.name} had other participants. If it used the same rows, this task will wait for approval from the "
+        f"owners whom the difference would expose: {join_names(sorted(expected ^ latest.contributors))}."
+    ]
+
+
+def _may_share_rows(request: NewTask, earlier: EarlierTask) -> bool:
+    """Return True if two tasks share at least half of the smaller one's columns, which suggests the same dataset."""
+    if earlier.columns is None:
+        return True
+    columns = {column.origin for column in request.columns}
+    return 2 * len(columns & earlier.columns) >= min(len(columns), len(earlier.columns))
+
+
+def _join(members: Iterable[Member]) -> str:
+    return join_names([member.name for member in members])

@@ -1,0 +1,57 @@
+"""The columns and classes of a differentially private task, which must reveal nothing about the author's rows."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+
+from msgspec.structs import replace
+
+from ..tabular.column_types import make_one_hot_columns
+from .options import DraftError, TaskOptions
+from .task_request import NewColumn, NewTask
+
+
+class UndeclaredValues(DraftError):
+    """Raised if a private task has classes or categories that its author has not declared to be public.
+
+    `classes` and `categories` hold the values in the author's rows, so that an interface can suggest them.
+    """
+
+    def __init__(self, target: str, classes: Sequence[str], categories: Mapping[str, Sequence[str]]) -> None:
+        columns = list(categories)
+        if classes:
+            columns.insert(0, target)
+        super().__init__(
+            "With differential privacy, classes and categories are not taken from your rows. "
+            f"Declare those that are public knowledge for: {', '.join(columns)}."
+        )
+        self.classes = classes
+        self.categories = categories
+
+
+def declare_public_values(request: NewTask, options: TaskOptions) -> NewTask:
+    """Replace the classes and categories that were found in the author's rows by the declared ones. Raises UndeclaredValues."""
+    # The "other" feature of a categorical column lists all of its categories.
+    categorical = [column for column in request.columns if column.is_other]
+    categorical = [column for column in categorical if options.categories.get(column.origin) or not column.has_single_category]
+    _check_declarations(request, categorical, options)
+
+    columns = [column for column in request.columns if not column.texts]
+    for column in categorical:
+        categories = sorted(set(options.categories[column.origin]))
+        features = make_one_hot_columns(column.origin, categories, {each.name for each in columns})
+        columns += [NewColumn(**asdict(feature)) for feature in features]
+    target = replace(request.target, classes=tuple(sorted(set(options.classes))))
+    return replace(request, columns=tuple(columns), target=target)
+
+
+def _check_declarations(request: NewTask, categorical: Sequence[NewColumn], options: TaskOptions) -> None:
+    classes: Sequence[str] = ()
+    if not set(request.target.classes) <= set(options.classes):
+        classes = request.target.classes
+    categories = {
+        column.origin: sorted(filter(None, column.texts or ())) for column in categorical if not options.categories.get(column.origin)
+    }
+    if classes or categories:
+        raise UndeclaredValues(request.target.name, classes, dict(sorted(categories.items())))

@@ -1,0 +1,99 @@
+"""Tests of the privacy defaults and warnings for a new task."""
+
+import pytest
+from msgspec.structs import replace
+
+from peer.drafting.network_view import EarlierTask, Member, NetworkView
+from peer.drafting.options import TaskOptions
+from peer.drafting.planning import plan_task
+from peer.drafting.rules import apply_rules
+from peer.drafting.task_request import NewColumn, NewTask
+
+REQUEST = NewTask("risk", (NewColumn("age"),), "lda")
+
+MEMBERS = {
+    "online": {"capabilities": ("per-site",)},
+    "offline": {"capabilities": ("per-site",), "is_online": False},
+    "0.3": {"version": "0.3.0"},
+    "0.2": {"is_current": False},
+    "0.1": {"is_current": False, "is_capable": False},
+}
+
+
+def plan(*kinds, request=REQUEST, earlier=(), default_privacy=None, default_updates=None, **options):
+    members = tuple(Member(name, name, **MEMBERS[kind]) for name, kind in zip("BCDEFG", kinds, strict=False))
+    network = NetworkView("A", "A", members, earlier, default_privacy, default_updates)
+    return plan_task(request, apply_rules(TaskOptions(**options)).options, network)
+
+
+def test_default_waits_for_online_members_but_needs_only_a_quorum():
+    planned = plan("online", "online", "online")
+    request = planned.request
+    assert (request.updates, request.expected, request.thresholds.min_peers) == ("batched", tuple("ABCD"), 3)
+    assert planned.warnings == ()
+
+
+def test_min_peers_replaces_the_expected_devices():
+    request = plan("online", "online", "online", min_peers=4).request
+    assert (request.expected, request.thresholds.min_peers) == (None, 4)
+
+
+def test_offline_member_does_not_make_the_task_open():
+    planned = plan("online", "offline")
+    assert planned.request.privacy == "sums"
+    assert "Offline now: C" in planned.warnings[0]
+
+
+def test_default_privacy_open_gives_a_card_for_the_first_release():
+    assert plan("online", "online", default_privacy="open").request == REQUEST
+    assert plan("online", "online", default_privacy="open", updates="immediate").request.privacy == "sums"
+
+
+def test_older_members_get_an_older_card_unless_a_policy_is_chosen():
+    older = plan("online", "0.2", "online", "0.1")
+    assert (older.request.updates, older.request.thresholds.min_peers) == (None, 4)
+    assert "so that C can take part" in older.warnings[0]
+    assert older.warnings[1].endswith("updated there: E.")
+    newer = plan("online", "0.2", "online", "0.1", updates="batched")
+    assert newer.request.expected == tuple("ABD")
+    assert newer.warnings[0].endswith("updated there: C and E.")
+
+
+def test_default_update_policy_applies_unless_an_option_needs_another():
+    assert plan("online", "online", default_updates="per-site").request.updates == "per-site"
+    assert plan("online", "online", default_updates="per-site", updates="batched").request.updates == "batched"
+    assert plan("online", "online", default_updates="per-site", epsilon=3.0).request.updates == "batched"
+    assert plan("online", default_updates="per-site").request.privacy == "open"
+
+
+def test_only_an_explicit_per_site_policy_excludes_older_members():
+    by_default = plan("online", "online", "0.3", default_updates="per-site")
+    assert (by_default.request.updates, by_default.request.expected) == ("batched", tuple("ABCD"))
+    assert "so that D can take part" in by_default.warnings[0]
+    explicit = plan("online", "online", "0.3", updates="per-site")
+    assert (explicit.request.updates, explicit.request.expected) == ("per-site", tuple("ABC"))
+    assert explicit.warnings == ("Too old to take part in this task until Chinwag is updated there: D.",)
+
+
+def test_minimum_version_names_outdated_devices_and_stays_private():
+    planned = plan("0.3", "online", request=replace(REQUEST, min_version="0.3.10"))
+    assert (planned.request.privacy, planned.request.expected) == ("sums", tuple("AC"))
+    assert planned.warnings[0] == "These devices need Chinwag 0.3.10 or newer to take part: B."
+
+
+def test_earlier_task_on_other_columns_causes_no_warning():
+    assert plan("online", "online", earlier=[EarlierTask("pilot", frozenset("ABD"), frozenset(["age"]))]).warnings
+    assert not plan("online", "online", earlier=[EarlierTask("pilot", frozenset("ABD"), frozenset(["flow"]))]).warnings
+
+
+def test_author_is_warned_if_an_earlier_task_had_other_participants():
+    pilot = EarlierTask("pilot", frozenset("ABC"))
+    assert plan("online", "online", earlier=[pilot]).warnings == ()
+    assert plan("online", "online", "online", earlier=[pilot]).warnings[0].endswith("would expose: D.")
+
+
+@pytest.mark.parametrize(("options", "kept"), [({}, ["sex: other"]), ({"propose": False}, []), ({"privacy": "open"}, [])])
+def test_only_extensible_secure_cards_keep_a_column_with_one_category(options, kept):
+    single = NewColumn("sex: other", source="sex", texts=("female",), is_other=True)
+    request = plan("online", "online", request=replace(REQUEST, columns=(*REQUEST.columns, single)), **options).request
+    assert [column.name for column in request.columns] == ["age", *kept]
