@@ -18,7 +18,7 @@ from protocol.tasks import MAX_CLASSES, Task
 
 from ..learning.errors import DataError
 from .io.number_formats import MISSING, parse_float, unwrap_cell
-from .io.table import Table, capitalize_first, quote_cell
+from .io.text_table import Table, capitalize_first, quote_cell
 
 NO_CLASS: Final = -1
 NO_LABEL: Final = -2

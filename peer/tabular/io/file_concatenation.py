@@ -14,7 +14,7 @@ from .file_validation import source_label
 from .growing_file_reader import ProgressCallback
 from .non_data_row_filter import IrregularLines
 from .source_spec import split_sheet_source, stat_source
-from .table import EmptyTable, Table
+from .text_table import EmptyTable, Table
 from .tokenizer import Block
 
 MAX_FILES: Final = 5000

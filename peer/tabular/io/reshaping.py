@@ -12,12 +12,13 @@ import numpy as np
 
 from ...learning.errors import DataError
 from ...learning.measurement_units import looks_like_unit
+from ..dates import DateFormatDetector
 from .conversion_to_csv import check_column_count
 from .file_validation import source_label
 from .growing_file_reader import ProgressCallback
 from .non_data_row_filter import IrregularLines
 from .number_formats import MISSING
-from .table import BLOCK_ROWS, Table, capitalize_first, make_names_unique, quote_cell
+from .text_table import BLOCK_ROWS, Table, capitalize_first, make_names_unique, quote_cell
 from .tokenizer import Block
 
 Row = tuple[int, Sequence[str]]
@@ -117,8 +118,6 @@ def _fill_forward(groups: list[_PivotGroup], key: int) -> bool:
 
     Return False, without changes, if that column does not consist of dates.
     """
-    from ..dates import DateFormatDetector
-
     cells, detector = [group.cells[key] for group in groups], DateFormatDetector(allow_unix=True)
     detector.add(cells)
     if detector.form is None or not detector.form.has_date or detector.n_missing:

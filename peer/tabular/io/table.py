@@ -1,34 +1,34 @@
-"""Block-wise access to a file, folder or bundled dataset as named columns of text.
+"""Opening of a file, folder or bundled dataset as a `Table`.
 
-`file_formats.py` determines the file type. This module holds one block in memory at a time. Problems raise a DataError that names the file
+`file_formats.py` determines the file type. A table holds one block in memory at a time. Problems raise a DataError that names the file
 and line and, where possible, suggests a command to fix it.
 """
 
 from __future__ import annotations
 
 import re
-import unicodedata
-from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
-from itertools import islice
-from typing import Final, Protocol, TypeVar
+from typing import Final, TypeVar
 
 from ...learning.errors import DataError, describe_os_error
-from ...learning.stats.sufficient_statistics import Floats
 from .cell_type_detection import fits_kinds
 from .conversion_to_csv import check_column_count
+from .file_concatenation import concatenate_files
 from .file_validation import detect_encoding, source_label, validate_file
-from .growing_file_reader import ProgressCallback, has_unterminated_line, last_line_end
+from .growing_file_reader import has_unterminated_line, last_line_end
 from .header_detection import RARE_SEPARATORS, SEPARATORS, Header, Sample, detect_header, detect_separator
-from .non_data_row_filter import INCOMPLETE, IrregularLines, RowPattern
-from .number_formats import ColumnFormat, unwrap_cell
+from .non_data_row_filter import INCOMPLETE, RowPattern
+from .reshaping import carry_baseline, pivot_table
+from .sklearn_datasets import get_column_names
 from .source_spec import list_files, split_names, split_options, split_sheet_source
-from .tokenizer import Block, Dialect, iter_blocks, read_samples
-
-BLOCK_ROWS: Final = 1024
-"""Rows per block for bundled datasets."""
+from .text_table import EmptyTable as EmptyTable
+from .text_table import Table as Table
+from .text_table import capitalize_first as capitalize_first
+from .text_table import make_names_unique
+from .text_table import quote_cell as quote_cell
+from .tokenizer import Dialect, read_samples
 
 SEP_DIRECTIVE: Final = re.compile(r"sep=(.)", re.IGNORECASE)
 """Excel's first-line directive that declares the delimiter."""
@@ -42,78 +42,6 @@ MARKUP: Final = re.compile(r"<(!doctype|html|head|body|table|meta|\?xml)", re.IG
 T = TypeVar("T")
 
 
-class EmptyTable(DataError):
-    """The source has no data rows."""
-
-
-class DerivedRows(Protocol):
-    """Rows that are computed from other tables, for example by concatenation or pivoting."""
-
-    def blocks(self, on_progress: ProgressCallback | None, irregular: IrregularLines) -> Iterator[Block]: ...
-
-    def describe_line(self, line: int) -> str: ...
-
-
-@dataclass(frozen=True, slots=True)
-class Table:
-    """An opened tabular data source whose rows can be read in batches.
-
-    It holds the column `names` and parsing messages (`notes`) for the user.
-    """
-
-    source: str
-    names: tuple[str, ...]
-    notes: tuple[str, ...]
-    has_decimal_comma: bool
-    dialect: Dialect | None
-    forms: tuple[ColumnFormat, ...] = ()
-    """The format of each column, filled in by `number_format_inference.py`."""
-    units: tuple[str, ...] = ()
-    """The unit of each column, if the file has a units row."""
-    derived: DerivedRows | None = None
-
-    def parse_numbers(self, place: int | str, cells: Sequence[str], *, is_target: bool = False) -> tuple[Floats, list[int]]:
-        """Parse text cells as numbers in the format inferred for the column with index `place`.
-
-        Return the values (NaN if missing) and the indices of invalid cells.
-        """
-        if isinstance(place, int) and self.forms:
-            return self.forms[place].parse(cells, is_target=is_target)
-        return ColumnFormat(self.has_decimal_comma).parse(cells)
-
-    def blocks(self, on_progress: ProgressCallback | None = None, irregular: IrregularLines | None = None) -> Iterator[Block]:
-        """Yield the rows in blocks, raising DataError at the first row that does not fit the header.
-
-        `on_progress` receives the fraction read. `irregular` records the lines that are skipped or padded.
-        """
-        irregular = irregular or IrregularLines()
-        if self.derived is not None:
-            yield from self.derived.blocks(on_progress, irregular)
-        elif self.dialect is None:
-            from .sklearn_datasets import iter_rows as bundled_rows
-
-            found = bundled_rows(self.source)
-            at = 0
-            while batch := list(islice(found, BLOCK_ROWS)):
-                yield Block(range(at + 1, at + 1 + len(batch)), tuple(zip(*batch, strict=True)))
-                at += len(batch)
-        else:
-            yield from iter_blocks(split_options(self.source)[0], self.dialect, len(self.names), on_progress, irregular)
-
-    def ending_before(self, line: int, note: str) -> Table:
-        """Return a copy of the table that ends before `line`, with an explanatory note added."""
-        assert self.dialect is not None, "only files can have footer lines"
-        return replace(self, dialect=replace(self.dialect, until=line), notes=(*self.notes, note))
-
-    def describe_line(self, line: int) -> str:
-        """Describe a row's location for messages, such as "line 7 of pumps.csv"."""
-        if self.derived is not None:
-            return self.derived.describe_line(line)
-        if self.dialect is not None and self.dialect.pattern is None:
-            return f"row {line - 1} of {source_label(self.source)}"
-        return f"line {line} of {source_label(self.source)}" if self.dialect is not None else f"row {line} of {self.source}"
-
-
 def read_table(source: str, *, is_growing: bool = False) -> Table:
     """Open a source and detect its encoding, delimiter and header.
 
@@ -121,12 +49,7 @@ def read_table(source: str, *, is_growing: bool = False) -> Table:
     source has a header and at least two columns.
     """
     if source.startswith("sklearn:"):
-        from .sklearn_datasets import get_column_names
-
         return Table(source, get_column_names(source), (), False, None)
-    from .file_concatenation import concatenate_files
-    from .reshaping import carry_baseline, pivot_table
-
     base, options = split_options(source)
     try:
         files = list_files(split_sheet_source(base)[0])
@@ -155,16 +78,6 @@ def process_table(source: str, use: Callable[[Table], T], *, is_growing: bool = 
             raise
     table = read_table(source, is_growing=True)
     return use(replace(table, notes=(*table.notes, INCOMPLETE.format(file=source_label(source)))))
-
-
-def quote_cell(cell: str) -> str:
-    """Quote a cell for a message, truncating it to 40 characters."""
-    return repr(cell if len(cell) <= 40 else cell[:37] + "…")
-
-
-def capitalize_first(text: str) -> str:
-    """Uppercase the first character and leave the rest unchanged."""
-    return text[:1].upper() + text[1:]
 
 
 # Dialect and header detection.
@@ -247,18 +160,3 @@ def _find_layout(
     # Later copies of these lines are dropped, so a preamble line that could also be a data row must not be among them.
     above = [cells for k, cells in enumerate(sample.rows[: header.above]) if k >= (at or 0) or not fits_kinds(cells, body.kinds)]
     return sample, header, RowPattern.learn(body.kinds, written, above, sample.rows[header.above :])
-
-
-def make_names_unique(cells: Sequence[str]) -> tuple[tuple[str, ...], list[str]]:
-    """Normalize column names and number the empty and repeated ones. Return the names and notes for the user."""
-    written = [unicodedata.normalize("NFC", " ".join(unwrap_cell(cell).splitlines())) or f"column {k}" for k, cell in enumerate(cells, 1)]
-    taken, counts = set(written), Counter[str]()
-    names, notes = [], []
-    for name in written:
-        counts[name] += 1
-        while counts[name] > 1 and f"{name} ({counts[name]})" in taken:
-            counts[name] += 1
-        names.append(name if counts[name] == 1 else f"{name} ({counts[name]})")
-        if counts[name] > 1:
-            notes.append(f"The file names the column {name!r} again; here it is called {names[-1]!r}.")
-    return tuple(names), notes

@@ -1,0 +1,118 @@
+"""The `Table` class, which gives block-wise access to named columns of text, and helpers for messages about its cells."""
+
+from __future__ import annotations
+
+import unicodedata
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import Final, Protocol
+
+from ...learning.errors import DataError
+from ...learning.stats.sufficient_statistics import Floats
+from .file_validation import source_label
+from .growing_file_reader import ProgressCallback
+from .non_data_row_filter import IrregularLines
+from .number_formats import ColumnFormat, unwrap_cell
+from .sklearn_datasets import iter_rows
+from .source_spec import split_options
+from .tokenizer import Block, Dialect, iter_blocks
+
+BLOCK_ROWS: Final = 1024
+"""Rows per block for bundled datasets."""
+
+
+class EmptyTable(DataError):
+    """The source has no data rows."""
+
+
+class DerivedRows(Protocol):
+    """Rows that are computed from other tables, for example by concatenation or pivoting."""
+
+    def blocks(self, on_progress: ProgressCallback | None, irregular: IrregularLines) -> Iterator[Block]: ...
+
+    def describe_line(self, line: int) -> str: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """An opened tabular data source whose rows can be read in batches.
+
+    It holds the column `names` and parsing messages (`notes`) for the user.
+    """
+
+    source: str
+    names: tuple[str, ...]
+    notes: tuple[str, ...]
+    has_decimal_comma: bool
+    dialect: Dialect | None
+    forms: tuple[ColumnFormat, ...] = ()
+    """The format of each column, filled in by `number_format_inference.py`."""
+    units: tuple[str, ...] = ()
+    """The unit of each column, if the file has a units row."""
+    derived: DerivedRows | None = None
+
+    def parse_numbers(self, place: int | str, cells: Sequence[str], *, is_target: bool = False) -> tuple[Floats, list[int]]:
+        """Parse text cells as numbers in the format inferred for the column with index `place`.
+
+        Return the values (NaN if missing) and the indices of invalid cells.
+        """
+        if isinstance(place, int) and self.forms:
+            return self.forms[place].parse(cells, is_target=is_target)
+        return ColumnFormat(self.has_decimal_comma).parse(cells)
+
+    def blocks(self, on_progress: ProgressCallback | None = None, irregular: IrregularLines | None = None) -> Iterator[Block]:
+        """Yield the rows in blocks, raising DataError at the first row that does not fit the header.
+
+        `on_progress` receives the fraction read. `irregular` records the lines that are skipped or padded.
+        """
+        irregular = irregular or IrregularLines()
+        if self.derived is not None:
+            yield from self.derived.blocks(on_progress, irregular)
+        elif self.dialect is None:
+            found = iter_rows(self.source)
+            at = 0
+            while batch := list(islice(found, BLOCK_ROWS)):
+                yield Block(range(at + 1, at + 1 + len(batch)), tuple(zip(*batch, strict=True)))
+                at += len(batch)
+        else:
+            yield from iter_blocks(split_options(self.source)[0], self.dialect, len(self.names), on_progress, irregular)
+
+    def ending_before(self, line: int, note: str) -> Table:
+        """Return a copy of the table that ends before `line`, with an explanatory note added."""
+        assert self.dialect is not None, "only files can have footer lines"
+        return replace(self, dialect=replace(self.dialect, until=line), notes=(*self.notes, note))
+
+    def describe_line(self, line: int) -> str:
+        """Describe a row's location for messages, such as "line 7 of pumps.csv"."""
+        if self.derived is not None:
+            return self.derived.describe_line(line)
+        if self.dialect is not None and self.dialect.pattern is None:
+            return f"row {line - 1} of {source_label(self.source)}"
+        return f"line {line} of {source_label(self.source)}" if self.dialect is not None else f"row {line} of {self.source}"
+
+
+def quote_cell(cell: str) -> str:
+    """Quote a cell for a message, truncating it to 40 characters."""
+    return repr(cell if len(cell) <= 40 else cell[:37] + "…")
+
+
+def capitalize_first(text: str) -> str:
+    """Uppercase the first character and leave the rest unchanged."""
+    return text[:1].upper() + text[1:]
+
+
+def make_names_unique(cells: Sequence[str]) -> tuple[tuple[str, ...], list[str]]:
+    """Normalize column names and number the empty and repeated ones. Return the names and notes for the user."""
+    written = [unicodedata.normalize("NFC", " ".join(unwrap_cell(cell).splitlines())) or f"column {k}" for k, cell in enumerate(cells, 1)]
+    taken, counts = set(written), Counter[str]()
+    names, notes = [], []
+    for name in written:
+        counts[name] += 1
+        while counts[name] > 1 and f"{name} ({counts[name]})" in taken:
+            counts[name] += 1
+        names.append(name if counts[name] == 1 else f"{name} ({counts[name]})")
+        if counts[name] > 1:
+            notes.append(f"The file names the column {name!r} again; here it is called {names[-1]!r}.")
+    return tuple(names), notes
