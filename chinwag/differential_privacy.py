@@ -15,11 +15,13 @@ from peer.learning.encoded_dataset import Rows
 from peer.learning.secagg.multi_step_algorithm import StepFailed
 from peer.learning.stats.sufficient_statistics import get_clipping_bounds
 from peer.privacy.accounting import MAX_EPSILON, MIN_EPSILON
+from peer.tabular.clipping import describe_heavy_clipping
 from protocol.task_drafts import draft_private_task
 from protocol.tasks import PRIVATE_MODELS, Task
 from protocol.wire import WireError
 
 from .backend_interface import TrainingResult
+from .caller_warnings import warn_caller
 
 
 def check_epsilon(estimator: Any) -> None:
@@ -65,10 +67,18 @@ def _parse_range(pair: Any) -> dict[str, Any]:
 
 
 def clip_to_ranges(task: Task, rows: Rows) -> Rows:
-    """Clip the features and a numeric target to the task's declared ranges, as a device does when it reads its file."""
+    """Clip the features and a numeric target to the task's declared ranges, as a device does when it reads its file.
+
+    Warn about each column in which many values are clipped.
+    """
     bounds, target = get_clipping_bounds(task), task.target
     X = rows.X if bounds is None else np.clip(rows.X, *bounds)
-    return replace(rows, X=X, y=rows.y if target.low is None else np.clip(rows.y, target.low, target.high))
+    y = rows.y if target.low is None else np.clip(rows.y, target.low, target.high)
+    columns = [(column.name, rows.X[:, k], column.low, column.high) for k, column in enumerate(task.columns)]
+    for name, values, low, high in [*columns, (target.name, rows.y, target.low, target.high)]:
+        if message := describe_heavy_clipping(name, values, low, high):
+            warn_caller(f"{message} Give `ranges` in the units of the data.", UserWarning)
+    return replace(rows, X=X, y=y)
 
 
 def fit_with_noise(task: Task, rows: Rows) -> TrainingResult:

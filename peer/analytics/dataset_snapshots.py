@@ -17,6 +17,7 @@ from protocol.tasks import Column
 from ..learning.errors import DataError
 from ..learning.measurement_units import convert_values, lookup_unit
 from ..tabular.class_label_mapping import category_key, class_key
+from ..tabular.clipping import describe_heavy_clipping
 from ..tabular.column_mapping import suggest
 from ..tabular.column_types import CATEGORICAL_TYPES, DATE, NUMERIC_TYPES
 from ..tabular.dataset_profile import profile_source
@@ -24,6 +25,7 @@ from ..tabular.io.file_validation import source_label
 from ..tabular.io.number_formats import MISSING
 from ..tabular.io.table import Table, capitalize_first, process_table, quote_cell
 from ..tabular.number_format_inference import infer_column_formats
+from ..tabular.private_reading import check_private_source, check_private_table
 from ..tabular.unit_conversion import detect_unit
 from .date_columns import parse_dates
 from .local_table import Floats, Frame
@@ -70,7 +72,13 @@ def read_frame(card: StudyCard, source: str, mapping: Mapping[str, str]) -> tupl
 
     `mapping` maps the study's column names to the file's. An entry with a key of the form "column:value" recodes that value.
     """
-    return process_table(source, lambda table: _read_columns(card, table, mapping))
+    if card.epsilon is not None:
+        check_private_source(source)
+    frame, notes = process_table(source, lambda table: _read_columns(card, table, mapping))
+    for column in card.columns:
+        if card.epsilon is not None and column.is_numeric and not column.is_date:
+            notes += filter(None, [describe_heavy_clipping(column.name, frame.values[column.name], column.low, column.high)])
+    return frame, notes
 
 
 def _read_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> tuple[Frame, list[str]]:
@@ -79,7 +87,9 @@ def _read_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> 
     command = shlex.join(["chinwag", "study", "accept", card.name, "--data", table.source, *known, "--map"])
     places = _locate_columns([column.name for column in columns.values()], table, mapping, command)
     used = [table.names[place] for place in places.values()]
-    table = infer_column_formats(table, mapping, command=command, infers_codes=card.epsilon is None, used=used)
+    table = infer_column_formats(table, mapping, command=command, is_private=card.epsilon is not None, used=used)
+    if card.epsilon is not None:
+        check_private_table(table, {name: place for name, place in places.items() if name in columns and columns[name].is_numeric}, command)
     values, cells = _scan_table(table, columns, places, command)
     labels, notes = {}, list(table.notes)
     for key, column in columns.items():

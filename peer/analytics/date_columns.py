@@ -17,8 +17,8 @@ import numpy as np
 from protocol.studies.queries import StudyColumn
 
 from ..learning.errors import DataError
-from ..tabular.dates import DateFormat, DateFormatDetector
-from ..tabular.encoders import resolve_day_order
+from ..tabular.dates import DateFormat, DateFormatDetector, find_stated_order
+from ..tabular.encoders import resolve_day_order, select_overrides
 from ..tabular.io.number_formats import NUMERIC_MISSING
 from ..tabular.io.table import quote_cell
 from .local_table import Floats, Frame
@@ -96,22 +96,25 @@ def parse_dates(
     DataError for an invalid date. Differential privacy needs `infers_order=False`, so that one row cannot change how the others are
     read.
     """
-    overrides = {key.removeprefix(f"{name}:"): value for key, value in mapping.items() if key.startswith(f"{name}:")}
+    overrides = select_overrides(mapping, name)
     cells = [overrides.get(cell, cell) for cell in cells]
-    day_first = DateFormat(has_date=True, has_time=False)
-    forms = [resolve_day_order(form, overrides) for form in (day_first, replace(day_first, day_first=False))]
-    by_day, by_month = (form.parse(cells).astype("datetime64[D]") for form in forms)
-    dates, swapped = sorted((by_day, by_month), key=lambda found: int(np.isnat(found).sum()))
+    detector = DateFormatDetector(allow_unix=True)
+    detector.add(cells)
+    form = resolve_day_order(detector.date_form, overrides)
+    dates = form.parse(cells).astype("datetime64[D]")
     is_missing, notes = np.isnat(dates), []
     for cell in (cells[k] for k in np.flatnonzero(is_missing).tolist()):
         if cell.lower() not in NUMERIC_MISSING:
             remedy = f"{command} {shlex.quote(f'{name}:{cell}=NA')}   if it is missing; otherwise give its date instead of NA"
             raise DataError(f"{name} is {quote_cell(cell)} where a date is needed.", remedy)
-    if not infers_order and (differs := (by_day != by_month) & ~np.isnat(by_month)).any():
+    swapped = form.alternative.parse(cells).astype("datetime64[D]")
+    differs = (dates != swapped) & ~is_missing
+    is_inferred = (form.is_unclear or not form.day_first) and find_stated_order(overrides) is None
+    if not infers_order and is_inferred and differs.any():
         example = shlex.quote(f"{name}:{cells[differs.argmax()]}={dates[differs.argmax()]}")
         raise DataError(f"A private study must be told the order of day and month in {name}.", f"{command} {example}   if that is right")
-    if (is_missing == np.isnat(swapped)).all():
-        for k in np.flatnonzero((dates != swapped) & ~is_missing)[:1].tolist():
+    if form.is_unclear:
+        for k in np.flatnonzero(differs & ~np.isnat(swapped))[:1].tolist():
             remedy = f"{command} {shlex.quote(f'{name}:{cells[k]}={swapped[k]}')}"
             notes.append(f"{name}: {cells[k]} was read as {dates[k]}. If it is {swapped[k]}: {remedy}")
     return np.where(is_missing, np.nan, dates.astype(np.int64)), notes

@@ -20,6 +20,21 @@ from .unit_conversion import format_map_command, guess_unit_from_range
 TYPICAL_QUANTILES: Final = (0.1, 0.9)
 """Quantiles used to guess a column's unit, so that mistyped outliers do not affect the guess."""
 
+HEAVY_CLIPPING: Final = 0.1
+"""Fraction of clipped values from which a range distorts a result rather than trimming its outliers."""
+
+
+def describe_heavy_clipping(name: str, values: Floats, low: float | None, high: float | None) -> str | None:
+    """Return a warning for the owner of the values if many of them lie outside a declared range, and otherwise None."""
+    if low is None or high is None:
+        return None
+    n_present = np.count_nonzero(~np.isnan(values))
+    n_clipped = np.count_nonzero((values < low) | (values > high))
+    if n_clipped <= HEAVY_CLIPPING * n_present:
+        return None
+    share = n_clipped / n_present
+    return f"{share:.0%} of the values of {name} are outside its range, {low:g} to {high:g}. They are clipped, which distorts the result."
+
 
 def clip_to_range(task: Task, column: Column, values: Floats, *, has_unit: bool = True, is_model: bool = False) -> list[str]:
     """Clip a column's values in place to the range that the task declares, and return warnings about the clipped values.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 import shlex
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,8 +14,20 @@ from ..learning.measurement_units import looks_like_unit
 from .column_types import IDENTIFIER_NAME
 from .io.durations import is_ambiguous_duration, parse_duration
 from .io.fast_numbers import parse_plain_numbers
-from .io.number_formats import CODE, FLAGS, MISSING, NUMERIC_MISSING, ColumnFormat, ParsedNumber, parse_formatted_number, unwrap_cell
+from .io.number_formats import (
+    AMBIGUOUS,
+    CODE,
+    FLAGS,
+    MISSING,
+    NUMERIC_MISSING,
+    TO_ASCII,
+    ColumnFormat,
+    ParsedNumber,
+    parse_formatted_number,
+    unwrap_cell,
+)
 from .missing_codes import NINES, MissingCodeDetector
+from .outliers import ExtremeValues
 
 MAX_INVALID_FRACTION: Final = 0.05
 """Maximum fraction of invalid cells in a numeric column. They are treated as missing; with more, the column is text."""
@@ -25,6 +38,15 @@ MIN_MEASUREMENTS: Final = 8
 
 MEANINGFUL_WORDS: Final = frozenset({"none", "nil", "*", "**", "***", "****", "*****"})
 """Words that stand for a missing number but remain ordinary categories in the other columns."""
+
+LETTER_FLAG: Final = re.compile(r"[A-Za-z]{1,2}|[a-z](, ?[a-z])+")
+"""Pattern for suffixes that may be quality flags or footnote letters."""
+
+SCALE_SUFFIXES: Final = frozenset({"k", "K", "m", "M", "B", "G", "bn", "mn", "h", "d", "w", "y", "g", "x"})
+"""Letters that usually change a number's scale, as in 1.2k or 6m for months. They are flags only in a column with several other flags."""
+
+CODE_NAME: Final = re.compile(r"room|house|seat|bed|ward|class|code|num|(\b|_)(no|nr|apt)(\b|_)", re.IGNORECASE)
+"""Pattern for columns in which a letter after an integer is part of a code, as in room 12b."""
 
 FIRST_CELLS: Final = 1000
 """Number of leading cells used to determine a column's notation and whether it is text."""
@@ -60,6 +82,8 @@ class FileConventions:
     decimals: set[str] = field(default_factory=set)
     words: set[str] = field(default_factory=set)
     codes: set[float] = field(default_factory=set)
+    likely_groups: set[str] = field(default_factory=set)
+    """The marks that probably separate thousands, judging by the integers beside them."""
 
 
 @dataclass(slots=True)
@@ -73,13 +97,14 @@ class FormatDetector:
     command: str
     kept_words: frozenset[str] = frozenset()
     """Cells that the user mapped to a category or class, and which are therefore not missing."""
-    infers_codes: bool = True
-    """False if only NINES and declared numbers count as missing, whatever the other rows hold."""
+    is_private: bool = False
+    """True if the missing-value codes and flags are fixed, so that no row changes how another is read."""
     is_text: bool = False
     is_code: bool = False
     values: MissingCodeDetector = field(default_factory=MissingCodeDetector)
     ambiguous_values: MissingCodeDetector = field(default_factory=MissingCodeDetector)
     """Values such as 1.476, which are kept apart until their scale is known."""
+    extremes: ExtremeValues = field(default_factory=ExtremeValues)
     distinct_numbers: set[float] = field(default_factory=set)
     distinct_words: set[str] = field(default_factory=set)
     """The first few distinct numbers and invalid cells."""
@@ -96,6 +121,11 @@ class FormatDetector:
     """True if an unambiguous duration or a user override decides between h:mm and m:ss."""
     has_hours: bool = False
     limits: CellExamples = field(default_factory=CellExamples)
+    annotated: CellExamples = field(default_factory=CellExamples)
+    footnotes: set[str] = field(default_factory=set)
+    """The first few footnote marks, with "" for numbers that have none."""
+    stated_marks: set[str] = field(default_factory=set)
+    """The separators whose meaning the user has stated."""
     decimals: set[str] = field(default_factory=set)
     groups: set[str] = field(default_factory=set)
     ambiguous: dict[str, str] = field(default_factory=dict)
@@ -130,6 +160,7 @@ class FormatDetector:
         values = values[values == values]
         self.units[""] += len(values)
         self.values.add_array(values)
+        self.extremes.add_array(values)
         return True
 
     def _add(self, cell: str, count: int) -> None:
@@ -159,6 +190,11 @@ class FormatDetector:
             self.groups.add(found.groups)
         if found.is_limit:
             self.limits.add(cell, count)
+        if found.footnote:
+            self.annotated.add(cell, count)
+        if len(self.footnotes) < 2:
+            self.footnotes.add(found.footnote)
+        self.extremes.add(found.value)
         if found.ambiguous:
             self.ambiguous.setdefault(found.ambiguous, cell)
         elif not found.decimal and not found.groups:
@@ -182,26 +218,43 @@ class FormatDetector:
                 self.has_clear_parts, self.has_hours = True, value == long
             if (found := parse_formatted_number(cell)) is not None and found.ambiguous:
                 (self.decimals if value == found.value else self.groups).add(found.ambiguous)
+                self.stated_marks.add(found.ambiguous)
 
     @property
     def flags(self) -> frozenset[str]:
         """The suffixes to ignore when parsing this column's numbers, such as H and L for high and low laboratory results."""
-        suffixes = frozenset(filter(None, self.units))
-        if not suffixes <= FLAGS or not self.units[""] or len(self.distinct_numbers) < MIN_MEASUREMENTS:
+        if self.is_private:
+            return FLAGS if self._most_frequent_unit in {"", *FLAGS} and not self._is_litres else frozenset()
+        letters = {suffix for suffix in self.units if LETTER_FLAG.fullmatch(suffix)}
+        if not letters or not self.units[""] or len(self.distinct_numbers) < MIN_MEASUREMENTS or self._is_litres:
             return frozenset()
-        is_code = any(self.examples[suffix].isalnum() for suffix in suffixes) and not self.decimals  # Such as room 12b.
-        is_litres = suffixes == {"L"} and self.units["L"] > self.units[""]
-        return frozenset() if is_code or is_litres else suffixes
+        if self._most_frequent_unit not in {"", *FLAGS}:
+            return frozenset()
+        is_named_code = CODE_NAME.search(self.name) or IDENTIFIER_NAME.search(self.name)
+        if is_named_code and not self.decimals and any(self.examples[suffix].isalnum() for suffix in letters):
+            return frozenset()
+        flags = {suffix for suffix in letters if suffix in FLAGS or len(suffix) == 1 or not looks_like_unit(suffix)}
+        if len(flags - SCALE_SUFFIXES) < 2:
+            flags -= SCALE_SUFFIXES
+        return frozenset(flags)
+
+    @property
+    def _most_frequent_unit(self) -> str:
+        return max(self.units, key=self.units.__getitem__, default="")
+
+    @property
+    def _is_litres(self) -> bool:
+        return self._most_frequent_unit == "L" and "H" not in self.units
 
     @property
     def n_valid(self) -> int:
         """The count of numeric cells that have the column's usual unit of measurement or an ignorable suffix, such as H for "high"."""
-        return self.units.total() if self.flags else self.units[self.unit]
+        return sum(self.units[suffix] for suffix in {self.unit, *self.flags})
 
     @property
     def unit(self) -> str:
         """The most frequent unit in the column."""
-        return "" if self.flags else max(self.units, key=self.units.__getitem__, default="")
+        return "" if self.flags else self._most_frequent_unit
 
     @property
     def n_invalid(self) -> int:
@@ -228,6 +281,8 @@ class FormatDetector:
     @property
     def is_number(self) -> bool:
         """True if nearly all non-missing cells are numbers with the same unit."""
+        if len(self.footnotes) > 1 and len(self.distinct_numbers) < MIN_MEASUREMENTS and self.annotated.count > MIN_MEASUREMENTS:
+            return False  # The marks distinguish categories, such as 1 (a) and 1 (b).
         count, n_invalid = self.n_valid, self.n_invalid - (self.invalid.count if self.has_letter_codes else 0)
         return not self.is_text and self.limits.count * 2 <= count and n_invalid <= MAX_INVALID_FRACTION * (n_invalid + count)
 
@@ -244,7 +299,7 @@ class FormatDetector:
         Numbers whose meaning the user has specified are omitted.
         """
         values, ambiguous = replace(self.values, codes=self.values.codes.copy()), self.ambiguous_values
-        scale = 1000.0 if any(self._classify_separator(mark, file.decimals)[1] for mark in self.ambiguous) else 1.0
+        scale = 1000.0 if any(self._classify_separator(mark, file)[1] for mark in self.ambiguous) else 1.0
         for value in filter(math.isfinite, (ambiguous.low, ambiguous.high, *ambiguous.codes)):
             values.add(round(scale * value, 3), ambiguous.codes.get(value, 0))
         values.count = self.values.count + ambiguous.count
@@ -272,28 +327,48 @@ class FormatDetector:
             words = frozenset((file.words - self.kept_words) | declared)
             return ColumnFormat(self.has_semicolons, overrides=self.overrides, missing_words=words)
         thousands = ""
+        inferred_example = ""
         for mark, example in self.ambiguous.items():
-            is_certain, is_thousands = self._classify_separator(mark, file.decimals)
+            is_certain, is_thousands = self._classify_separator(mark, file)
             thousands += mark if is_thousands else ""
+            digits = AMBIGUOUS.findall(example.translate(TO_ASCII))[0]
+            as_integer = digits.replace(mark, "")
+            as_decimal = digits.replace(mark, ".")
+            taken, other = (as_integer, as_decimal) if is_thousands else (as_decimal, as_integer)
             if not is_certain:
-                as_integer, as_decimal = example.replace(mark, ""), example.replace(mark, ".")
-                taken, other = (as_integer, as_decimal) if is_thousands else (as_decimal, as_integer)
-                notes.append(f"{self.name}: {example} was read as {taken}. If it is {other}: {self._command(example, other)}")
+                notes.append(f"{self.name}: {digits} was read as {taken}. If it is {other}: {self._command(digits, other)}")
+            if is_thousands != (mark == "," and not self.has_semicolons) and mark not in self.stated_marks:
+                inferred_example = f"{digits}={taken}"
         codes = self._select_codes(file, notes)
+        outliers = () if thousands else self._find_outliers(file)
+        notes += self._describe_outliers(outliers)
         notes += self._describe_words()
         has_comma = "," not in thousands and ("," in self.decimals or self.has_semicolons)
         sentinels = frozenset({*codes, *self._find_declared_codes()})
         inferred = {*(self.missing_words if self.units else ()), *(f"{code:.12g}" for code in codes)}
         is_code = (self.is_code or self.has_code_suffix) and not self.decimals
         words = frozenset((inferred - self.kept_words) | declared)
-        return ColumnFormat(
-            has_comma, True, is_code, thousands, self.unit, sentinels, self.overrides, missing_words=words, flags=self.flags
-        )
+        form = ColumnFormat(has_comma, True, is_code, thousands, self.unit, sentinels, self.overrides)
+        return replace(form, missing_words=words, flags=self.flags, outliers=outliers, inferred_example=inferred_example)
+
+    def _find_outliers(self, file: FileConventions) -> tuple[float, ...]:
+        """Return the values that lie far from all others and are neither suspected missing-value codes nor confirmed by the user."""
+        if self.is_code or IDENTIFIER_NAME.search(self.name):
+            return ()
+        missing, doubtful = self.classify_codes(file)
+        outliers = self.extremes.find_outliers({*missing, *doubtful, *self._find_declared_codes()})
+        return tuple(value for value in outliers if value not in self.overrides.values())
+
+    def _describe_outliers(self, outliers: Sequence[float]) -> Iterator[str]:
+        for value in outliers:
+            text = f"{value:.15g}"
+            start = f"{self.name}: {text} stands apart from all other values but was read as a number."
+            yield f"{start} If it means missing: {self._command(text, 'NA')}"
 
     def _select_codes(self, file: FileConventions, notes: list[str]) -> list[float]:
         """Return the numeric codes, such as -999, to treat as missing automatically, and append messages about them to `notes`."""
         codes, doubtful = self.classify_codes(file)
-        if self.infers_codes:
+        if not self.is_private:
             notes += self._describe_codes(codes, doubtful)
             return codes
         suspected = {*codes, *doubtful}
@@ -312,13 +387,16 @@ class FormatDetector:
 
     def _describe_words(self) -> Iterator[str]:
         """Yield notes on the cells of a numeric column that are not plain numbers."""
-        suffixed = [cell for unit, cell in self.examples.items() if unit != self.unit]
-        invalid = [*self.invalid.texts, *self.durations.texts, *(() if self.flags else suffixed)]
+        flags = self.flags
+        flagged = [cell for unit, cell in self.examples.items() if unit in flags]
+        other_units = [cell for unit, cell in self.examples.items() if unit not in (self.unit, *flags)]
+        invalid = [*self.invalid.texts, *self.durations.texts, *other_units]
+        n_flagged = sum(self.units[flag] for flag in flags) + self.annotated.count
         for texts, count, outcome in (
             (self.missing.texts, self.missing.count, "counts as missing"),
             (invalid, self.n_invalid, "does not match the number format and counts as missing"),
             (self.limits.texts, self.limits.count, "counts as the number at the limit"),
-            (suffixed if self.flags else [], self.n_valid - self.units[""], "counts as the number without its flag"),
+            ([*flagged, *self.annotated.texts], n_flagged, "counts as the number without its flag"),
         ):
             if texts:
                 yield f"{self.name}: {_format_examples(texts)} {outcome} ({_format_count(count)})."
@@ -335,21 +413,26 @@ class FormatDetector:
             texts = [*self.invalid.texts, *self.examples.values()]
             yield f"{self.name}: {_format_examples(texts)} is not a duration and counts as missing ({_format_count(others)})."
 
-    def _classify_separator(self, mark: str, file_decimals: set[str]) -> tuple[bool, bool]:
-        """Decide whether `mark`, the comma or point in a number such as 1,476, separates thousands or decimals. Return (is_certain,
-        is_thousands_separator).
+    @property
+    def continues_integers(self) -> bool:
+        """True if the integers without a mark stop below 1,000, which suggests that a mark groups the digits of the larger ones."""
+        return self.has_hundreds and not self.has_thousands
+
+    def _classify_separator(self, mark: str, file: FileConventions) -> tuple[bool, bool]:
+        """Decide what the comma or point in a number such as 1,476 separates. Return (is_certain, is_thousands_separator).
 
         Evidence from this column takes precedence, followed by the other columns and the convention for the file's delimiter.
         """
         other = "," if mark == "." else "."
         if mark in self.groups:
             return True, True
-        for decimals in (self.decimals, file_decimals):
+        for decimals in (self.decimals, file.decimals):
             if (mark in decimals) != (other in decimals):
                 return True, other in decimals
-        if not self.has_semicolons:
-            return mark == ".", mark == ","
-        return False, self.has_hundreds and not self.has_thousands
+        is_usual_group = mark == "," and not self.has_semicolons
+        if self.continues_integers or mark in file.likely_groups:
+            return is_usual_group, True
+        return False, is_usual_group
 
     def _command(self, text: str, meaning: str) -> str:
         """Return the CLI command with which the user can specify how a value in this column is interpreted."""

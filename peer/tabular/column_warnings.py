@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 from datetime import date, timedelta
 from shlex import quote
 from typing import Final
@@ -11,7 +10,8 @@ from typing import Final
 from ..learning.encoded_dataset import MAX_VALUE
 from .column_profile import MAP_COMMAND, MAX_LISTED, ColumnProfiler
 from .column_types import CATEGORICAL_TYPES, DATE, DURATION, NUMBER
-from .dates import SERIALS, UNIX_TIME, DateFormat
+from .dates import DateFormat
+from .io.date_parsing import SERIALS, UNIX_TIME
 from .missing_codes import CODES, MIN_SPIKE
 from .preview_histogram import BARS
 
@@ -58,7 +58,9 @@ def _describe_spikes(column: ColumnProfiler) -> list[str]:
         f"{column.name}: {value:.12g} stands apart from all other values but was read as a number. "
         f"If it means missing: {MAP_COMMAND} {quote(f'{column.name}:{value:.12g}=NA')}"
         for value, counts in ((column.low, bars), (column.high, bars[::-1]))
-        if value not in CODES and MIN_SPIKE <= column.extreme_counts[value] == sum(counts[: 3 * BARS // 4])
+        if value not in CODES
+        and value not in column.form.outliers
+        and MIN_SPIKE <= column.extreme_counts[value] == sum(counts[: 3 * BARS // 4])
     ]
 
 
@@ -122,7 +124,8 @@ def _may_be_dates(column: ColumnProfiler) -> bool:
 
 
 def _describe_date_ambiguity(column: ColumnProfiler, form: DateFormat) -> str:
-    """Describe how an ambiguous day/month order was resolved and how to override it."""
+    """Describe how an ambiguous order of day, month and year was resolved and how to override it."""
     cell = column.dates.ambiguous_cell
-    taken, other = (str(replace(form, day_first=order).parse([cell])[0])[:10] for order in (form.day_first, not form.day_first))
+    taken = form.format_day(cell)
+    other = form.alternative.format_day(cell)
     return f"{column.name}: {cell} was read as {taken}. If it is {other}: {MAP_COMMAND} {quote(f'{column.name}:{cell}={other}')}"

@@ -1,119 +1,44 @@
-"""Format detection and parsing for date and time columns.
+"""Format detection for date and time columns.
 
-A single cell can be ambiguous: 03/04/2026 is in March or April, and 18.05.30 is a date or a time. A column therefore uses the
-interpretation that fits the most cells. Times are wall-clock times; UTC offsets are ignored.
+A single cell can be ambiguous: 03/04/2026 is in March or April, and 18.05.30 is a time or a date of 2018 or 2030. A column therefore uses
+the interpretation that fits the most cells. If several fit, the order of the rows decides, and otherwise the user is asked. Times are
+wall-clock times; `time_zones.py` handles UTC offsets.
 """
 
 from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Sequence
-from dataclasses import dataclass
-from datetime import date
-from functools import lru_cache
-from itertools import islice
-from typing import Final
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, fields, replace
+from itertools import combinations
+from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from .column_format_detector import MAX_INVALID_FRACTION, MIN_MEASUREMENTS, CellExamples
-from .io.number_formats import NUMERIC_MISSING, unwrap_cell
-
-MONTH_PREFIXES: Final = (
-    "jan ene gen", "feb fév fev", "mar mär mrz maa", "apr avr abr", "may mai mei mag", "jun juin giu",
-    "jul juil lug", "aug ago aoû", "sep set", "oct okt ott out", "nov", "dec dez déc dic",
-)  # fmt: skip
-"""Prefixes of month names in several languages."""
-
-MONTHS: Final = {beginning: month for month, beginnings in enumerate(MONTH_PREFIXES, 1) for beginning in beginnings.split()}
-
-CLOCK: Final = r"(?P<hour>\d\d?)(?:\.(?P<minute>[0-5]\d)(?:\.(?P<second>[0-5]\d))?)?"
-
-DATES: Final = (
-    r"(?P<year>\d{4})[-/.年년] ?(?P<month>\d\d?)[-/.月월] ?(?P<day>\d\d?)[.日일]?",
-    r"(?P<day>\d\d?)(?P<mark>[-/.]) ?(?P<month>\d\d?)(?P=mark) ?(?P<year>\d{4}|\d\d)",
-    # This comes before the day-first pattern, which would take the "Dec" of "Dec 31st" as a weekday and the "st" as a month.
-    r"(?P<name>[^\W\d]+)\.?[-/\s](?P<day>\d\d?)(?:st|nd|rd|th)?,?[-/\s](?P<year>\d{4})",
-    r"(?P<day>\d\d?)(?:\.|st|nd|rd|th| de\b)?[-/\s]?(?P<name>[^\W\d]+)(?: de)?[-/.,\s]*(?P<year>\d{4}|\d\d)",
-    r"(?P<year>\d{4})[-/\s](?P<name>[^\W\d]+)[-/\s](?P<day>\d\d?)",
-)
-"""Patterns for 2026-12-31, 31.12.2026 or 12/31/2026, Dec 31 2026, 31 Dec 2026 and 2026-Dec-31."""
-
-BEFORE_CLOCK: Final = r"(?:[T\s,_@]+|,? (?:-|at|um|à) )"
-"""Pattern for the text between a date and its time."""
-
-COMPACT_DATE: Final = (
-    r"(?P<year>(?:19|20|1[78](?!\d{8}))\d\d)(?P<month>\d\d)(?P<day>\d\d)(?:T?(?P<hour>\d\d)(?P<minute>\d\d)?(?P<second>\d\d)?)?"
-)
-"""Pattern for 20261231 and 20261231T180530 in the years 1700 to 2099, which cover the oldest weather records.
-
-Ten or more digits that start with 17 or 18 do not match, because current Unix timestamps have that form.
-"""
-
-SERIAL: Final = re.compile(r"(?P<days>\d{5})(?:[.,](?P<rest>\d+))?")
-"""Pattern for spreadsheet serial dates (46054 is 1 February 2026), used only in columns known to contain dates."""
-
-SERIALS: Final = range(10_000, 73_051)
-"""Accepted serial dates, 1927 to 2099. Four-digit integers are excluded because they may be years."""
-
-UNIX_TIME: Final = re.compile(r"([12][0-9]{9})(?:[0-9]{3}){0,3}(?:[.,][0-9]+)?")
-"""Pattern for seconds, milliseconds, microseconds or nanoseconds since 1970, in the years 2001 to 2065."""
+from .io.date_parsing import DATE_ORDERS, DAY_FIRST, DAY_S, MAX_CHARACTERS, MONTH_FIRST, NAT, TIME_ONLY, YEAR_FIRST, parse_date_cells
+from .io.number_formats import NUMERIC_MISSING
 
 TIME_NAME: Final = re.compile(r"time|date|epoch|stamp|zeit|datum|created|updated|(\b|_)(ts|dt|t|at|utc|unix)(\b|_)", re.IGNORECASE)
 """Column names that suggest a timestamp."""
 
-REWRITES: Final = (
-    (re.compile(r"(\d{4}-[^/]{5,})/\d{4}-.*"), r"\1"),  # An ISO interval, read as its start.
-    (re.compile(r"(\d{8})(?:[:_ ]|-(?=\d{6}))(\d{4}|\d{6})"), r"\1\2"),  # 20261231:1805, but not the order number 20261231-0075
-    (re.compile(r"\w{3} (\w{3}) ?( \d\d?)( \d\d:\d\d:\d\d)(?: [\w+-]+)?( \d{4})"), r"\1\2\4\3"),  # Thu Dec  3 18:05:30 2026
-    (re.compile(r"(\d\d/?[A-Za-z]{3}/?\d{2,4}):(.*)"), r"\1 \2"),  # 31DEC2026:18:05:30
-    (re.compile(r"([-\d/.]{6,10} \d\d)(\d\d)"), r"\1:\2"),  # 12/31/2026 1805
-    (re.compile(r"([-\w/]{8,11})[ -](\d\d)\.(\d\d)\.(\d\d\D.*)"), r"\1 \2:\3:\4"),  # 31-DEC-26 06.05.30.000 PM
-)
-"""Less common timestamp notations, each with the template that rewrites it in a common one."""
+MIN_ORDERED_STEPS: Final = 8
+"""Number of changes of date that are unlikely to go in one direction by chance."""
 
-NEEDS_REWRITE: Final = re.compile("|".join(pattern.pattern for pattern, _ in REWRITES))
+MAX_REVERSAL_FRACTION: Final = 0.1
+"""Fraction of the steps that may go the other way in a sorted column, which allows for several series in one file."""
 
-SERIAL_1970: Final = 25_569
+MIN_SPAN_RATIO: Final = 5
+MISREAD_SPAN_S: Final = 25 * 365 * DAY_S
+"""Days of the month that are misread as years span about 30 years, and several times as long as the true dates."""
 
-DATE_PATTERNS: Final = (
-    *(re.compile(rf"(?:[^\W\d]+[.,]+\s?|[^\W\d]{{2,3}}\s)?{day}(?:{BEFORE_CLOCK}{CLOCK})?") for day in DATES),
-    re.compile(COMPACT_DATE),
-)
-"""Patterns for an optional weekday, a date, and an optional time that is dot-separated or ends before its first colon."""
-
-TIME_SUFFIX: Final = re.compile(
-    r"(?P<minute>[0-5]\d)(?::(?P<second>[0-5]\d)(?:[.,]\d+)?)?\s?(?P<half>[ap]\.?m\b\.?)?\s?(?:[a-z]{1,5})?(?: ?[+-]\d\d?(?::?\d\d)?)?",
-    re.IGNORECASE,
-)
-"""Pattern for the text after a time's first colon: minutes, seconds, AM/PM and time zone."""
-
-ISO: Final = frozenset({(0, ""), (10, "--"), (16, "--"), (19, "--")})
-ISO_SUFFIX: Final = re.compile(r"(?:\.\d+)?(?:Z|[+-]\d\d:?\d\d)?")
-"""Length and dashes of an empty cell, 2026-12-31, 2026-12-31T18:05 and 2026-12-31T18:05:30, and the suffix allowed on the last."""
-
-DAY_S: Final = 86_400
-
-NAT: Final = -(2**63)
-"""The integer representation of NumPy's NaT (not a time)."""
-
-Interpretations = tuple[int, int, int]
-"""A cell parsed as day-first and month-first (seconds since 1970) and as time-only (seconds since midnight). NAT means invalid."""
-
-DAY_FIRST, MONTH_FIRST, TIME_ONLY = range(3)
-
-UNPARSED: Final = (NAT, NAT, NAT)
-
-MAX_CHARACTERS: Final = 64
-"""Maximum length of a parsed cell, enough for weekday, month and time zone names."""
-
-CACHE_SIZE: Final = 2**14
-"""Entries per parsing cache (up to 5 MiB each): the hours in two years, or four times the seconds in an hour."""
+YEAR_2001_S: Final = range(11_323 * DAY_S, 11_688 * DAY_S)
+"""The year in which monthly dates such as 24.03.01 all fall if they are misread as day-first."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class DateFormat:
     """The format of a date, time or timestamp column."""
 
@@ -122,35 +47,117 @@ class DateFormat:
     """True if any cell has a time other than midnight."""
     day_first: bool = True
     is_unclear: bool = False
-    """True if the day-first and month-first orders fit equally well."""
+    """True if another order of day, month and year fits too, so that the user should check the choice."""
     has_clock: bool = False
     """True if the cells include a time, even if it is always midnight."""
+    year_first: bool = False
+    """True if a two-digit year comes first. This takes precedence over `day_first`."""
+    rival_order: int | None = field(default=None, compare=False)
+    """The order that fits too, if the format is unclear."""
+
+    def __setstate__(self, state: Any) -> None:
+        if isinstance(state, list):  # Estimators that 0.3.0 and earlier pickled hold the first fields as a list.
+            state = dict(zip((each.name for each in fields(self)), state, strict=False))
+        self.__dict__.update(state)
+
+    @property
+    def order(self) -> int:
+        """The order of the date's parts, one of DATE_ORDERS."""
+        if self.year_first:
+            return YEAR_FIRST
+        return DAY_FIRST if self.day_first else MONTH_FIRST
+
+    @property
+    def alternative(self) -> DateFormat:
+        """The other format that an unclear column may have."""
+        if self.rival_order is not None:
+            return self.with_order(self.rival_order)
+        return self.with_order(MONTH_FIRST if self.day_first else DAY_FIRST)
+
+    def with_order(self, order: int) -> DateFormat:
+        """Return this format with the given order of the date's parts and without doubt."""
+        return replace(self, day_first=order == DAY_FIRST, year_first=order == YEAR_FIRST, is_unclear=False, rival_order=None)
 
     def parse(self, cells: Sequence[str]) -> NDArray[np.datetime64]:
         """Parse cells into datetime64[s] values of shape (n,), with NaT for invalid cells. Times without a date fall on 1970-01-01."""
-        reading = TIME_ONLY if not self.has_date else DAY_FIRST if self.day_first else MONTH_FIRST
-        parsed: NDArray[np.datetime64] = _parse_cells(cells)[reading].view("datetime64[s]")
+        reading = self.order if self.has_date else TIME_ONLY
+        parsed: NDArray[np.datetime64] = parse_date_cells(cells)[reading].view("datetime64[s]")
         return parsed
+
+    def format_day(self, cell: str) -> str:
+        """Return the day that a cell denotes, in ISO format."""
+        return str(self.parse([cell])[0])[:10]
+
+
+def find_stated_order(overrides: Mapping[str, str]) -> int | None:
+    """Return the order of day, month and year that a user's example shows, such as {"03/04/2026": "2026-04-03"}, or None."""
+    for text, meaning in overrides.items():
+        written, meant = (parse_date_cells([text, meaning])[:TIME_ONLY] // DAY_S).T
+        is_date = meant[DAY_FIRST] != NAT // DAY_S
+        matches = [order for order in DATE_ORDERS if written[order] == meant[order] and is_date]
+        if len(matches) == 1 or matches[1:] == [YEAR_FIRST]:
+            return matches[0]
+    return None
+
+
+class _Chronology:
+    """The range of a column's dates under one interpretation, and the direction of the steps from row to row."""
+
+    def __init__(self) -> None:
+        self.earliest_s = 0
+        self.latest_s = 0
+        self._last: NDArray[np.int64] = np.empty(0, np.int64)
+        self._n_forward = 0
+        self._n_backward = 0
+
+    def add(self, timestamps: NDArray[np.int64]) -> None:
+        if not len(timestamps):
+            return
+        if not len(self._last):
+            self.earliest_s = self.latest_s = int(timestamps[0])
+        self.earliest_s = min(self.earliest_s, int(timestamps.min()))
+        self.latest_s = max(self.latest_s, int(timestamps.max()))
+        steps = np.diff(np.concatenate([self._last, timestamps]) // DAY_S)
+        self._n_forward += int(np.count_nonzero(steps > 0))
+        self._n_backward += int(np.count_nonzero(steps < 0))
+        self._last = timestamps[-1:]
+
+    @property
+    def span_s(self) -> int:
+        return self.latest_s - self.earliest_s
+
+    @property
+    def n_reversals(self) -> int:
+        return min(self._n_forward, self._n_backward)
+
+    def is_better_sorted(self, other: _Chronology) -> bool:
+        """Return True if the rows are in chronological order under this interpretation, and clearly less so under the other."""
+        n_steps = self._n_forward + self._n_backward
+        is_sorted = n_steps >= MIN_ORDERED_STEPS and self.n_reversals <= MAX_REVERSAL_FRACTION * n_steps
+        return is_sorted and other.n_reversals > 2 * self.n_reversals
 
 
 class DateFormatDetector:
-    """Infers a column's date and time format from batches of its cells.
+    """Infers a column's date and time format from batches of its cells, which must be added in the order of the rows.
 
     Numbers are considered as Unix timestamps only if `allow_unix` is set.
     """
 
     def __init__(self, *, allow_unix: bool = False) -> None:
         self._allow_unix = allow_unix
-        self.earliest_s, self.latest_s = DAY_S, 0
+        self.earliest_s = DAY_S
+        self.latest_s = 0
         """Range of the time-only values, in seconds since midnight."""
         self._cells = 0
         self._count = 0
         """Number of non-missing cells."""
-        self._match_counts = np.zeros(3, dtype=np.int64)
+        self._match_counts = np.zeros(TIME_ONLY + 1, dtype=np.int64)
         """Number of cells that are valid under each interpretation."""
-        self._has_time = self._has_clock = False
-        self.ambiguous_cell = ""
-        """The first cell whose date changes if day and month are swapped."""
+        self._has_time = False
+        self._has_clock = False
+        self._chronologies = [_Chronology() for _ in DATE_ORDERS]
+        self._ambiguous_cells: dict[frozenset[int], str] = {}
+        """For each pair of orders, the first cell that is a different valid date in each."""
         self.invalid = CellExamples()
         """The cells that are neither dates nor missing-value markers."""
 
@@ -162,7 +169,7 @@ class DateFormatDetector:
         self._cells += len(cells)
         if self._count and not self._match_counts.any():
             return
-        parsed = _parse_cells(cells, allow_unix=self._allow_unix)
+        parsed = parse_date_cells(cells, allow_unix=self._allow_unix)
         is_valid = parsed != NAT
         self._count += len(cells)
         for cell, count in Counter(cells[i] for i in np.flatnonzero(~is_valid.any(axis=0)).tolist()).items():
@@ -173,148 +180,92 @@ class DateFormatDetector:
         self._match_counts += is_valid.sum(axis=1)
         if is_valid[TIME_ONLY].any():
             times = parsed[TIME_ONLY][is_valid[TIME_ONLY]]
-            self.earliest_s, self.latest_s = min(self.earliest_s, int(times.min())), max(self.latest_s, int(times.max()))
+            self.earliest_s = min(self.earliest_s, int(times.min()))
+            self.latest_s = max(self.latest_s, int(times.max()))
         has_date = is_valid[:TIME_ONLY]
         self._has_time = self._has_time or bool((has_date & (parsed[:TIME_ONLY] % DAY_S != 0)).any())
         self._has_clock = self._has_clock or self._has_time or any(":" in cell for cell in cells)
-        if not self.ambiguous_cell and (differs := has_date.all(axis=0) & (parsed[DAY_FIRST] != parsed[MONTH_FIRST])).any():
-            self.ambiguous_cell = cells[int(differs.argmax())]
+        for order, chronology in enumerate(self._chronologies):
+            chronology.add(parsed[order][is_valid[order]])
+        for first, second in combinations(DATE_ORDERS, 2):
+            differs = is_valid[first] & is_valid[second] & (parsed[first] != parsed[second])
+            if differs.any():
+                self._ambiguous_cells.setdefault(frozenset((first, second)), cells[int(differs.argmax())])
 
     @property
     def n_missing(self) -> int:
         """The number of cells without a valid date or time."""
-        return self._cells - int(self._match_counts.max())
+        return self._cells - int(self._match_counts[self._choose_reading()])
+
+    @property
+    def ambiguous_cell(self) -> str:
+        """The first cell that denotes another day in the alternative format, or "" if the format is clear."""
+        order, rival = self._choose_order()
+        return "" if rival is None else self._ambiguous_cells[frozenset((order, rival))]
 
     @property
     def form(self) -> DateFormat | None:
-        """The detected format, or None if too many non-missing cells are not dates or times.
+        """The detected format, or None if too many non-missing cells are not dates or times."""
+        reading = self._choose_reading()
+        if not self._fits(reading):
+            return None
+        if reading == TIME_ONLY:
+            return DateFormat(has_date=False, has_time=True, has_clock=True)
+        return self.date_form
+
+    @property
+    def date_form(self) -> DateFormat:
+        """The most likely format of a column that is known to hold dates."""
+        order, rival = self._choose_order()
+        form = DateFormat(has_date=True, has_time=self._has_time, has_clock=self._has_clock).with_order(order)
+        return replace(form, is_unclear=rival is not None, rival_order=rival)
+
+    def _fits(self, reading: int) -> bool:
+        """Return True if nearly all cells are valid under an interpretation.
 
         A single placeholder, such as "pending" or 0000-00-00, may fill up to half of the cells.
         """
-        best_count = self._match_counts.max()
-        has_placeholder = len(self.invalid.texts) == 1 and best_count >= max(MIN_MEASUREMENTS, self.invalid.count)
-        n_invalid = self._count - best_count - (self.invalid.count if has_placeholder else 0)
-        if not best_count or n_invalid > MAX_INVALID_FRACTION * self._count:
-            return None
-        reading = self._match_counts.argmax()
-        if reading == TIME_ONLY:
-            return DateFormat(has_date=False, has_time=True, has_clock=True)
-        is_unclear = self.ambiguous_cell and self._match_counts[DAY_FIRST] == self._match_counts[MONTH_FIRST]
-        return DateFormat(True, self._has_time, bool(reading == DAY_FIRST), bool(is_unclear), self._has_clock)
+        n_valid = int(self._match_counts[reading])
+        n_invalid = self._count - n_valid
+        if len(self.invalid.texts) == 1 and n_valid >= max(MIN_MEASUREMENTS, self.invalid.count):
+            n_invalid -= self.invalid.count
+        return n_valid > 0 and n_invalid <= MAX_INVALID_FRACTION * self._count
 
+    def _choose_reading(self) -> int:
+        order = self._choose_order()[0]
+        return TIME_ONLY if self._match_counts[TIME_ONLY] > self._match_counts[order] else order
 
-def _parse_cells(cells: Sequence[str], *, allow_unix: bool = True) -> NDArray[np.int64]:
-    """Parse n cells under three interpretations (day-first date, month-first date and time of day), and return a (3, n) array of
-    timestamps in seconds.
-    """
-    prefixes = [cell[:19] for cell in cells]
-    if {(len(text), text[4:8:3]) for text in prefixes} <= ISO and all(map(ISO_SUFFIX.fullmatch, {cell[19:] for cell in cells})):
-        try:  # NumPy parses ISO 8601 ten times faster.
-            days = np.array(prefixes, dtype="datetime64[s]").view(np.int64)
-            return np.stack([days, days, np.full(len(cells), NAT)])
-        except ValueError:
-            pass
-    cells = list(map(unwrap_cell, cells))
-    if allow_unix and _are_unix_times(cells):
-        seconds = np.array([int(cell[:10]) if UNIX_TIME.fullmatch(cell) else _parse_cell(cell)[0] for cell in cells], dtype=np.int64)
-        return np.stack([seconds, seconds, np.full(len(cells), NAT)])
-    return np.array([_parse_cell(cell) for cell in cells], dtype=np.int64).reshape(-1, 3).T
+    def _choose_order(self) -> tuple[int, int | None]:
+        """Return the most likely order of day, month and year, and another order that the user should be asked about, or None."""
+        order, rival = self._compare_day_and_month()
+        if self._match_counts[YEAR_FIRST] < self._match_counts[order]:
+            return order, rival
+        # A higher count alone is no evidence, because a mistyped 31.02.24 is a valid year-first date.
+        if not self._fits(order) and self._fits(YEAR_FIRST):
+            return YEAR_FIRST, None
+        if frozenset((order, YEAR_FIRST)) not in self._ambiguous_cells:
+            return order, rival
 
+        usual = self._chronologies[order]
+        other = self._chronologies[YEAR_FIRST]
+        may_be_monthly = usual.earliest_s in YEAR_2001_S and usual.latest_s in YEAR_2001_S
+        # Day-first dates that are sorted as text are in year-first order too, so the span must agree with the order of the rows.
+        if usual.is_better_sorted(other) or (other.span_s >= usual.span_s and not may_be_monthly):
+            return order, rival
+        is_compact = usual.span_s >= MIN_SPAN_RATIO * other.span_s and (self._has_time or usual.span_s >= MISREAD_SPAN_S)
+        if is_compact or other.is_better_sorted(usual):
+            return YEAR_FIRST, order
+        return order, YEAR_FIRST
 
-def _are_unix_times(cells: Sequence[str]) -> bool:
-    """Return True if a column's long numbers look like Unix timestamps rather than compact dates such as 2026123118.
-
-    Only the first 20 are examined.
-    """
-    numbers = list(islice(filter(UNIX_TIME.fullmatch, cells), 20))
-    return 2 * sum(_parse_cell(cell) == UNPARSED for cell in numbers) > len(numbers)
-
-
-def _parse_cell(cell: str) -> Interpretations:
-    """Parse a cell as a day-first date, a month-first date and a time of day, returning seconds or NAT (invalid) for each.
-
-    The texts before and after the first colon are parsed and cached separately, because each repeats often.
-    """
-    if cell[-1:] == ")" and ":" in cell:  # The name of a time zone may follow in parentheses.
-        cell = cell.partition(" (")[0]
-    if len(cell) > MAX_CHARACTERS:
-        return UNPARSED
-    if len(cell) > 12 and NEEDS_REWRITE.fullmatch(cell):
-        cell = next(found.expand(template) for pattern, template in REWRITES if (found := pattern.fullmatch(cell)))
-    prefix, colon, end = cell.partition(":")
-    if not colon:
-        return _parse_prefix(cell)
-    day, month, time_only = _parse_prefix(prefix + colon)
-    offset_s, meridiem = _parse_suffix(end)
-    if offset_s == NAT:
-        return UNPARSED
-    if meridiem:  # On a 12-hour clock, 12 precedes 1.
-        hour = max(day, month, time_only) // 3600 % 24
-        offset_s += 3600 * (hour % 12 + (12 if meridiem == "p" else 0) - hour)
-    return (
-        day + offset_s if day != NAT else NAT,
-        month + offset_s if month != NAT else NAT,
-        time_only + offset_s if time_only != NAT else NAT,
-    )
-
-
-@lru_cache(CACHE_SIZE)
-def _parse_prefix(text: str) -> Interpretations:
-    """Parse a timestamp up to and including its first colon, such as "03/04/2026 18:", or a whole cell that has no colon.
-
-    Return three interpretations: day first and month first, in seconds since 1970, and time only, in seconds since midnight. An invalid
-    interpretation is NAT.
-    """
-    text, has_more = text.removesuffix(":"), text.endswith(":")
-    clock = re.fullmatch(CLOCK, text)
-    time_only = _parse_clock(clock) if clock and (has_more or clock["second"]) else NAT
-    for form in DATE_PATTERNS:
-        if parsed := form.fullmatch(text):
-            break
-    else:
-        serial = NAT if has_more else _parse_serial(text)
-        return serial, serial, time_only
-    if has_more and not parsed["hour"]:
-        return UNPARSED
-    fields = parsed.groupdict()
-    year, day = int(fields["year"]), int(fields["day"])
-    if len(fields["year"]) == 2:
-        year += 1900 if year > 68 else 2000
-    name = fields.get("name", "").lower()
-    month = MONTHS.get(name[:4]) or MONTHS.get(name[:3]) or int(fields.get("month", 0))
-    seconds = _parse_clock(parsed)
-    first = _to_timestamp(year, month, day, seconds)
-    if fields.get("mark") == ".":  # Dot-separated dates are never month-first.
-        return first, NAT, time_only
-    return first, _to_timestamp(year, day, month, seconds) if fields.get("mark") else first, time_only
-
-
-def _parse_serial(text: str) -> int:
-    """Convert a spreadsheet serial date to seconds since 1970, or NAT if it is invalid or out of range."""
-    parsed = SERIAL.fullmatch(text)
-    if parsed is None or int(parsed["days"]) not in SERIALS:
-        return NAT
-    return (int(parsed["days"]) - SERIAL_1970) * DAY_S + round(float(f"0.{parsed['rest'] or 0}") * DAY_S)
-
-
-def _parse_clock(clock: re.Match[str]) -> int:
-    """Convert a regular expression match of a time of day to seconds since midnight, or to NAT (invalid) if the hour exceeds 24."""
-    hour, minute, second = (int(clock[name] or 0) for name in ("hour", "minute", "second"))
-    return 3600 * hour + 60 * minute + second if hour <= 24 else NAT
-
-
-def _to_timestamp(year: int, month: int, day: int, seconds: int) -> int:
-    """Convert a date and time of day to seconds since 1970, or NAT if either is invalid."""
-    try:
-        return (date(year, month, day) - date(1970, 1, 1)).days * DAY_S + seconds if seconds != NAT else NAT
-    except ValueError:
-        return NAT
-
-
-@lru_cache(CACHE_SIZE)
-def _parse_suffix(text: str) -> tuple[int, str]:
-    """Parse the text after a time's first colon into seconds past the hour (NAT if invalid) and "a", "p" or "" for AM/PM."""
-    parsed = TIME_SUFFIX.fullmatch(text)
-    if parsed is None:
-        return NAT, ""
-    return 60 * int(parsed["minute"]) + int(parsed["second"] or 0), (parsed["half"] or "")[:1].lower()
+    def _compare_day_and_month(self) -> tuple[int, int | None]:
+        n_day_first = self._match_counts[DAY_FIRST]
+        n_month_first = self._match_counts[MONTH_FIRST]
+        if n_month_first > n_day_first:
+            return MONTH_FIRST, None
+        if n_month_first < n_day_first or frozenset((DAY_FIRST, MONTH_FIRST)) not in self._ambiguous_cells:
+            return DAY_FIRST, None
+        if self._chronologies[MONTH_FIRST].is_better_sorted(self._chronologies[DAY_FIRST]):
+            return MONTH_FIRST, DAY_FIRST
+        if self._chronologies[DAY_FIRST].is_better_sorted(self._chronologies[MONTH_FIRST]):
+            return DAY_FIRST, None
+        return DAY_FIRST, MONTH_FIRST

@@ -8,7 +8,6 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from typing import Any, Final, Protocol
 
 import numpy as np
@@ -18,9 +17,11 @@ from protocol.tasks import DATE_PARTS, Column
 
 from ..learning.stats.sufficient_statistics import Floats
 from .class_label_mapping import category_key, find_equal_number
-from .dates import SERIAL, DateFormat
+from .dates import DateFormat, find_stated_order
+from .io.date_parsing import SERIAL
 from .io.number_formats import MISSING, NUMERIC_MISSING
 from .number_format_inference import CellExamples
+from .time_zones import MAX_SUMMER_SHIFT_S, UTC, ZONE_KEY_SUFFIX, compute_shifts, describe_offsets, parse_offsets
 
 WEEKDAYS: Final = DATE_PARTS[:6]
 HOURS: Final = ("day-sin", "day-cos", "half-day-sin", "half-day-cos")
@@ -45,13 +46,18 @@ def build_encoders(
     for is_text in (True, False):
         for indices in group_by_source(columns, is_text=is_text):
             outputs = [columns[k] for k in indices]
-            prefix = f"{outputs[0].origin}:"
-            overrides = {key.removeprefix(prefix): meaning for key, meaning in mapping.items() if key.startswith(prefix)}
+            overrides = select_overrides(mapping, outputs[0].origin)
             encoder = (
                 CategoryEncoder(outputs, overrides, has_decimal_comma) if is_text else DateEncoder(outputs, overrides, forms[indices[0]])
             )
             found.append((indices, encoder))
     return found
+
+
+def select_overrides(mapping: Mapping[str, str], column: str) -> dict[str, str]:
+    """Return the entries of a mapping that give the meaning of a column's cells, as {cell: meaning}."""
+    prefix = f"{column}:"
+    return {key.removeprefix(prefix): meaning for key, meaning in mapping.items() if key.startswith(prefix)}
 
 
 def group_by_source(columns: Sequence[Column], *, is_text: bool) -> list[list[int]]:
@@ -147,19 +153,30 @@ class CategoryEncoder:
 class DateEncoder:
     """Encoder for weekday, time-of-day, season and year features.
 
-    `overrides` maps local cell values to ISO dates. `form` is the column's date format, or None if none was detected.
+    `overrides` maps local cell values to ISO dates, and may declare a time zone. `form` is the column's date format, or None if none was
+    detected.
     """
 
     def __init__(self, columns: Sequence[Column], overrides: Mapping[str, str], form: DateFormat | None) -> None:
         self.columns = columns
+        overrides = dict(overrides)
+        self._zone = overrides.pop(ZONE_KEY_SUFFIX.removeprefix(":"), "")
         self._form = form and resolve_day_order(form, overrides)
         # An override that only settles the day order must not remove its cell's time of day.
-        self._overrides = {text: day for text, day in overrides.items() if not self._form or str(self._form.parse([text])[0])[:10] != day}
+        self._overrides = {text: day for text, day in overrides.items() if not self._form or self._form.format_day(text) != day}
         self._invalid = CellExamples()
         self._example: tuple[str, str, str] | None = None
         """An ambiguous date as (original text, chosen date, alternative date)."""
         self._serial: tuple[str, str] | None = None
         """A spreadsheet serial number and the date it was read as."""
+        self._offsets: Counter[float] = Counter()
+        self._shifted: tuple[str, str] | None = None
+        """A timestamp and the local time that it was converted to."""
+
+    @property
+    def time_zone(self) -> str:
+        """The time zone of the features encoded so far, or "" if the cells state none."""
+        return self._zone or describe_offsets(self._offsets)
 
     def encode(self, cells: Sequence[str]) -> Floats:
         if self._overrides:
@@ -173,10 +190,26 @@ class DateEncoder:
             found = ((cell, str(moment)[:10]) for cell, moment in zip(cells, timestamps, strict=True) if SERIAL.fullmatch(cell))
             self._serial = next(found, ("", ""))
         if form.is_unclear and self._example is None:
-            swapped = replace(form, day_first=not form.day_first).parse(cells)
-            for k in np.flatnonzero((timestamps != swapped) & ~np.isnat(timestamps))[:1].tolist():
+            swapped = form.alternative.parse(cells)
+            for k in np.flatnonzero((timestamps != swapped) & ~np.isnat(timestamps) & ~np.isnat(swapped))[:1].tolist():
                 self._example = cells[k], str(timestamps[k])[:10], str(swapped[k])[:10]
+        if form.has_date and form.has_clock:
+            timestamps = self._convert_to_zone(cells, timestamps)
         return np.stack([compute_date_feature(column, timestamps, form) for column in self.columns], axis=1)
+
+    def _convert_to_zone(self, cells: Sequence[str], timestamps: NDArray[np.datetime64]) -> NDArray[np.datetime64]:
+        """Express the timestamps that state a UTC offset in the declared time zone, if there is one."""
+        offsets = parse_offsets(cells)
+        offsets[np.isnat(timestamps)] = np.nan
+        self._offsets.update(offsets[~np.isnan(offsets)].tolist())
+        if not self._zone:
+            return timestamps
+        shifts = compute_shifts(timestamps.astype(np.int64).astype(np.float64), offsets, self._zone)
+        converted: NDArray[np.datetime64] = timestamps + shifts.astype(np.int64).astype("timedelta64[s]")
+        if self._shifted is None and shifts.any():
+            first = int(np.flatnonzero(shifts)[0])
+            self._shifted = cells[first], str(converted[first]).replace("T", " ")
+        return converted
 
     def notes(self, task: str | None, *, is_model: bool) -> list[str]:
         source, messages = self.columns[0].origin, []
@@ -188,7 +221,24 @@ class DateEncoder:
             messages.append(f"{source}: {self._serial[0]} was read as {self._serial[1]} (a spreadsheet date).")
         if self._invalid.count:
             messages.append(f"{source}: {self._invalid} is not a date and counts as missing ({self._invalid.format_count()}).")
-        return messages
+        return messages + self._describe_offsets(task)
+
+    def _describe_offsets(self, task: str | None) -> list[str]:
+        """Return a note if times were converted to another time zone, or if they were not although they may need it."""
+        source = self.columns[0].origin
+        if self._shifted is not None and not self._zone[0].isalpha():  # A list of offsets cannot tell when summer time applies.
+            written, local = self._shifted
+            return [f"{source}: {written} was read as {local}, in the model's time zone (UTC{self._zone.split()[0]})."]
+        if self._zone or not self._offsets:
+            return []
+        if max(self._offsets) - min(self._offsets) > MAX_SUMMER_SHIFT_S:
+            problem = f"{source} mixes the UTC offsets {', '.join(self.time_zone.split()[:4])}, and each time was read as written."
+        elif self.time_zone == UTC and task and any(column.part in HOURS for column in self.columns):
+            problem = f"{source} is in UTC, so the time of day is that of UTC."
+        else:
+            return []
+        hint = f" To convert it to local time: {_format_map_command(task, source, ' zone', 'REGION/CITY')}" if task else ""
+        return [problem + hint]
 
 
 def compute_date_feature(column: Column, timestamps: NDArray[np.datetime64], form: DateFormat) -> Floats:
@@ -213,16 +263,9 @@ def compute_date_feature(column: Column, timestamps: NDArray[np.datetime64], for
 
 
 def resolve_day_order(form: DateFormat, overrides: Mapping[str, str]) -> DateFormat:
-    """Return the date format with its day/month order set by a user's example in `overrides`, such as {"03/04/2026": "2026-04-03"}."""
-    for text, meaning in overrides.items():
-        matches = []
-        for day_first in (True, False):
-            read = replace(form, day_first=day_first, is_unclear=False)
-            written, meant = read.parse([text, meaning]).astype("datetime64[D]")
-            matches += [read] * bool(written == meant)
-        if len(matches) == 1:
-            return matches[0]
-    return form
+    """Return the date format with the order that a user's example in `overrides` shows, such as {"03/04/2026": "2026-04-03"}."""
+    order = find_stated_order(overrides)
+    return form if order is None else form.with_order(order)
 
 
 def _format_map_command(task: str, source: str, text: str, meaning: str) -> str:

@@ -24,12 +24,13 @@ from .class_label_mapping import category_key, class_key
 from .clipping import clip_to_range
 from .column_mapping import ABSENT, ColumnLocation, adapt_to_encoded_table, get_column_cells, locate_columns, match_ignoring_case
 from .dates import DateFormat, DateFormatDetector
-from .encoders import HOURS, build_encoders
+from .encoders import HOURS, build_encoders, select_overrides
 from .io.file_validation import source_label
 from .io.number_formats import MISSING, NUMERIC_MISSING, parse_float
 from .io.table import Table, capitalize_first, process_table, quote_cell, read_table
 from .io.tokenizer import Block
 from .number_format_inference import CellExamples, infer_column_formats, split_progress
+from .private_reading import check_private_source, check_private_table, fix_private_date_format
 from .sample_weights import add_sample_weights
 from .target_columns import find_target_tasks
 from .target_encoding import TargetBuilder
@@ -90,6 +91,8 @@ def read_rows_and_table(
             rows, is_kept = add_sample_weights(task, table, column, rows, is_kept)
         return rows, table, is_kept
 
+    if task.epsilon is not None and not allow_missing:
+        check_private_source(source)
     return process_table(source, load, is_growing=is_growing)
 
 
@@ -102,7 +105,7 @@ def _load_rows(
     task = adapt_to_encoded_table(task, table, mapping)
     locations = locate_columns(task, table, mapping, needs_target=task.has_target)
     first, second = split_progress(on_progress)
-    table, dates = _infer_formats(task, table, mapping, locations, first)
+    table, dates = _infer_formats(task, table, mapping, locations, first, is_training=not allow_missing)
     features = _FeatureBuilder(task, table, mapping, locations, dates, allow_missing=allow_missing)
     target = TargetBuilder(task, table, mapping, locations[-1], features.conversions.get(task.target.name))
     for block in table.blocks(second):
@@ -173,20 +176,29 @@ def _infer_formats(
     mapping: Mapping[str, str],
     locations: Sequence[ColumnLocation],
     on_progress: Callable[[float], None] | None = None,
+    *,
+    is_training: bool = False,
 ) -> tuple[Table, DateFormats]:
     """Infer column formats. Return the updated table and the formats of the date columns that the task uses."""
-    dated = {place for place, column in zip(locations, task.columns, strict=False) if column.part is not None and isinstance(place, int)}
+    in_file = [(column, place) for column, place in zip(list_measured_columns(task), locations, strict=False) if isinstance(place, int)]
+    dated = {place: column.origin for column, place in in_file if column.part is not None}
     detectors = {place: DateFormatDetector(allow_unix=True) for place in dated}
     observers = {place: detector.add for place, detector in detectors.items()}
     command = f"chinwag data map {quote(task.name)}"
-    inferred = infer_column_formats(table, mapping, on_progress, observers, command=command, infers_codes=task.epsilon is None)
+    is_private = task.epsilon is not None
+    inferred = infer_column_formats(table, mapping, on_progress, observers, command=command, is_private=is_private)
     if inferred.dialect != table.dialect:  # A totals row was dropped after the detectors had seen it.
         detectors = {place: DateFormatDetector(allow_unix=True) for place in dated}
         for block in inferred.blocks():
             for place, detector in detectors.items():
                 detector.add(block.columns[place])
+    forms: dict[ColumnLocation, DateFormat | None] = {place: detector.form for place, detector in detectors.items()}
+    if is_private and is_training:
+        check_private_table(inferred, {column.name: place for column, place in in_file if column.source is None}, command)
+        for place, name in dated.items():
+            forms[place] = fix_private_date_format(name, forms[place], select_overrides(mapping, name), command)
     notes = _describe_durations(task, inferred, locations)
-    return replace(inferred, notes=(*inferred.notes, *notes)), {place: detector.form for place, detector in detectors.items()}
+    return replace(inferred, notes=(*inferred.notes, *notes)), forms
 
 
 def _describe_durations(task: Task, table: Table, locations: Sequence[ColumnLocation]) -> list[str]:
@@ -254,8 +266,11 @@ def read_manual_row(
 def _map_missing_words(task: Task, table: Table, locations: Sequence[ColumnLocation]) -> dict[str, str]:
     """Return {"column:marker": ""} for the markers, such as "N/A", that denote missing values in a table's categorical columns.
 
-    A marker that the task defines as a real category is left out.
+    A marker that the task defines as a real category is left out. Differential privacy rules out all of them, because one cell of a
+    numeric column makes a word such a marker.
     """
+    if task.epsilon is not None:
+        return {}
     listed = {(column.origin, category_key(text)) for column in task.columns for text in column.texts or ()}
     return {
         f"{column.origin}:{word}": ""

@@ -26,6 +26,7 @@ _DIGITS: Final = (
     *("9" + digit * length for digit in "78" for length in range(2, 9)),
     *("9" * nines + "0" * zeros for nines in (2, 3, 4) for zeros in (1, 2)),
     *("8", "9", "6999", "7999", "32767", "65535", "2147483647", "2147483648"),
+    *("3276.7", "3276.8", "6553.5", "327.67", "327.68", "655.35", "16777215", "4294967295", "429496729.5", "4294967.295"),
 )
 CODES: Final = SENTINELS | {sign * float(digits) for digits in _DIGITS for sign in (1, -1)} | set(map(float, range(-7, 1)))
 """All numbers that have the form of a code, including those that surveys use for each reason of a missing answer."""

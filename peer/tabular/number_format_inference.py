@@ -41,7 +41,7 @@ BlockObserver = Callable[[Block, tuple[ColumnFormat, ...]], None]
 def infer_column_formats(
     table: Table, mapping: Mapping[str, str] | None = None, on_progress: ProgressCallback | None = None,
     observers: Mapping[int, CellObserver] | None = None,
-    *, command: str = "chinwag data map TASK", on_block: BlockObserver | None = None, infers_codes: bool = True,
+    *, command: str = "chinwag data map TASK", on_block: BlockObserver | None = None, is_private: bool = False,
     used: Collection[str] | None = None,
 ) -> Table:  # fmt: skip
     """Scan the table and return a copy with column formats and notes on ambiguous values.
@@ -52,14 +52,14 @@ def infer_column_formats(
 
     If `used` is given, only those columns get notes.
 
-    Differential privacy needs `infers_codes=False`, because one row could otherwise decide whether a number is missing in all others.
+    Differential privacy needs `is_private`, because one row could otherwise decide whether a number is missing in all others.
     """
     overrides = _parse_overrides(table, mapping or {})
     detectors = []
     for name in table.names:
         meanings = {cell: parse_float(meaning) for cell, meaning in overrides.get(name, {}).items()}
         numbers = {cell: value for cell, value in meanings.items() if value is not None}
-        detectors.append(FormatDetector(name, table.has_decimal_comma, numbers, command, frozenset(meanings), infers_codes=infers_codes))
+        detectors.append(FormatDetector(name, table.has_decimal_comma, numbers, command, frozenset(meanings), is_private))
     for detector in detectors:
         detector.apply_overrides()
     irregular = IrregularLines()
@@ -83,7 +83,7 @@ def infer_column_formats(
     forms = _build_formats(detectors, notes, used)
     if blocks == 1 and table.dialect is not None and table.dialect.pattern and not table.dialect.until and _ends_in_total(block, forms):
         above = table.ending_before(block.lines[-1], TOTALS.format(line=block.lines[-1]))
-        return infer_column_formats(above, mapping, command=command, infers_codes=infers_codes, used=used)
+        return infer_column_formats(above, mapping, command=command, is_private=is_private, used=used)
     if len(notes) > MAX_NOTES:
         questions = [note for note in notes[MAX_NOTES:] if command in note][:MAX_QUESTIONS]
         n_omitted = len(notes) - MAX_NOTES - len(questions)
@@ -101,8 +101,10 @@ def _build_formats(detectors: Sequence[FormatDetector], notes: list[str], used: 
     for detector in numeric:
         conventions.decimals |= detector.decimals | {"," if mark == "." else "." for mark in detector.groups & {".", ","}}
         conventions.words |= detector.missing_words if detector.units else set()
+        if detector.continues_integers and not detector.decimals:
+            conventions.likely_groups.update(detector.ambiguous)
     for detector in numeric:
-        conventions.codes.update(detector.classify_codes(FileConventions(conventions.decimals))[0])
+        conventions.codes.update(detector.classify_codes(replace(conventions, codes=set()))[0])
     return tuple(detector.build_format(conventions, notes if used is None or detector.name in used else []) for detector in detectors)
 
 

@@ -114,14 +114,39 @@ def read_split_columns(table: Table, is_kept: NDArray[np.bool_], hashed: Sequenc
         start = span.stop
     groups = _hash_groups(cells[by])[is_kept] if by else None
     times = _parse_times(table, places[time], cells[time])[is_kept] if time else None
-    if groups is not None and len(np.unique(groups)) < 2:
-        raise DataError(f"{by} has the same value in every row, so it cannot split them.", "choose another column for --split-by")
+    if by and groups is not None:
+        _check_groups(by, groups)
     if times is not None and len(np.unique(times[np.isfinite(times)])) < 2:
         raise DataError(f"{time} does not hold two different dates or numbers.", "choose another column for --split-time")
     is_identifier = {k: bool(IDENTIFIER_NAME.fullmatch(table.names[k])) for k in samples}
     identifiers = [table.names[k] for k, sample in samples.items() if is_identifier[k] and _has_repeats(sample)]
     axes = [table.names[k] for k, sample in samples.items() if not is_identifier[k] and _is_ordered(_parse_times(table, k, sample))]
     return SplitColumns(hashes[is_kept], groups, times, identifiers, axes)
+
+
+def read_groups(table: Table, is_kept: NDArray[np.bool_], by: str, row_hashes: Hashes) -> Hashes:
+    """Return the group of each kept row for a split in which no row may move another.
+
+    A row without an identifier is a group of its own. It is placed by its entry in `row_hashes`, not by its position among such rows.
+    """
+    index = _locate(table, by)
+    cells = [cell for block in table.blocks() for cell in block.columns[index]]
+    if len(cells) != len(is_kept):
+        raise DataError(f"{source_label(table.source)} changed while it was read.", "try again")
+    groups = _hash_groups(cells)[is_kept]
+    _check_groups(by, groups)
+    is_missing = _mark_missing(cells)[is_kept]
+    groups[is_missing] = distinguish_duplicates(row_hashes[is_missing])
+    return groups
+
+
+def _check_groups(by: str, groups: Hashes) -> None:
+    if len(np.unique(groups)) < 2:
+        raise DataError(f"{by} has the same value in every row, so it cannot split them.", "choose another column for --split-by")
+
+
+def _mark_missing(cells: Sequence[str]) -> NDArray[np.bool_]:
+    return np.array([cell.lower() in MISSING for cell in cells], dtype=bool)
 
 
 def _locate(table: Table, name: str) -> int:
@@ -151,7 +176,7 @@ def _hash_values(table: Table, place: int, cells: Sequence[str]) -> Hashes:
 def _hash_groups(cells: Sequence[str]) -> Hashes:
     """Hash identifiers so that 007, 7 and 7.0 are equal. Each row without an identifier is a group of its own."""
     hashes = _hash_texts([cell.removesuffix(".0").lstrip("0") or cell[:1] for cell in cells])
-    is_missing = np.array([cell.lower() in MISSING for cell in cells], dtype=bool)
+    is_missing = _mark_missing(cells)
     hashes[is_missing] = distinguish_duplicates(hashes[is_missing])
     return hashes
 

@@ -25,9 +25,10 @@ from ..learning.encoded_dataset import WEIGHT_KEY, Rows
 from ..learning.errors import DataError
 from ..learning.multi_model_tasks.multi_target import select_target
 from ..tabular.io.growing_file_reader import ProgressCallback
+from ..tabular.io.table import Table
 from ..tabular.loader import read_rows, read_rows_and_table
 from ..tabular.rare_categories import merge_rare_categories
-from ..tabular.train_test_split_keys import SplitColumns, choose_hashed_columns, format_split_advice, read_split_columns
+from ..tabular.train_test_split_keys import SplitColumns, choose_hashed_columns, format_split_advice, read_groups, read_split_columns
 
 KEY_BITS: Final = 48
 """Size of a split key, small enough for any JSON tool to preserve it."""
@@ -79,8 +80,7 @@ def load_split(task: Task, settings: Mapping[str, Any], on_progress: ProgressCal
     rows, table, is_kept = read_rows_and_table(task, settings["source"], mapping, **options)
     suggested: dict[str, str]
     if task.epsilon is not None:
-        by = settings.get("split_by")
-        train, test = _split_independently(rows, read_split_columns(table, is_kept, [], by, None).groups if by else None, settings)
+        train, test = _split_independently(rows, table, is_kept, settings)
         suggested, folds, groups = {}, None, None
     elif not settings.get("plans"):
         train, test = holdout.split(task, rows, 0.0 if settings.get("test") else fraction, int(settings.get("seed", 0)))
@@ -113,7 +113,7 @@ def load_split(task: Task, settings: Mapping[str, Any], on_progress: ProgressCal
     )
 
 
-def _split_independently(rows: Rows, groups: NDArray[Any] | None, settings: Mapping[str, Any]) -> tuple[Rows, Rows]:
+def _split_independently(rows: Rows, table: Table, is_kept: NDArray[np.bool_], settings: Mapping[str, Any]) -> tuple[Rows, Rows]:
     """Return (train, test) rows, assigning each row or group by its own hash only.
 
     Differential privacy requires that no row influence which other rows are trained on.
@@ -123,7 +123,10 @@ def _split_independently(rows: Rows, groups: NDArray[Any] | None, settings: Mapp
     hashes = np.zeros(len(rows), np.uint64)
     for column in rows.X.T:
         hashes = holdout.mix_bits(hashes ^ column.view(np.uint64))
-    positions = holdout.hash_to_unit(holdout.distinguish_duplicates(hashes ^ rows.y.view(np.uint64)) if groups is None else groups, 0)
+    hashes ^= rows.y.view(np.uint64)
+    by = settings.get("split_by")
+    groups = read_groups(table, is_kept, by, hashes) if by else holdout.distinguish_duplicates(hashes)
+    positions = holdout.hash_to_unit(groups, 0)
     is_test = positions < (0.0 if settings.get("test") else float(settings.get("holdout", 0.2)))
     return rows.take(np.flatnonzero(~is_test)), rows.take(np.flatnonzero(is_test))
 

@@ -74,14 +74,31 @@ def _list_details(card: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
         ("predicts", target),
         (get_alpha_label(card) or "", f"{card['alpha']:g}"),
         ("settings", settings),
-        ("training", f"{card['protocol']}, epoch {card['epoch']}, {card['scores']['exchanges']:,} exchanges by this device"),
-        ("privacy", "open: the partner of an exchange sees this device's sums" if card["privacy"] == "open" else card["privacy"]),
+        ("training", _describe_protocol(card)),
+        ("privacy", _describe_privacy(card)),
         ("prediction rule", card.get("predicts", "")),
         ("classes without training rows", ", ".join(card.get("classes_without_rows", ()))),
         ("written", f"{card['made']}, by Chinwag {card['version']}"),
         ("task", card["id"]),
     ]
     return ((name, value) for name, value in facts if name and value)
+
+
+def _describe_protocol(card: Mapping[str, Any]) -> str:
+    if card["privacy"] == "open":
+        return f"gossip averaging, epoch {card['epoch']}, {card['scores']['exchanges']:,} exchanges by this device"
+    return f"secure aggregation, epoch {card['epoch']}"
+
+
+def _describe_privacy(card: Mapping[str, Any]) -> str:
+    if card["privacy"] == "open":
+        return "open: the partner of an exchange sees this device's sums"
+    parts = ["each device's sums were masked, and the members saw their total"]
+    if card.get("updates"):
+        parts.append(f"update policy: {card['updates']}")
+    if card.get("epsilon") is not None:
+        parts.append(f"the shared model is differentially private, with epsilon {card['epsilon']:g}")
+    return "; ".join(parts)
 
 
 def _list_columns(card: Mapping[str, Any]) -> Iterable[tuple[str, ...]]:

@@ -44,11 +44,18 @@ NUMBER: Final = re.compile(
     r"(?P<limit>(?:[<>]|(?:[<>]=|[≤≥])(?=[-\d., ]+$)) ?)?(?P<open>\()?(?P<minus>[+-]?) ?"
     r"(?P<currency>[A-Z]{0,2}\$|[€£¥₹₩₺₽₪₦₱￥]|(?:EUR|USD|GBP|CHF|CAD|AUD|JPY|SEK|NOK|DKK|PLN|kr\.?|Rs\.?) )? {0,20}(?P<sign>-?)"
     r"(?P<digits>\d[\d., ']*(?<! )|[.,]\d+)(?P<power>[eE][+-]?\d+)?"
-    r"(?P<behind>-?)(?P<close>\))? ?(?P<unit>[^\W\d_][^\d;:<>=,]{0,11}[²³]?|[°%‰$€£¥₹][^\d;:<>=,]{0,3}|[*#†‡↑↓]|\([HL]\))?"
+    r"(?P<behind>-?)(?P<close>\))? ?(?P<unit>[^\W\d_][^\d;:<>=,]{0,11}[²³]?|[°%‰$€£¥₹][^\d;:<>=,]{0,3})?"
 )
 
-FLAGS: Final = frozenset({"H", "L", "HH", "LL", "(H)", "(L)", "↑", "↓", "*", "#", "†", "‡", "p", "e", "b", "ep"})
-"""Suffixes with which laboratories mark high and low results, and publishers mark provisional, estimated or footnoted ones."""
+FLAGS: Final = frozenset({"H", "L", "HH", "LL", "p", "e", "b", "ep"})
+"""The usual letters with which laboratories mark high and low results, and publishers mark provisional or estimated ones."""
+
+FOOTNOTE: Final = re.compile(
+    r"^[*†‡~≈]{1,3}(?=[-\d])"
+    r"|(?: ?(?:[*#†‡§¶↑↓!?]{1,4}|\[[\w ]{1,16}\]|\([A-Za-z]{1,2}\))){1,4}$"
+    r"|(?<=\d) ?[⁰¹²³⁴-⁹ᵃᵇᶜᵈᵉᶠᵖʳ⁽⁾]{1,4}$"
+)
+"""Pattern for marks that annotate a number and cannot be its unit, as in 12*, ~12, 12[3], 12 (p) and 12¹."""
 
 ACCOUNTING: Final = re.compile(r"([$€£¥₹]) *(?:-|\(([\d.,]+)\))")
 """Pattern for Excel's accounting format, which writes zero as $ - and a negative amount as $ (5.00)."""
@@ -108,10 +115,14 @@ class ParsedNumber:
     """The thousands separator, if it is unambiguous."""
     ambiguous: str = ""
     """A separator that could mark either thousands or decimals."""
+    footnote: str = ""
 
 
 def parse_formatted_number(cell: str) -> ParsedNumber | None:
-    """Parse a number with optional separators, unit, currency and < or > prefix. Return None if the cell is not a number."""
+    """Parse a number with optional separators, unit, currency, footnote mark and < or > prefix. Return None for other cells."""
+    footnote = FOOTNOTE.search(cell)
+    if footnote is not None:
+        cell = cell[: footnote.start()] + cell[footnote.end() :]
     if amount := ACCOUNTING.fullmatch(cell):
         cell = f"{amount[1]}-{amount[2]}" if amount[2] else f"{amount[1]}0"
     parsed = NUMBER.fullmatch(unwrap_cell(cell).translate(TO_ASCII))
@@ -138,6 +149,7 @@ def parse_formatted_number(cell: str) -> ParsedNumber | None:
         decimal,
         groups,
         ambiguous,
+        footnote[0].strip() if footnote else "",
     )
 
 
@@ -169,6 +181,10 @@ class ColumnFormat:
     """Cells that this file uses for missing values, in addition to MISSING. They also apply to categories and class labels."""
     flags: frozenset[str] = frozenset()
     """Suffixes that are ignored, such as H for a high result."""
+    outliers: tuple[float, ...] = field(default=(), compare=False)
+    """The gross outliers that the notes on the table report."""
+    inferred_example: str = field(default="", compare=False)
+    """A cell and its value, such as 1.476=1476, if other cells decided that its separator has an unusual meaning."""
 
     def parse(self, cells: Sequence[str], *, is_target: bool = False) -> tuple[Floats, list[int]]:
         """Parse cells and return their values, with NaN where missing, and the indices of invalid cells.
@@ -213,7 +229,7 @@ class ColumnFormat:
             for i in invalid:
                 parsed[i] = math.nan if (value := by_cell[cells[i]]) is None else value
             invalid = [i for i in invalid if by_cell[cells[i]] is None]
-        return np.array(parsed), invalid
+        return np.array(parsed, dtype=np.float64), invalid
 
     def _parse_cell(self, cell: str, is_target: bool) -> float | None:
         """Parse one cell as a number using the column's separators and unit.
@@ -222,6 +238,6 @@ class ColumnFormat:
         """
         if unwrap_cell(cell).lower() in MISSING or cell in self.missing_words:
             return math.nan
-        if (parsed := parse_formatted_number(cell)) is not None and (parsed.unit == self.unit or parsed.unit in self.flags):
+        if (parsed := parse_formatted_number(cell)) is not None and parsed.unit in (self.unit, *self.flags):
             return round(parsed.value * 1000.0) if parsed.ambiguous and parsed.ambiguous in self.thousands else parsed.value
         return None if is_target else math.nan

@@ -29,7 +29,7 @@ def test_outliers_are_clipped_and_reported(make_file):
     source = make_file(table(*range(10, 40), 213, 2210, -99.5, ""))
     rows = read_rows(make_secagg_task(), source, {})
     np.testing.assert_array_equal(rows.X[-5:, 0], [39.0, 50.0, 50.0, -20.0, np.nan])
-    assert rows.notes == (
+    assert rows.notes[-2:] == (
         "temp: 1 value is below the task's range, clipped to -20 °C.",
         "temp: 2 values are above the task's range, clipped to 50 °C.",
     )

@@ -118,7 +118,7 @@ def test_header_may_start_with_a_key(make_file):
 
 
 @pytest.mark.parametrize(
-    ("cell", "high"), [("99 H", 99), ("99.5H", 99.5), ("99*", 99), ("99#", 99), ("99†", 99), ("99 p", 99), ("99b", None), ("99 lb", None)]
+    ("cell", "high"), [("99 H", 99), ("99.5H", 99.5), ("99*", 99), ("99#", 99), ("99†", 99), ("99 p", 99), ("99b", 99), ("99 lb", None)]
 )
 def test_flagged_results_keep_their_values(make_file, cell, high):
     report = profile_source(make_file("ward,level\n" + "".join(f"A,{cell}\nB,{k}\n" for k in range(80, 98))))

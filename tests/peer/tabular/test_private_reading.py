@@ -1,0 +1,202 @@
+"""Sensitivity under differential privacy: removing one row, or one person, moves each unnoised sum by at most the noise's bound.
+
+Each algorithm runs on a table and on a neighbour of it. Both receive the same totals, as they would from the noisy mechanism.
+"""
+
+import itertools
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from peer.analytics.dataset_snapshots import read_frame
+from peer.analytics.local_simulation import LocalStudy
+from peer.analytics.query_builder import build_card
+from peer.analytics.query_execution import answer_question
+from peer.analytics.request_schemas import QuestionRequest, StudyOptions
+from peer.analytics.suppression import Suppressor
+from peer.learning.differential_privacy.training import train_privately
+from peer.learning.errors import DataError
+from peer.learning.models.base import CohortInfo
+from peer.privacy.mechanism import UNIT
+from peer.tabular.column_types import make_date_columns, make_one_hot_columns
+from peer.worker.dataset_split import load_split
+from protocol.studies.queries import DATE_UNIT, StudyColumn
+from protocol.task_drafts import draft_private_task, draft_task
+from protocol.tasks import Column, Target
+
+NAMES = ("patient", "age", "level", "ward", "seen", "outcome")
+
+RARE_CELLS = [
+    ("age", "?"), ("age", "-999"), ("age", "999"), ("age", "88"), ("age", "40 x"), ("level", "2.5"), ("level", "1,5"),
+    ("ward", "Eyes"), ("seen", "2024-03-05 10:30"), ("seen", "13/01/2024"), ("seen", "01/13/2024"), ("seen", "45.01.02"),
+]  # fmt: skip
+"""Cells that occur once, and from which a reader could infer how to read the other rows."""
+
+LAYOUTS = ("csv", "semicolons", "header line", "named columns", "folder")
+MAPPINGS = ({}, {"age:999": "NA", "ward:Eyes": "ICU"}, {"level:1.476": "1476", "seen:12/31/2024": "2024-12-31"})
+SPLITS = ({}, {"holdout": 0.0}, {"holdout": 0.5}, {"split_by": "patient"}, {"test": True}, {"split_by": "patient", "test": True})
+
+QUESTIONS = (
+    QuestionRequest(kind="count", by=["ward", "month(seen)"]),
+    QuestionRequest(kind="mean", columns=["age", "level"], by=["outcome"]),
+    QuestionRequest(kind="histogram", columns=["level"]),
+    QuestionRequest(kind="corr", columns=["age", "level"]),
+    QuestionRequest(kind="glm", formula="outcome ~ age + ward", family="binomial"),
+)
+
+
+def make_rows(random, rare_cell):
+    """Return a table with missing identifiers, duplicates and ambiguous cells. Its first row holds `rare_cell`."""
+    rows = []
+    for k in range(48):
+        row = {
+            "patient": random.choice(["", f"P{random.integers(12)}"]),
+            "age": {5: "41 H", 9: "999"}.get(k, str(random.integers(20, 60))),
+            "level": f"{random.integers(1, 9)}.{random.integers(100, 999)}",
+            "ward": random.choice(["ICU", "Surgery", "", "?"]),
+            "seen": f"{random.integers(1, 13):02}/{random.integers(1, 13):02}/2024",
+            "outcome": random.choice(["ill", "well"]),
+        }
+        rows += [row] * random.choice([1, 1, 1, 3])
+    return [rows[0] | dict([rare_cell]), *rows[1:]]
+
+
+def write_source(folder, rows, layout):
+    separator = ";" if layout == "semicolons" else ","
+    header = separator.join(NAMES) + "\n"
+    lines = [separator.join(f'"{row[name]}"' for name in NAMES) + "\n" for row in rows]
+    folder.mkdir(exist_ok=True)
+    if layout == "folder":
+        (folder / "1.csv").write_text(header + "".join(lines[:20]))
+        (folder / "2.csv").write_text(header + "".join(lines[20:]))
+        return str(folder)
+    variants = {"header line": ("Export\n" + header, "#header=2"), "named columns": ("", "#header=" + ",".join(NAMES))}
+    above, option = variants.get(layout, (header, ""))
+    (folder / "rows.csv").write_text(above + "".join(lines))
+    return str(folder / "rows.csv") + option
+
+
+def measure_sensitivity(first, second, max_steps=5):
+    """Return the largest change of a noisy step between two runs of an algorithm, as a multiple of the assumed bound."""
+    changes = []
+    total = None
+    for _ in range(max_steps):
+        try:
+            step, neighbour = first.send(total), second.send(total)
+        except StopIteration:
+            break
+        total = step.values
+        if step.rho is not None:
+            changes.append(np.linalg.norm(step.values - neighbour.values) / UNIT)
+    return max(changes)
+
+
+def count_changed_rows(first, second):
+    keys = [np.nan_to_num(np.c_[rows.X, rows.y], nan=-1e9) for rows in (first, second)]
+    _, indices = np.unique(np.concatenate(keys), axis=0, return_inverse=True)
+    signs = np.repeat([1, -1], [len(first), len(second)])
+    return int(np.abs(np.bincount(indices.ravel(), signs)).sum())
+
+
+def make_private_task(model="lda"):
+    columns = (
+        Column("age", True, low=0.0, high=2000.0),
+        Column("level", True, low=0.0, high=10_000.0),
+        *make_one_hot_columns("ward", ["ICU", "Surgery", ""], ()),
+        *make_date_columns("seen", ["hour", "season"], (), is_gappy=True),
+    )
+    return replace(draft_private_task(draft_task(columns, Target("outcome", ("ill", "well")), "lda"), 10.0), model=model)
+
+
+def make_private_study(unit):
+    categories = {"ward": ["ICU", "Surgery"], "outcome": ["ill", "well"]}
+    ranges = {"age": (0.0, 100.0), "level": (0.0, 10_000.0), "seen": (2000.0, 2030.0)}
+    options = StudyOptions(name="visits", epsilon=10.0, unit=unit, categories=categories, ranges=ranges)
+    numbers = [StudyColumn("age", True), StudyColumn("level", True), StudyColumn("seen", True, DATE_UNIT)]
+    return build_card(options, [*numbers, StudyColumn("ward", False), StudyColumn("outcome", False)], bytes(32), bytes(32), bytes(16))
+
+
+@pytest.mark.parametrize("n_neighbours", [1, pytest.param(2, marks=pytest.mark.slow)])
+def test_one_row_moves_the_sums_of_a_task_by_at_most_the_bound(tmp_path, n_neighbours):
+    random = np.random.default_rng(n_neighbours)
+    tasks = [make_private_task(model) for model in ("lda", "logistic", "boosted-classifier")]
+    combinations = list(itertools.product(LAYOUTS, MAPPINGS, SPLITS))
+    n_compared = 0
+    for layout, mapping, split in combinations:
+        task = tasks[random.integers(len(tasks))]
+        rows = make_rows(random, RARE_CELLS[random.integers(len(RARE_CELLS))])
+        settings = {"map": mapping, **split}
+        if "test" in split:
+            settings["test"] = write_source(tmp_path / "test", rows[1:4], "csv")
+        for k in random.integers(len(rows), size=n_neighbours) * random.integers(2, size=n_neighbours):
+            tables = rows, rows[:k] + rows[k + 1 :]
+            try:
+                neighbours = [load_split(task, settings | {"source": write_source(tmp_path / layout, t, layout)}).train for t in tables]
+            except DataError:  # Whether a device can read its file is not protected.
+                continue
+            assert count_changed_rows(*neighbours) <= 1, (layout, mapping, split, rows[k])
+            assert measure_sensitivity(*(train_privately(task, each, CohortInfo(1, 0)) for each in neighbours)) <= 1.0
+            n_compared += 1
+    assert n_compared > 0.75 * n_neighbours * len(combinations), "most tables must be readable"
+
+
+@pytest.mark.parametrize("rare_cell", RARE_CELLS)
+def test_one_cell_does_not_change_how_other_rows_are_read(tmp_path, rare_cell):
+    rows = make_rows(np.random.default_rng(1), rare_cell)
+    sources = [write_source(tmp_path / name, each, "csv") for name, each in (("whole", rows), ("part", rows[1:]))]
+    mapping = {}
+    if rare_cell in (("level", "1,5"), ("seen", "01/13/2024")):
+        with pytest.raises(DataError, match="With --epsilon, you must state") as refusal:
+            load_split(make_private_task(), {"source": sources[0]})
+        suggestion = refusal.value.next.split("   ")[0].split()[-1]
+        mapping = dict([suggestion.split("=")])
+    whole, part = (load_split(make_private_task(), {"source": source, "map": mapping, "holdout": 0.0}).train for source in sources)
+    assert count_changed_rows(whole, part) == 1
+
+
+def start_question(study, question):
+    return answer_question(study.card, question, study.frames[0], 3, Suppressor(study.card.min_cell, 0, bytes(32), bytes))
+
+
+@pytest.mark.parametrize("unit", [None, "patient"])
+def test_one_row_or_person_moves_the_sums_of_a_study_by_at_most_the_bound(tmp_path, unit):
+    random = np.random.default_rng(7)
+    card = make_private_study(unit)
+    n_compared = 0
+    for layout, mapping in itertools.product(LAYOUTS, MAPPINGS):
+        rows = make_rows(random, RARE_CELLS[random.integers(len(RARE_CELLS))])
+        others = [row for row in rows if row["patient"] != rows[0]["patient"]] if unit else rows[1:]
+        mapping = mapping | {"seen:31/12/2024": "2024-12-31"}
+        try:
+            frames = [read_frame(card, write_source(tmp_path / layout, each, layout), mapping)[0] for each in (rows, others)]
+        except DataError:
+            continue
+        studies = [LocalStudy(card, [frame] * 3, random.bytes) for frame in frames]
+        for request in QUESTIONS:
+            question = studies[0].plan(request)
+            assert measure_sensitivity(*(start_question(study, question) for study in studies), max_steps=1) <= 1.0, (layout, request)
+        n_compared += 1
+    assert n_compared >= 10, "most tables must be readable"
+
+
+@pytest.mark.parametrize("option", ["#carry=patient", "#pivot=ward,patient,level"])
+def test_reshaping_is_refused(tmp_path, option):
+    source = write_source(tmp_path, make_rows(np.random.default_rng(0), ("ward", "ICU")), "csv") + option
+    with pytest.raises(DataError, match="cannot be used with --epsilon"):
+        load_split(make_private_task(), {"source": source})
+    with pytest.raises(DataError, match="cannot be used with --epsilon"):
+        read_frame(make_private_study("patient"), source, {})
+
+
+def test_an_unlabelled_totals_row_is_refused(make_file):
+    task = draft_private_task(draft_task((Column("a", True), Column("b", True)), Target("y", ()), "ridge"), 3.0)
+    source = make_file("name,a,b,y\n" + "".join(f"n{k},{k},{2 * k},1\n" for k in range(10)) + "all,45,90,10\n")
+    with pytest.raises(DataError, match="totals in line 12"):
+        load_split(task, {"source": source})
+
+
+def test_a_study_warns_its_owner_of_a_range_that_clips_many_rows(tmp_path):
+    rows = [row | {"age": "250", "seen": "2024-01-01"} for row in make_rows(np.random.default_rng(0), ("ward", "ICU"))]
+    notes = read_frame(make_private_study(None), write_source(tmp_path, rows, "csv"), {})[1]
+    assert "100% of the values of age are outside its range, 0 to 100. They are clipped, which distorts the result." in notes
