@@ -17,9 +17,11 @@ import msgspec
 from peer.api_client import Control, ControlError, Exit
 from peer.cli.datasets.options import resolve_storable_source
 from peer.cli.output import CommandOutput, GlobalOptions
-from peer.cli.vertical.commands import check_all_joint, check_policy, parse_bucket, post_vertical
-from peer.cli.vertical.dispatch import select_vertical_task
+from peer.cli.vertical.commands import check_all_joint, post_vertical
 from peer.cli.vertical.display import format_offer, format_vertical_card, format_vertical_task
+from peer.cli.vertical.handlers import check_policy
+from peer.cli.vertical.options import parse_bucket
+from peer.cli.vertical.selection import select_vertical_task
 from peer.formatting import escape_unprintable
 from peer.home.config import Home
 from peer.home.uploads import PendingUpload

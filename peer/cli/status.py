@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import time
-from typing import Any
+from typing import Any, assert_never
 
 import click
 
-from ..formatting import format_bytes
+from ..core.tasks.activity import Activity
+from ..core.tasks.activity_kinds import list_activities
 from .membership_diagnostics import find_membership_problems
-from .models.metric_display import format_assessment
-from .output import CommandOutput, format_duration, format_score, format_time, get_output, plural, truncate_text
+from .output import CommandOutput, format_duration, format_time, get_output, plural, truncate_text
 from .relay import format_broker_status as format_relay
 from .root_command import Command
 from .software_update import format_update_notice
-from .studies.display import print_open_studies
+from .status_blocks import StatusBlock, format_block, format_commands
+from .studies.display import format_budget
 from .tasks.custom_models import format_custom_status
-from .vertical.display import format_vertical_status
+from .tasks.resolve import fetch_studies
+from .tasks.status import build_task_block
+from .vertical.display import build_offer_blocks, build_vertical_block
 
 
 @click.command(cls=Command)
@@ -25,16 +28,24 @@ def status() -> None:
     from ..api_client import Control
 
     out = get_output()
-    response = Control.of(out.home).get("/status")
+    control = Control.of(out.home)
+    response = control.get("/status")
+    if out.is_json:
+        out.print_result(response)
+        return
     now = time.time()
+    activities = list_activities(response, response["tasks"], fetch_studies(control))
+    blocks = [format_activity(out, activity) for activity in activities if _is_shown(activity)]
+    blocks += [format_block(out, block) for block in build_offer_blocks(response)]
     problems = find_membership_problems(response, now)
-    out.print_result(response, *_format_status(out, response, now), *(f"  {out.bad('warning')}: {problem.message}" for problem in problems))
+    lines = _format_status(out, response, now)
+    lines += [line for block in blocks for line in block]
+    lines += format_update_notice(response)
+    lines += [f"  {out.bad('warning')}: {problem.message}" for problem in problems]
+    out.print_result(response, *lines)
     for problem in problems:
         out.next(problem.next, problem.hint)
-    for command in dict.fromkeys(t["next"] for t in response["tasks"] if t.get("next")):
-        out.next(command)
-    has_studies = print_open_studies(out)
-    if not response["tasks"] and "vertical" not in response and not has_studies:
+    if not blocks and "vertical" not in response:
         out.next("chinwag task new NAME --model lda", "or, if another device has made a task: chinwag task list")
     elif not response["known_peers"] and response["may_invite"]:
         out.next("chinwag invite", "to add a device")
@@ -102,9 +113,7 @@ def _format_status(out: CommandOutput, response: dict[str, Any], now: float) -> 
     if (since := response.get("paused_since")) is not None:
         lines.append(f"  {out.bad('sharing is paused')} since {format_time(since, now)}: nothing derived from this device's rows leaves it")
     lines += [f"  broker {format_relay(out, relay)}" for relay in response.get("relays", [])]
-    for task in response["tasks"]:
-        lines += _format_task(out, task)
-    return lines + format_vertical_status(out, response) + format_update_notice(response)
+    return lines
 
 
 def describe_connectivity(response: dict[str, Any], now: float) -> str:
@@ -116,63 +125,28 @@ def describe_connectivity(response: dict[str, Any], now: float) -> str:
     return f"peers {response['live_peers']} of {response['known_peers']} live"
 
 
-def format_task_scores(task: dict[str, Any]) -> str:
-    """Format the federated model's score next to the local baseline."""
-    if task["now"] is None and task["alone"] is None:
-        return "no score yet" if task["metric"] is not None or task["rows"] is None else "not scored"
-    metric = "R²" if task["metric"] == "r2" else task["metric"] or "score"
-    return f"{metric} {format_score(task['now'], task['metric'])} (alone {format_score(task['alone'], task['metric'])})"
+def format_activity(out: CommandOutput, activity: Activity) -> list[str]:
+    """Format the status block of a task or study."""
+    entry = activity.description
+    match activity.kind:
+        case "task":
+            return format_block(out, build_task_block(out, entry))
+        case "custom":
+            return format_custom_status(entry) + format_commands(out, [entry["next"]])
+        case "vertical":
+            return format_block(out, build_vertical_block(entry))
+        case "study":
+            progress = format_budget(entry).removesuffix(".")
+            block = StatusBlock("study", activity.name, f"by {activity.author}", activity.state, progress, [entry["why"]], [entry["next"]])
+            return format_block(out, block)
+        case _:
+            assert_never(activity.kind)
 
 
-def _format_task(out: CommandOutput, task: dict[str, Any]) -> list[str]:
-    if "custom" in task:
-        return format_custom_status(task)
-    state = task["state"]
-    styled_state = out.good(state) if state == "running" else out.bad(state) if state in ("failed", "blocked") else state
-    cluster = f", cluster {task['cluster']}" if "cluster" in task else ""
-    lines = [f"  task {out.strong(task['name'])} ({task['model']}{cluster})   {styled_state}   {format_task_scores(task)}"]
-    if task.get("why"):
-        lines.append(f"    {task['why']}")
-    lines += [f"    {line}" for line in format_assessment(task)]
-    if (blocked := task.get("blocked")) and blocked["why"] not in (task["why"] or ""):
-        lines.append(f"    {blocked['why']}")
-    if task.get("approval"):
-        lines.append(f"    {out.strong('your approval is requested')}: {task['approval']['exposes']}")
-    if task.get("warning"):
-        lines.append(f"    {out.bad('warning')}: {task['warning']}")
-    if task.get("notice"):
-        lines.append(f"    {out.strong('note')}: {task['notice']}")
-    if task.get("alarm"):
-        lines.append(f"    {out.bad('warning')}: {task['alarm']}")
-    facts = []
-    if task["peers"]:
-        settled = "" if task["is_settled"] else ", still converging"
-        facts.append(f"made of {plural(task['peers'], 'peer')}, {plural(task['rows_total'] or 0, 'row')} (epoch {task['epoch']}{settled})")
-    if task["rows"] is not None:
-        facts.append(f"own rows {task['rows']:,}")
-    if facts:
-        lines.append("    " + "   ".join(facts))
-    facts = []
-    if task["exchanges"]:
-        facts.append(
-            f"{plural(task['exchanges'], 'exchange')}, sent {format_bytes(task['bytes_sent'])}, received "
-            f"{format_bytes(task['bytes_received'])}"
-        )
-    if evaluation := task.get("evaluation"):
-        lines.append(f"    all devices together: {format_evaluation(task, evaluation)}")
-    if task["in_doubt"]:
-        facts.append(f"{plural(task['in_doubt'], 'exchange')} in doubt, to be resolved at the next contact")
-    if facts:
-        lines.append("    " + "   ".join(facts))
-    return lines
-
-
-def format_evaluation(task: dict[str, Any], evaluation: dict[str, Any]) -> str:
-    """Format the network-wide score, the lowest device score and the spread between devices."""
-    overall = (
-        f"{format_score(evaluation['score'], task['metric'])} on {plural(round(evaluation['rows']), 'row')}"
-        if evaluation["rows"]
-        else "not converged yet"
-    )
-    worst = f"worst device {format_score(evaluation['worst'], task['metric'])}" if evaluation["worst"] is not None else ""
-    return ", ".join(part for part in (overall, worst, f"they differ by ±{format_score(evaluation['spread'], task['metric'])}") if part)
+def _is_shown(activity: Activity) -> bool:
+    """Return False for the studies and vertical tasks that are over and have left no model on this device."""
+    if activity.kind == "study":
+        return not activity.is_closed and (activity.decision != "left" or activity.description["is_analyst"])
+    if activity.kind == "vertical":
+        return activity.decision != "left" or bool(activity.description["report"].get("batches"))
+    return True

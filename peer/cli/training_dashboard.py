@@ -17,7 +17,8 @@ import click
 from ..formatting import escape_unprintable, format_bytes
 from .output import CommandOutput, format_duration, format_score, get_output, sparkline, truncate_text
 from .root_command import Command
-from .vertical.commands import vertical_watch
+from .vertical.handlers import watch_vertical_task
+from .vertical.selection import find_vertical_task
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -37,7 +38,6 @@ MAX_EVENTS_SHOWN: Final = 6
 
 
 @click.command(cls=Command)
-@vertical_watch
 def watch() -> None:
     """Show a live dashboard of peers and scores. With --json, print one event per line."""
     from ..api_client import Control
@@ -45,6 +45,10 @@ def watch() -> None:
     out = get_output()
     control = Control.of(out.home)
     control.get("/status")
+    vertical = find_vertical_task(out, None)
+    if vertical is not None:
+        watch_vertical_task(out, vertical)
+        return
     try:
         if out.is_json:
             for event in control.events():

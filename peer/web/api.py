@@ -34,6 +34,7 @@ from .remote_access import TooManyGuesses
 from .requests import Acceptance, Departure, Entry, Newest, NewTask
 from .responses import Accepted, Entered, Grants, Link, Paused, Reloaded, SentTold, Status, Stopping, TaskNamed, Tasks
 from .routes import (
+    activities,
     boosting_privacy_limits,
     custom_models,
     datasets,
@@ -82,6 +83,7 @@ class Api:
             json_route("POST", "/tasks/{id}/grant", self.set_grant, TaskNamed, takes=Terms, command="chinwag grant"),
             json_route("GET", "/grants", self.grants, Grants, command="chinwag grants"),
             json_route("GET", "/sent", self.sent, SentTold, query=Newest, command="chinwag sent"),
+            *activities.routes(self._daemon),
             *devices.routes(self._daemon),
             *device_name.routes(self._daemon),
             *relays.routes(self._daemon),

@@ -12,8 +12,8 @@ from ...api_client import Control, ControlError, Exit, match_tasks, quote_segmen
 from ..membership import DurationOption
 from ..output import CommandOutput, format_duration, format_time, get_output
 from ..root_command import Command
-from ..vertical.dispatch import list_accepted_vertical_tasks
 from ..vertical.display import format_vertical_grant
+from ..vertical.selection import list_accepted_vertical_tasks
 
 
 @click.command(cls=Command, short_help="List the sharing permissions of each task.")

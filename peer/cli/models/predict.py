@@ -13,7 +13,9 @@ from ..datasets.options import sheet_option
 from ..output import CommandOutput, align_columns, format_score, get_output, plural
 from ..root_command import Command
 from ..tasks.evaluation_options import add_variant_options, resolve_variant
-from ..vertical.commands import vertical_predict
+from ..vertical.handlers import predict_jointly
+from ..vertical.options import reject_vertical_options, require_all_option, timezone_option
+from ..vertical.selection import find_vertical_task
 from .metric_display import METRIC_NAMES, format_estimate, format_number, list_advice
 
 if TYPE_CHECKING:
@@ -47,9 +49,19 @@ model_file_option = click.option(
 @sheet_option
 @model_file_option
 @add_variant_options
-@vertical_predict
+@require_all_option
+@timezone_option
 def predict(
-    file: str, target: str, name: str | None, form: str, sheet: str | None, exported: Path | None, use: str | None, personalized: bool
+    file: str,
+    target: str,
+    name: str | None,
+    form: str,
+    sheet: str | None,
+    exported: Path | None,
+    use: str | None,
+    personalized: bool,
+    require_all: bool,
+    timezone: str | None,
 ) -> None:
     """Write the rows of FILE with an added `prediction` column, and a `probability` column for classifiers.
 
@@ -64,6 +76,11 @@ def predict(
     from .loader import StoredModel, load_model, open_source
 
     out = get_output()
+    vertical = None if exported else find_vertical_task(out, name, must_be_unique=True)
+    if vertical is not None:
+        predict_jointly(vertical, file, target, form, sheet, require_all, timezone)
+        return
+    reject_vertical_options()
     loaded = load_model(out.home, name, exported, resolve_variant(use, personalized))
     with open_source(file, sheet) as source:
         is_default = click.get_current_context().get_parameter_source("form") is click.core.ParameterSource.DEFAULT

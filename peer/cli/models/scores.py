@@ -8,7 +8,7 @@ import click
 
 from ..output import CommandOutput, get_output
 from ..root_command import Command
-from ..status import format_evaluation
+from ..tasks.status import format_evaluation
 
 
 @click.command(cls=Command, short_help="Show the model's score across all devices.")

@@ -91,22 +91,6 @@ def format_budget(study: Mapping[str, Any]) -> str:
     )
 
 
-def print_open_studies(out: CommandOutput) -> bool:
-    """Print a status line for each ongoing federated analytics study, and return True if any was printed."""
-    from ...api_client import Control, ControlError
-
-    try:
-        studies = [] if out.is_json else Control.of(out.home).get("/studies")["studies"]
-    except ControlError:  # The daemon may still be that of an earlier release.
-        return False
-    studies = [study for study in studies if study["state"] != "closed" and (study["decision"] != "left" or study["is_analyst"])]
-    for study in studies:
-        summary = f"study {out.strong(study['name'])} of {study['analyst']}: {study['state']}, {format_budget(study)}"
-        out.print_info(f"{summary} {study['why'] or ''}".rstrip())
-        out.next(study["next"])
-    return bool(studies)
-
-
 def print_answer(out: CommandOutput, entry: dict[str, Any], outputs: tuple[Path, ...] = ()) -> None:
     """Print the result table and plot of a statistical query, and save the result to each path in `outputs` as CSV, SVG or JSON."""
     import msgspec

@@ -11,12 +11,14 @@ import click
 from ..datasets.options import accept_task, add_dataset_options, build_dataset_fields, parse_mapping, resolve_storable_source, select_sheet
 from ..datasets.profile_cache import is_large
 from ..output import CommandOutput, get_output
-from ..root_command import Command
-from ..vertical.commands import vertical_accept
+from ..sectioned_help import SectionedCommand, add_section
+from ..vertical.handlers import accept_vertical_task
+from ..vertical.options import VERTICAL_ACCEPT_OPTIONS, reject_vertical_options
 from .custom_models import accept_custom
-from .display import describe_at_once, find_task, format_acceptance, format_consent_request, require_consent
+from .display import describe_at_once, format_acceptance, format_consent_request, require_consent
 from .local_choices import add_local_choices
 from .options import share_rare_columns_option
+from .resolve import resolve_task
 
 if TYPE_CHECKING:
     from ...api_client import Control
@@ -24,7 +26,7 @@ if TYPE_CHECKING:
 NO_PROPOSAL: Final[Mapping[str, Any]] = {"classes": [], "categories": {}, "doubtful": []}
 
 
-@click.command(cls=Command)
+@click.command(cls=SectionedCommand)
 @click.argument("name", metavar="TASK")
 @click.option(
     "--map", "texts", metavar="THEIRS=OURS", multiple=True, help="Map a column of the task to a local column, as in `chinwag data map`."
@@ -38,14 +40,19 @@ NO_PROPOSAL: Final[Mapping[str, Any]] = {"classes": [], "categories": {}, "doubt
 @click.option("--cluster", metavar="NAME", help='Train only with the devices that declare the same cluster. "" removes the declaration.')
 @share_rare_columns_option
 @add_dataset_options
-@vertical_accept
+@add_section("Vertical tasks", *VERTICAL_ACCEPT_OPTIONS)
 def accept(name: str, **chosen: Any) -> None:
     """Review TASK and take part in it with local data."""
     from ...api_client import Control, ControlError, Exit, check_task_supported
 
     out = get_output()
     control = Control.of(out.home)
-    card = find_task(control.get("/tasks")["tasks"], name)
+    activity = resolve_task(out, control, name, study_command="accept")
+    if activity.kind == "vertical":
+        accept_vertical_task(out, activity.description, chosen)
+        return
+    reject_vertical_options()
+    card = dict(activity.description)
     check_task_supported(card)
     if card.get("is_closed"):
         raise ControlError(f"{card['author_name']} has closed {card['name']}.", "chinwag task list", Exit.REFUSED)

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
-import shlex
-from typing import Final
+from typing import Any, Final
 
 import click
 
-from ..output import align_columns, get_output
+from ...core.tasks.activity import Activity, describe_activity
+from ...core.tasks.references import format_reference
+from ..output import CommandOutput, align_columns, get_output
 from ..root_command import Command, Group
-from ..vertical.commands import answer, extend, vertical_show
-from ..vertical.display import format_vertical_status
+from ..status_blocks import format_block
+from ..vertical.commands import answer, extend
+from ..vertical.display import build_offer_blocks, format_vertical_card, format_vertical_task
 from .accept import accept
 from .decline import decline
-from .display import find_task, format_task_card
+from .display import format_task_card
+from .leave import leave
 from .lifecycle import close, delete_copy, revise, start
 from .new import new
+from .resolve import fetch_activities, resolve_task
 
 DECLINED: Final = {"later": "not now", "forever": "author blocked"}
 """Labels for declined tasks in `chinwag task list`."""
@@ -26,58 +30,73 @@ def task() -> None:
     """Create, accept and manage learning tasks."""
 
 
-for _command in (new, accept, decline, start, revise, close, delete_copy, extend, answer):
+for _command in (new, accept, decline, leave, start, revise, close, delete_copy, extend, answer):
     task.add_command(_command)
 
 
 @task.command("list", cls=Command)
 def list_tasks() -> None:
-    """List the network's tasks and their local state."""
+    """List the network's tasks and studies, and their state on this device."""
     from ...api_client import Control
 
     out = get_output()
     control = Control.of(out.home)
-    response = control.get("/tasks")
     status = control.get("/status")
-    states = {t["id"]: t for t in status["tasks"]}
-    rows = [["task", "id", "learns", "model", "by", "here"]]
-    for card in response["tasks"]:
-        state = states.get(card["id"], {}).get("state", card["decision"])
-        request_state = DECLINED.get(card.get("declined"), "awaiting your approval")
-        local_state = "closed" if card.get("is_closed") else card.get("obstacle") or (request_state if state == "offered" else state)
-        rows.append(
-            [
-                out.strong(card["name"]),
-                card["id"][:8],
-                card["target"] or "–",
-                card["model"],
-                card["author_name"] or card["author"][:8],
-                local_state,
-            ]
-        )
-    lines = [*(align_columns(rows) if response["tasks"] else []), *format_vertical_status(out, status)]
-    out.print_result(response | ({"vertical": status["vertical"]} if "vertical" in status else {}), *(lines or ["There is no task yet."]))
-    waiting = [
-        card["name"]
-        for card in response["tasks"]
-        if card["decision"] == "offered" and not any(map(card.get, ("obstacle", "declined", "is_closed")))
-    ]
-    out.next(f"chinwag task accept {shlex.quote(waiting[0])}" if waiting else None if lines else "chinwag task new NAME --model lda")
+    activities = fetch_activities(control, status)
+    response: dict[str, Any] = {"tasks": [activity.description for activity in activities if activity.kind in ("task", "custom")]}
+    if "vertical" in status:
+        response["vertical"] = status["vertical"]
+    response["activities"] = [describe_activity(activity) for activity in activities]
+    lines = []
+    if activities:
+        lines = align_columns([["name", "id", "learns", "model", "by", "here"], *(_format_row(out, activity) for activity in activities)])
+    lines += [line for block in build_offer_blocks(status) for line in format_block(out, block)]
+    if not lines:
+        out.print_result(response, "There is no task yet.")
+        out.next("chinwag task new NAME --model lda")
+        return
+    out.print_result(response, *lines)
+    requests = [request for activity in activities for request in activity.list_requests()]
+    if requests:
+        out.next(requests[0].command)
+
+
+def _format_row(out: CommandOutput, activity: Activity) -> list[str]:
+    description = activity.description
+    model = description.get("model", "study")
+    if activity.kind == "vertical":
+        model = f"vertical {model}"
+    return [out.strong(activity.name), activity.id[:8], description.get("target") or "–", model, activity.author, _describe_state(activity)]
+
+
+def _describe_state(activity: Activity) -> str:
+    if activity.is_closed:
+        return "closed"
+    if activity.description.get("obstacle"):
+        return str(activity.description["obstacle"])
+    if activity.list_requests():
+        return "awaiting your approval"
+    if activity.decision == "left":
+        return "left"
+    return DECLINED.get(activity.description.get("declined", ""), activity.state)
 
 
 @task.command(cls=Command)
 @click.argument("name", metavar="TASK")
-@vertical_show
 def show(name: str) -> None:
-    """Show a task card. It lists the model, the columns and the data that this device would share."""
+    """Show the details of a task: its model, its columns, and everything that this device would share."""
     from ...api_client import Control
 
     out = get_output()
-    card = find_task(Control.of(out.home).get("/tasks")["tasks"], name)
-    if obstacle := card.get("obstacle"):
-        lines = [f"task {out.strong(card['name'])} by {card['author_name']}", *([f"  {card['about']}"] if card["about"] else [])]
-        out.print_result(card, *lines, f"  {obstacle}", f"  this version does not know: {', '.join(card['unknown'])}")
-        return
-    out.print_result(card, *format_task_card(out, card), f"  here      {card['decision']}")
-    if card["decision"] == "offered" and not card.get("is_closed"):
-        out.next(f"chinwag task accept {shlex.quote(name)}")
+    activity = resolve_task(out, Control.of(out.home), name, study_command="status")
+    card = dict(activity.description)
+    if activity.kind == "vertical":
+        out.print_result(card, *format_vertical_card(out, card), "", *format_vertical_task(out, card))
+    elif card.get("obstacle"):
+        lines = [f"task {out.strong(card['name'])} by {card['author_name']}"]
+        lines += [f"  {text}" for text in (card["about"], card["obstacle"]) if text]
+        out.print_result(card, *lines, f"  this version does not know: {', '.join(card['unknown'])}")
+    else:
+        out.print_result(card, *format_task_card(out, card), f"  here      {card['decision']}")
+        if activity.decision == "offered" and not activity.is_closed:
+            out.next(f"chinwag task accept {format_reference(name, activity.id)}")

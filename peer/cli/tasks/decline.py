@@ -6,14 +6,14 @@ import click
 
 from ..output import format_duration, get_output
 from ..root_command import Command
-from ..vertical.commands import vertical_decline
+from ..vertical.options import reject_horizontal_options
+from ..vertical.selection import find_vertical_task
 
 
 @click.command(cls=Command, short_help="Decline a task, or all tasks from its author.")
 @click.argument("task", required=False)
 @click.option("--forever", is_flag=True, help="Hide all current and future requests from the author of TASK.")
 @click.option("--undo", is_flag=True, help="Restore the request for TASK, or all requests from the device with that name.")
-@vertical_decline
 def decline(task: str | None, forever: bool, undo: bool) -> None:
     """Dismiss the request to take part in TASK. This device contributes nothing, and a task that expects it stops waiting.
 
@@ -38,6 +38,10 @@ def decline(task: str | None, forever: bool, undo: bool) -> None:
         out.print_result(declined, *(lines or ["Nothing was declined."]))
         if lines:
             out.next("chinwag task decline --undo NAME", "to be asked again")
+    elif (vertical := find_vertical_task(out, task)) is not None:
+        reject_horizontal_options()
+        answer = control.post(f"/vertical/tasks/{vertical['id']}/leave")
+        out.print_result(answer, f"Declined {vertical['name']}. The other side is notified.")
     elif undo:
         out.print_result(control.post(f"/declined/{quote_segment(task)}/undo"), f"{task} may ask again.")
     else:

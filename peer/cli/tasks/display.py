@@ -140,6 +140,18 @@ def format_consent_request(out: CommandOutput, task: dict[str, Any], source: str
     return format_request(out, task, dataset=source and Path(source).name)
 
 
+def format_model_summary(out: CommandOutput, task: dict[str, Any]) -> list[str]:
+    """Format a task's model, its ranges and its less common options, which the short consent form omits."""
+    lines = [f"task {out.strong(task['name'])}", f"  learns    {_describe_model(task)}"]
+    ranges = _format_ranges(get_secagg_ranges(task), task["columns"])
+    return lines + _label_lines("ranges", ranges) + _format_options(task)
+
+
+def _label_lines(label: str, lines: Iterable[str]) -> list[str]:
+    """Indent `lines` by the width of a label, and put `label` before the first."""
+    return [f"  {'' if index else label:9} {line}" for index, line in enumerate(lines)]
+
+
 def format_task_card(out: CommandOutput, task: dict[str, Any]) -> list[str]:
     """Format a task definition from the REST API as lines of text."""
     if "custom" in task:
@@ -153,8 +165,8 @@ def format_task_card(out: CommandOutput, task: dict[str, Any]) -> list[str]:
     ranges = _format_ranges(get_secagg_ranges(task), task["columns"])
     lines += [
         f"  learns    {_describe_model(task)}",
-        *(f"  {'' if i else 'from':9} {line}" for i, line in enumerate(_format_inputs(task))),
-        *(f"  {'' if i else 'ranges':9} {line}" for i, line in enumerate(ranges)),
+        *_label_lines("from", _format_inputs(task)),
+        *_label_lines("ranges", ranges),
         f"  missing   values {_describe_missing_values(task)}",
         f"  requires  {plural(thresholds['min_rows'], 'row')} or more on a device, and {plural(thresholds['min_peers'], 'device')} or more",
         *([f"  limit     {thresholds['max_rows']:,} rows per device"] if thresholds.get("max_rows", NO_LIMIT) < NO_LIMIT else []),

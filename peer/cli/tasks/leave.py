@@ -7,9 +7,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ..output import get_output
+from ..output import CommandOutput, get_output
 from ..root_command import Command
-from ..vertical.commands import vertical_leave
+from ..vertical.options import reject_horizontal_options
+from .display import describe_at_once, require_consent
+from .resolve import resolve_activity
 
 if TYPE_CHECKING:
     from ...api_client import Control
@@ -20,7 +22,7 @@ REMOVAL_WAIT_S: Final = 5.0
 POLL_INTERVAL_S: Final = 0.2
 
 
-@click.command(cls=Command, short_help="Stop contributing to a task.")
+@click.command(cls=Command, short_help="Stop contributing to a task or study.")
 @click.argument("task")
 @click.option(
     "--keep-model", "erase", flag_value=False, default=False, type=bool, help="Keep the model for predictions (this is the default)."
@@ -28,7 +30,6 @@ POLL_INTERVAL_S: Final = 0.2
 @click.option("--erase", "erase", flag_value=True, type=bool, help="Delete the model and all other local state of the task.")
 @click.option("--at-once", is_flag=True, help="With secure aggregation, waive differencing protection: do not wait for new rows elsewhere.")
 @click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
-@vertical_leave
 def leave(task: str, erase: bool, at_once: bool, is_sure: bool) -> None:
     """Stop contributing to TASK.
 
@@ -36,12 +37,32 @@ def leave(task: str, erase: bool, at_once: bool, is_sure: bool) -> None:
     epochs. With secure aggregation, enough devices must remain, and with batched updates three of them must have new rows
     unless you add --at-once. The command reports whether the rows were removed.
     """
-    from ...api_client import Control, quote_segment
-    from .display import describe_at_once, find_task, require_consent
+    from ...api_client import Control
 
     out = get_output()
     control = Control.of(out.home)
-    card = find_task(control.get("/tasks")["tasks"], task)
+    activity = resolve_activity(out, control, task)
+    match activity.kind:
+        case "vertical":
+            reject_horizontal_options(("erase", "is_sure"))
+            answer = control.post(f"{activity.path}/leave", {"erase": erase})
+            outcome = "Joint predictions stop, but results that other devices have received cannot be recalled."
+            out.print_result(answer, f"Left {activity.name}. {outcome}")
+        case "study":
+            if erase or at_once:
+                raise click.UsageError("--erase and --at-once do not apply to studies.")
+            require_consent(out, is_sure or not out.is_terminal, f"Leave the study {activity.name}?")
+            answer = control.post(f"{activity.path}/leave")
+            out.print_result(answer, f"This device answers no questions of {activity.name}. Earlier answers cannot be recalled.")
+        case "task" | "custom":
+            _leave_task(out, control, task, dict(activity.description), erase=erase, at_once=at_once, is_sure=is_sure)
+
+
+def _leave_task(
+    out: CommandOutput, control: Control, task: str, card: dict[str, Any], *, erase: bool, at_once: bool, is_sure: bool
+) -> None:
+    from ...api_client import quote_segment
+
     is_private = card.get("privacy") == "sums" and "custom" not in card
     if at_once and is_private:
         out.print_info(describe_at_once(card))

@@ -10,11 +10,12 @@ import click
 
 from ..consent.short_form import format_request
 from ..datasets.options import LAYOUT_OPTIONS, accept_task, add_dataset_options, build_dataset_fields, select_sheet
-from ..output import get_output
+from ..output import CommandOutput, get_output
 from ..sectioned_help import SectionedCommand, add_section
-from ..vertical.commands import vertical_new
+from ..vertical.handlers import create_vertical_task
+from ..vertical.options import VERTICAL_NEW_OPTIONS, reject_vertical_options
 from .accept import require_source
-from .display import format_acceptance, format_names, format_task_card, get_secagg_ranges, require_consent
+from .display import format_acceptance, format_model_summary, format_names, format_task_card, get_secagg_ranges, require_consent
 from .local_choices import add_local_choices
 from .options import COLUMN_OPTIONS, DEVICE_OPTIONS, GENERAL_OPTIONS, MODEL_OPTIONS, PRIVACY_OPTIONS, SITE_OPTIONS, TREE_OPTIONS
 
@@ -44,7 +45,7 @@ Models:
 @add_section("Privacy", *PRIVACY_OPTIONS)
 @add_section("Sites", *SITE_OPTIONS)
 @add_section("This device", add_dataset_options, *DEVICE_OPTIONS)
-@add_section("Vertical tasks", vertical_new)
+@add_section("Vertical tasks", *VERTICAL_NEW_OPTIONS)
 def new(name: str, **chosen: Any) -> None:
     """Create a task from the local data file and take part in it.
 
@@ -57,10 +58,18 @@ def new(name: str, **chosen: Any) -> None:
       chinwag task new risk --target died --model logistic --drop patient_id
       chinwag task new risk --model boosted-classifier --rounds 100 --dry-run
     """
+    out = get_output()
+    if chosen["join_on"] or chosen["partners"]:
+        create_vertical_task(out, name, chosen)
+    else:
+        reject_vertical_options()
+        _create_task(out, name, chosen)
+
+
+def _create_task(out: CommandOutput, name: str, chosen: dict[str, Any]) -> None:
     from ...api_client import Control
     from .card import draft_card
 
-    out = get_output()
     control = Control.of(out.home)
     source = require_source(out, select_sheet(out, chosen["source"], chosen["sheet"]))
     fields = build_dataset_fields(source, chosen["test"], chosen["holdout"])
@@ -69,6 +78,8 @@ def new(name: str, **chosen: Any) -> None:
     ranges = get_secagg_ranges(summary)
     if chosen["is_dry_run"]:
         out.print_info(*format_task_card(out, summary), "")
+    else:
+        out.print_info(*format_model_summary(out, summary))
     out.print_info(_describe_publication(draft.request, has_observed_ranges=bool(ranges.keys() - dict(chosen["ranges"]).keys())))
     out.print_info(*draft.notes)
     add_local_choices(out, summary, fields, chosen)

@@ -6,8 +6,10 @@ from collections.abc import Mapping
 from shlex import quote
 from typing import Any
 
+from ...core.tasks.references import format_reference
 from ...formatting import format_bytes
 from ..output import CommandOutput, format_duration, plural
+from ..status_blocks import StatusBlock, format_block
 
 
 def format_offer(offer: Mapping[str, Any], to: str, *, is_dry_run: bool = False) -> list[str]:
@@ -38,42 +40,58 @@ def format_vertical_grant(out: CommandOutput, task: Mapping[str, Any]) -> list[s
     return format_vertical_card(out, task) + ([] if task["is_lead"] else [f"  scores    allowed: {task['predictions']}"])
 
 
-def format_vertical_status(out: CommandOutput, status: Mapping[str, Any]) -> list[str]:
-    """Return status lines that list the vertical federated learning tasks and any unused feature columns offered by other devices."""
+def build_offer_blocks(status: Mapping[str, Any]) -> list[StatusBlock]:
+    """Describe the columns that other devices have offered for vertical tasks, unless a task uses them already."""
     vertical = status.get("vertical", {"tasks": [], "offers": []})
-    tasks = [task for task in vertical["tasks"] if task["state"] != "left" or task["report"].get("batches")]
-    lines = [line for task in tasks for line in format_vertical_task(out, task)]
+    parties = [party for task in vertical["tasks"] if task["state"] != "left" for party in task["parties"]]
+    blocks = []
     for offer in vertical["offers"]:
-        if not any({"name": offer["name"], "columns": offer["columns"]} in task["parties"] for task in tasks):
-            lines.append(f"{offer['name']} offers these columns: {', '.join(offer['columns'])}")
-            lines.append(_format_next(out, f"chinwag task new NAME --join-on COLUMN --with {quote(offer['name'])} --target COLUMN"))
-    return lines
+        if {"name": offer["name"], "columns": offer["columns"]} in parties:
+            continue
+        details = [f"{offer['name']} offers these columns: {', '.join(offer['columns'])}"]
+        command = f"chinwag task new NAME --join-on COLUMN --with {quote(offer['name'])} --target COLUMN"
+        blocks.append(StatusBlock("offer from", offer["name"], "for a vertical task", details=details, commands=[command]))
+    return blocks
 
 
 def format_vertical_task(out: CommandOutput, task: Mapping[str, Any]) -> list[str]:
-    """Format a vertical federated learning task's training progress or test scores as lines of text."""
-    report, names = task["report"], [party["name"] for party in task["parties"]]
-    role = f"with {', '.join(names[1:])}" if task["is_lead"] else f"led by {names[0]}"
-    state = task["state"] + (f", {100 * task['progress']:.0f} %: {task['stage']}" if task["stage"] else "")
-    lines = [f"{out.strong(task['name'])}  vertical {task['model']} {role} ({task['id'][:8]}): {state}"]
+    """Format a vertical task's training progress or test scores as lines of text."""
+    return format_block(out, build_vertical_block(task))
+
+
+def build_vertical_block(task: Mapping[str, Any]) -> StatusBlock:
+    """Describe a vertical task's entry in `GET /status`."""
+    report = task["report"]
+    lead, *partners = (party["name"] for party in task["parties"])
+    role = f"with {', '.join(partners)}" if task["is_lead"] else f"led by {lead}"
+    details = []
     if report.get("batches"):
         batches = plural(report["batches"], "batch", "batches")
-        lines.append(f"  matched   {plural(report['matched_rows'], 'row')} in {batches}, of which {report['train_rows']:,} for training")
-    if report.get("alone") is not None:
-        metric, joint = {"auc": "AUC", "r2": "R²"}.get(report["metric"], report["metric"]), out.strong(f"{report['joint']:.3f}")
-        lines.append(f"  {metric:9} {report['alone']:.3f} alone, {joint} joint, on {report['test_rows']:,} held-out rows")
-    elif report.get("joint") is not None:
-        lines.append(f"  explains  {100 * report['joint']:.1f} % of the variance of the scaled features")
+        details.append(f"matched {plural(report['matched_rows'], 'row')} in {batches}, of which {report['train_rows']:,} for training")
     if report.get("dropped"):
-        lines.append(f"  dropped   as too rare to stay hidden (add rows or merge categories): {'; '.join(report['dropped'])}")
+        details.append(f"dropped as too rare to stay hidden (add rows or merge categories): {'; '.join(report['dropped'])}")
     if report.get("replaced_rows"):
-        lines.append(f"  replaced  {plural(report['replaced_rows'], 'row')} that stood out from all others")
+        details.append(f"replaced {plural(report['replaced_rows'], 'row')} that stood out from all others")
     if not task["is_lead"] and task["state"] not in ("offered", "left"):
-        lines.append(f"  scores    allowed: {task['predictions']}; {plural(report.get('answered_rows', 0), 'row')} answered on request")
-    lines += [f"  {text}" for text in (report.get("note"), task["why"]) if text]
+        details.append(f"scores allowed: {task['predictions']}; {plural(report.get('answered_rows', 0), 'row')} answered on request")
+    details += [report.get("note"), task["why"]]
+    commands = [task["next"]]
     if "request" in report:
-        lines += [f"  {describe_request(task)}", _format_next(out, f"chinwag task answer {quote(task['name'])}")]
-    return lines + ([_format_next(out, task["next"])] if task["next"] else [])
+        details.append(describe_request(task))
+        commands.insert(0, f"chinwag task answer {format_reference(task['name'], task['id'])}")
+    return StatusBlock("task", task["name"], f"vertical {task['model']} {role}", task["state"], _describe_result(task), details, commands)
+
+
+def _describe_result(task: Mapping[str, Any]) -> str:
+    report = task["report"]
+    if task["stage"]:
+        return f"{100 * task['progress']:.0f} %: {task['stage']}"
+    if report.get("alone") is not None:
+        metric = {"auc": "AUC", "r2": "R²"}.get(report["metric"], report["metric"])
+        return f"{metric} {report['joint']:.3f} (alone {report['alone']:.3f}) on {report['test_rows']:,} held-out rows"
+    if report.get("joint") is not None:
+        return f"explains {100 * report['joint']:.1f} % of the variance of the scaled features"
+    return ""
 
 
 def describe_request(task: Mapping[str, Any]) -> str:
@@ -81,7 +99,3 @@ def describe_request(task: Mapping[str, Any]) -> str:
     request = task["report"]["request"]
     examples = ", ".join(request["examples"]) + (", …" if request["rows"] > len(request["examples"]) else "")
     return f"{task['parties'][0]['name']} asks for the scores of {plural(request['rows'], 'row')}: {examples}"
-
-
-def _format_next(out: CommandOutput, command: str) -> str:
-    return f"  next: {out.settings.add_home_option(command) if command.startswith('chinwag ') else command}"

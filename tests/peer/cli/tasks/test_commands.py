@@ -350,7 +350,7 @@ def test_categories_model_uses_categorical_columns(chinwag: Run, ready: Any) -> 
     ran = chinwag("task", "new", "sites", "--model", "categories", "--yes")
     assert ran.code == 0, ran.err
     assert [(c["name"], c["is_category"]) for c in ready.body_of("POST /tasks")["columns"]] == [("site", True)]
-    assert "1 column of text: site" in ran.out
+    assert "From meter.csv: site." in ran.out
 
 
 def test_hyperparameters_are_stored_on_card(chinwag: Run, ready: Any) -> None:

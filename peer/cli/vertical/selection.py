@@ -1,58 +1,10 @@
-"""Decorators that let the general task commands also handle vertical tasks."""
+"""The choice between a horizontal and a vertical task in commands that handle both."""
 
 from __future__ import annotations
 
-import functools
-import inspect
-from collections.abc import Callable, Iterable
 from typing import Any
 
-import click
-from click.core import ParameterSource
-
-from ..output import CommandOutput, get_output
-
-Callback = Callable[..., None]
-Decorator = Callable[[Callback], Callback]
-
-
-def add_variant(variant: Callback, select: Callable[[dict[str, Any]], tuple[Any, ...] | None], *options: Decorator) -> Decorator:
-    """Return a decorator that makes a click command call the handler `variant` when its task uses vertical federated learning.
-
-    `select` maps the command's parameters to the handler's positional arguments, or to None for a horizontal task. `options` are extra
-    click options for vertical tasks. An inapplicable option is an error, so that no privacy setting is silently ignored.
-    """
-
-    def decorate(command: Callback) -> Callback:
-        @functools.wraps(command)
-        def dispatch(**given: Any) -> None:
-            if (arguments := select(given)) is None:
-                _reject_options(added, "applies only to vertical tasks (see --join-on of chinwag task new)")
-                return command(**{name: value for name, value in given.items() if name not in added})
-            accepted = {p.name for p in inspect.signature(variant).parameters.values() if p.kind is p.KEYWORD_ONLY}
-            _reject_options(given.keys() - accepted - added - {"name", "task"}, "does not apply to vertical tasks")
-            return variant(*arguments, **{name: given[name] for name in accepted | added})
-
-        for option in reversed(options):
-            option(dispatch)
-        added = {parameter.name for parameter in vars(dispatch).get("__click_params__", [])[::-1][: len(options)]}
-        return dispatch
-
-    return decorate
-
-
-def _reject_options(names: Iterable[str], reason: str) -> None:
-    context = click.get_current_context()
-    for parameter in context.command.params:
-        if parameter.name and parameter.name in names and context.get_parameter_source(parameter.name) is ParameterSource.COMMANDLINE:
-            raise click.UsageError(f"{max(parameter.opts, key=len)} {reason}.")
-
-
-def select_named_task(given: dict[str, Any]) -> tuple[dict[str, Any]] | None:
-    """Return the vertical federated learning task named in a command's parameters as a one-element tuple, or None if there is none."""
-    name = given.get("name") or given.get("task")
-    task = find_vertical_task(get_output(), name) if name else None
-    return None if task is None else (task,)
+from ..output import CommandOutput
 
 
 def list_accepted_vertical_tasks(out: CommandOutput) -> list[dict[str, Any]]:

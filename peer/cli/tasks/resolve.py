@@ -1,0 +1,60 @@
+"""Look-up of the task or study that a name or id on the command line refers to."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from ...api_client import ControlError, Exit, match_tasks
+from ...core.tasks.activity_kinds import StudyActivity, VerticalActivity, list_activities
+from ...core.tasks.references import format_reference
+from ..output import CommandOutput
+from ..vertical.selection import find_vertical_task
+from .display import find_task
+
+if TYPE_CHECKING:
+    from ...api_client import Control
+    from ...core.tasks.activity import Activity
+
+
+def fetch_activities(control: Control, status: dict[str, Any] | None = None) -> list[Activity]:
+    """Fetch the tasks and studies of every kind. `status` is the response to `GET /status`, if the caller has it already."""
+    if status is None:
+        status = control.get("/status")
+    return list_activities(status, control.get("/tasks")["tasks"], fetch_studies(control))
+
+
+def fetch_studies(control: Control) -> list[dict[str, Any]]:
+    """Fetch the descriptions of all studies. The daemon of a release without studies has none."""
+    try:
+        studies: list[dict[str, Any]] = control.get("/studies")["studies"]
+    except ControlError as error:
+        if error.exit != Exit.USAGE:
+            raise
+        return []
+    return studies
+
+
+def resolve_task(out: CommandOutput, control: Control, reference: str, *, study_command: str) -> Activity:
+    """Return the task of any kind that `reference` names. For a study, raise a ControlError that suggests its `study_command`."""
+    activity = resolve_activity(out, control, reference)
+    if activity.kind == "study":
+        command = f"chinwag study {study_command} {format_reference(activity.name, activity.id)}"
+        raise ControlError(f"{activity.name} is a study, not a task.", command, Exit.USAGE)
+    return activity
+
+
+def resolve_activity(out: CommandOutput, control: Control, reference: str) -> Activity:
+    """Return the activity with the given name or id prefix. A task takes precedence over a study of the same name.
+
+    Raises ControlError unless exactly one matches.
+    """
+    vertical = find_vertical_task(out, reference)
+    if vertical is not None:
+        return VerticalActivity(vertical)
+    cards = control.get("/tasks")["tasks"]
+    if not match_tasks(cards, reference):
+        studies = [study | {"is_closed": study["state"] == "closed"} for study in fetch_studies(control)]
+        if match_tasks(studies, reference):
+            return StudyActivity(find_task(studies, reference))
+    [activity] = list_activities({}, [find_task(cards, reference)], [])
+    return activity

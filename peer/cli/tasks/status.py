@@ -1,0 +1,79 @@
+"""The status block of a task with a built-in model."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from ...formatting import format_bytes
+from ..models.metric_display import format_assessment
+from ..output import CommandOutput, format_score, plural
+from ..status_blocks import StatusBlock
+
+
+def build_task_block(out: CommandOutput, task: Mapping[str, Any]) -> StatusBlock:
+    """Describe a task's entry in `GET /status`."""
+    qualifier = task["model"]
+    if "cluster" in task:
+        qualifier += f", cluster {task['cluster']}"
+    details = [task.get("why"), *format_assessment(task), *_list_notices(out, task), _describe_rows(task)]
+    if task.get("evaluation"):
+        details.append(f"all devices together: {format_evaluation(task, task['evaluation'])}")
+    details.append(_describe_traffic(task))
+    return StatusBlock("task", task["name"], qualifier, task["state"], format_task_scores(task), details, [task.get("next")])
+
+
+def format_task_scores(task: Mapping[str, Any]) -> str:
+    """Format the federated model's score next to the local baseline."""
+    metric = task["metric"]
+    if task["now"] is None and task["alone"] is None:
+        is_unscored = metric is None and task["rows"] is not None
+        return "not scored" if is_unscored else "no score yet"
+    label = "R²" if metric == "r2" else metric or "score"
+    return f"{label} {format_score(task['now'], metric)} (alone {format_score(task['alone'], metric)})"
+
+
+def format_evaluation(task: Mapping[str, Any], evaluation: Mapping[str, Any]) -> str:
+    """Format the network-wide score, the lowest device score and the spread between devices."""
+    metric = task["metric"]
+    parts = ["not converged yet"]
+    if evaluation["rows"]:
+        parts = [f"{format_score(evaluation['score'], metric)} on {plural(round(evaluation['rows']), 'row')}"]
+    if evaluation["worst"] is not None:
+        parts.append(f"worst device {format_score(evaluation['worst'], metric)}")
+    parts.append(f"they differ by ±{format_score(evaluation['spread'], metric)}")
+    return ", ".join(parts)
+
+
+def _list_notices(out: CommandOutput, task: Mapping[str, Any]) -> list[str]:
+    notices = []
+    blocked = task.get("blocked")
+    if blocked and blocked["why"] not in (task["why"] or ""):
+        notices.append(blocked["why"])
+    if task.get("approval"):
+        notices.append(f"{out.strong('your approval is requested')}: {task['approval']['exposes']}")
+    if task.get("notice"):
+        notices.append(f"{out.strong('note')}: {task['notice']}")
+    return notices + [f"{out.bad('warning')}: {task[key]}" for key in ("warning", "alarm") if task.get(key)]
+
+
+def _describe_rows(task: Mapping[str, Any]) -> str:
+    facts = []
+    if task["peers"]:
+        epoch = f"epoch {task['epoch']}"
+        if not task["is_settled"]:
+            epoch += ", still converging"
+        facts.append(f"made of {plural(task['peers'], 'peer')}, {plural(task['rows_total'] or 0, 'row')} ({epoch})")
+    if task["rows"] is not None:
+        facts.append(f"own rows {task['rows']:,}")
+    return "   ".join(facts)
+
+
+def _describe_traffic(task: Mapping[str, Any]) -> str:
+    facts = []
+    if task["exchanges"]:
+        traffic = f"sent {format_bytes(task['bytes_sent'])}, received {format_bytes(task['bytes_received'])}"
+        facts.append(f"{plural(task['exchanges'], 'exchange')}, {traffic}")
+    if task["in_doubt"]:
+        facts.append(f"{plural(task['in_doubt'], 'exchange')} in doubt, to be resolved at the next contact")
+    return "   ".join(facts)

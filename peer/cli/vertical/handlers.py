@@ -1,0 +1,178 @@
+"""The parts of `task new`, `task accept`, `watch` and `predict` that handle vertical tasks."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from ...core.tasks.references import format_reference
+from ..consent.short_form import format_request
+from ..datasets.options import resolve_source
+from ..output import CommandOutput, get_output, plural
+from ..tasks.display import require_consent
+from .commands import check_all_joint, post_from_cli, require_vertical_task, resolve_table
+from .display import format_vertical_card, format_vertical_task
+from .options import TABLE_PARAMETERS, reject_horizontal_options
+
+WATCH_INTERVAL_S: Final = 1.0
+
+_FORWARDED_ON_CREATION: Final = (
+    "about", "model", "alpha", "drop", "join_on", "splines", "id_kind", "bucket_s", "timezone", "duplicates", "reuse_identifiers",
+)  # fmt: skip
+"""The parameters of `task new` that are fields of `POST /vertical/tasks` as they are."""
+
+
+def check_policy(text: str) -> str:
+    """Return `text` if it is a valid prediction grant. Raises BadParameter."""
+    if not re.fullmatch(r"never|ask|[1-9][0-9]{0,8}/day", text):
+        raise click.BadParameter(f"{text!r} is not a prediction grant; write never, ask or a quota such as 1000/day")
+    return text
+
+
+def create_vertical_task(out: CommandOutput, name: str, chosen: Mapping[str, Any]) -> None:
+    """Create a vertical task from the options of `chinwag task new`, after asking the owner."""
+    shared = (*_FORWARDED_ON_CREATION, *TABLE_PARAMETERS, "target", "kinds", "size", "components", "is_sure", "is_dry_run")
+    reject_horizontal_options(shared)
+    request = _build_creation_request(out, name, chosen)
+    is_preview = chosen["is_dry_run"] or not chosen["is_sure"]
+    with out.busy("reading the table"):
+        task = post_from_cli("/tasks", is_dry_run=is_preview, **request)
+    if chosen["is_dry_run"]:
+        out.print_info(*format_vertical_card(out, task, reuses_identifiers=chosen["reuse_identifiers"]), "")
+        out.print_result({"card": task}, "Dry run: nothing was created or sent.")
+        return
+    out.print_info(*_format_consent_request(out, task, task["source"], chosen["reuse_identifiers"]), "")
+    if is_preview:
+        require_consent(out, False, "Create this task and take part in it?")
+        task = post_from_cli("/tasks", **request)
+    out.print_result(task, f"Created {out.strong(name)} ({task['id'][:8]}).")
+    out.next("chinwag status", f"the other owners take part with: chinwag task accept {format_reference(name, task['id'])}")
+
+
+def _build_creation_request(out: CommandOutput, name: str, chosen: Mapping[str, Any]) -> dict[str, Any]:
+    from protocol.vertical import MAX_PARTIES, MODELS
+
+    from ...home.config import Home, load_config
+
+    defaults = load_config(Home(out.home)).rows
+    source = chosen["source"] or defaults.source
+    partners = [device.strip() for text in chosen["partners"] for device in text.split(",")]
+    if not (chosen["join_on"] and source and 0 < len(partners) < MAX_PARTIES):
+        raise click.UsageError("A vertical task needs --data FILE, --join-on COLUMN, and --with DEVICE for one to three devices.")
+    if chosen["model"] not in (None, *MODELS):
+        raise click.UsageError(f"A vertical task can train only these models: {', '.join(MODELS)}.")
+    if len(chosen["target"]) > 1:
+        raise click.UsageError("A vertical task has one target.")
+    if chosen["components"] and chosen["model"] != "pca":
+        raise click.UsageError("--components applies only to --model pca.")
+    target = None
+    if chosen["target"]:
+        target = chosen["target"][0]
+    elif chosen["model"] != "pca":
+        target = defaults.target
+    return {
+        **{field: chosen[field] for field in _FORWARDED_ON_CREATION},
+        "name": name,
+        "source": resolve_table(source, chosen["sheet"]),
+        "partners": partners,
+        "target": target,
+        "kinds": dict(chosen["kinds"]),
+        "size": chosen["components"] or chosen["size"],
+    }
+
+
+def accept_vertical_task(out: CommandOutput, task: Mapping[str, Any], chosen: Mapping[str, Any]) -> None:
+    """Take part in a vertical task with the options of `chinwag task accept`, after asking the owner."""
+    reject_horizontal_options((*TABLE_PARAMETERS, "is_sure"))
+    source = resolve_table(chosen["source"], chosen["sheet"])
+    predictions = chosen["predictions"]
+    if predictions is not None:
+        check_policy(predictions)
+    out.print_info(*_format_consent_request(out, task, source or task["source"], chosen["reuse_identifiers"]), "")
+    if predictions is None and task["state"] == "offered" and out.is_terminal and not chosen["is_sure"]:
+        predictions = click.prompt("Allow predictions? Enter never, ask or a quota such as 1000/day", "ask", value_proc=check_policy)
+    require_consent(out, chosen["is_sure"], "Take part in this task?")
+    task = post_from_cli(
+        f"/tasks/{task['id']}/accept",
+        source=source,
+        predictions=predictions,
+        disclose_values=chosen["disclose_values"] or None,
+        reuse_identifiers=chosen["reuse_identifiers"] or None,
+        timezone=chosen["timezone"],
+        duplicates=chosen["duplicates"],
+    )
+    message = f"This device takes part in {out.strong(task['name'])}."
+    if not task["is_lead"]:
+        message += f" Predictions allowed: {task['predictions']} (change this with --predictions)."
+    out.print_result(task, message)
+    out.next("chinwag status")
+
+
+def _format_consent_request(out: CommandOutput, task: Mapping[str, Any], source: str, reuses_identifiers: bool) -> list[str]:
+    if "form" not in task:  # The daemon is that of an earlier release.
+        return format_vertical_card(out, {**task, "source": source}, reuses_identifiers=reuses_identifiers)
+    lines = list(task.get("notes", ()))
+    if reuses_identifiers:
+        lines.append(f"{out.bad('warning')}: {task['reuse_warning']}")
+    is_new = "notes" in task  # Only the response to a creation has notes.
+    details = "add --dry-run" if is_new else None
+    return lines + format_request(out, task, dataset=Path(source).name, is_own=is_new, details=details)
+
+
+def watch_vertical_task(out: CommandOutput, task: dict[str, Any]) -> None:
+    """Print the status of a vertical task whenever it changes, until training has ended."""
+    import time
+
+    shown = None
+    while True:
+        lines = format_vertical_task(out, task)
+        if lines != shown:
+            out.print_result(task, *lines)
+            shown = lines
+        if task["state"] not in ("waiting", "training"):
+            return
+        time.sleep(WATCH_INTERVAL_S)
+        task = require_vertical_task(task["id"])
+
+
+def predict_jointly(
+    task: Mapping[str, Any], file: str, target: str, form: str, sheet: str | None, require_all: bool, timezone: str | None
+) -> None:
+    """Write the rows of `file` to `target` with the predictions of a vertical task, which its partners help to compute."""
+    from ..models.loader import open_source
+
+    reject_horizontal_options((*TABLE_PARAMETERS, "name", "target", "form"))
+    out = get_output()
+    with open_source(file, sheet) as source:
+        result = post_from_cli(f"/tasks/{task['id']}/predict", source=resolve_source(source), timezone=timezone)
+        if require_all:
+            check_all_joint(result)
+        _write_predictions(source, task["join_on"], result, target, form)
+    count = len(result["rows"])
+    joint = result["joint_rows"]
+    if target != "-":
+        summary = {"task": task["name"], "rows": count, "joint_rows": joint, "out": str(Path(target).absolute()), "notes": result["notes"]}
+        out.print_result(summary, f"{plural(count, 'row')} predicted into {target}")
+    for note in (f"model: joint for {plural(joint, 'row')}, local for {count - joint:,}", *result["notes"]):
+        out.note(note)
+    if result["next"]:
+        out.note(f"next: {result['next']}")
+
+
+def _write_predictions(source: str, join_on: str, result: dict[str, Any], target: str, form: str | None) -> None:
+    """Write the table in the file `source` to `target`, with the prediction columns from `result` appended."""
+    import json
+
+    from ...tabular.io.output_format import write_table
+    from ...vertical.prediction_table import append_predictions
+
+    header, rows, style = append_predictions(source, join_on, result, target, form)
+    if target == "-" and get_output().is_json:
+        for row in rows:
+            click.echo(json.dumps(dict(zip(header, row, strict=True))))
+    else:
+        write_table(target, header, rows, style)

@@ -1,0 +1,208 @@
+"""The four implementations of `Activity`.
+
+They read the daemon's JSON descriptions instead of its state machines. The REST API and the CLI can therefore share them, and the CLI can
+still drive the daemon of an earlier release. This module imports nothing heavy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from .activity import Activity, ActivityKind, Blocker, Decision, OpenRequest
+from .references import SHORT_ID_DIGITS, format_reference
+
+Json = Mapping[str, Any]
+
+STALLED_STATES: Final = ("blocked", "failed", "listening", "paused", "waiting")
+"""The states of tasks in which this device does not contribute, although its owner has accepted."""
+
+DECISIONS: Final[Mapping[str, Decision]] = {"offered": "offered", "left": "left"}
+"""The states and decisions that do not mean "accepted"."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Described:
+    description: Json
+
+    @property
+    def id(self) -> str:
+        return str(self.description["id"])
+
+    @property
+    def name(self) -> str:
+        return str(self.description["name"])
+
+    @property
+    def reference(self) -> str:
+        return format_reference(self.name, self.id)
+
+
+@dataclass(frozen=True, slots=True)
+class TaskActivity(_Described):
+    """A task with a built-in model. `description` is its entry in `GET /tasks`, and `status` that in `GET /status`."""
+
+    status: Json = field(default_factory=dict)
+
+    @property
+    def kind(self) -> ActivityKind:
+        return "task"
+
+    @property
+    def author(self) -> str:
+        return str(self.description["author_name"] or self.description["author"][:SHORT_ID_DIGITS])
+
+    @property
+    def decision(self) -> Decision:
+        return DECISIONS.get(self.description["decision"], "accepted")
+
+    @property
+    def is_closed(self) -> bool:
+        return bool(self.description.get("is_closed"))
+
+    @property
+    def state(self) -> str:
+        return str(self.status.get("state", self.decision))
+
+    @property
+    def path(self) -> str:
+        return f"/tasks/{self.id}"
+
+    def list_disclosures(self) -> list[str]:
+        return list(self.description.get("disclosure") or filter(None, [self.description["leaves"]]))
+
+    def list_requests(self) -> list[OpenRequest]:
+        requests = _list_approvals(self.status)
+        is_settled = self.is_closed or self.description.get("declined") or self.description.get("obstacle")
+        if self.decision == "offered" and not is_settled:
+            requests.append(OpenRequest("consent", f"chinwag task accept {self.reference}"))
+        return requests
+
+    def find_blocker(self) -> Blocker | None:
+        if self.status.get("blocked"):
+            return Blocker.from_json(self.status["blocked"])
+        return _explain_stall(self.status)
+
+
+@dataclass(frozen=True, slots=True)
+class CustomActivity(TaskActivity):
+    """A task whose model the owner's own script trains."""
+
+    @property
+    def kind(self) -> ActivityKind:
+        return "custom"
+
+
+@dataclass(frozen=True, slots=True)
+class VerticalActivity(_Described):
+    """A vertical task. `description` is its entry under "vertical" in `GET /status`."""
+
+    @property
+    def kind(self) -> ActivityKind:
+        return "vertical"
+
+    @property
+    def author(self) -> str:
+        return str(self.description["parties"][0]["name"])
+
+    @property
+    def decision(self) -> Decision:
+        return DECISIONS.get(self.state, "accepted")
+
+    @property
+    def is_closed(self) -> bool:
+        return False  # When its lead leaves, the other parties do too.
+
+    @property
+    def state(self) -> str:
+        return str(self.description["state"])
+
+    @property
+    def path(self) -> str:
+        return f"/vertical/tasks/{self.id}"
+
+    def list_disclosures(self) -> list[str]:
+        return list(self.description["disclosures"])
+
+    def list_requests(self) -> list[OpenRequest]:
+        if self.decision == "offered":
+            return [OpenRequest("consent", f"chinwag task accept {self.reference}")]
+        if self.decision == "accepted" and "request" in self.description["report"]:
+            return [OpenRequest("scores", f"chinwag task answer {self.reference}")]
+        return []
+
+    def find_blocker(self) -> Blocker | None:
+        return _explain_stall(self.description)
+
+
+@dataclass(frozen=True, slots=True)
+class StudyActivity(_Described):
+    """A study. `description` is its entry in `GET /studies`."""
+
+    @property
+    def kind(self) -> ActivityKind:
+        return "study"
+
+    @property
+    def author(self) -> str:
+        return str(self.description["analyst"])
+
+    @property
+    def decision(self) -> Decision:
+        return DECISIONS.get(self.description["decision"], "accepted")
+
+    @property
+    def is_closed(self) -> bool:
+        return self.state == "closed"
+
+    @property
+    def state(self) -> str:
+        return str(self.description["state"])
+
+    @property
+    def path(self) -> str:
+        return f"/studies/{self.id}"
+
+    def list_disclosures(self) -> list[str]:
+        return list(self.description["disclosure"])
+
+    def list_requests(self) -> list[OpenRequest]:
+        if self.is_closed:
+            return []
+        requests = _list_approvals(self.description)
+        if self.decision == "offered" and not self.description["is_analyst"]:  # An analyst need not contribute data.
+            requests.append(OpenRequest("consent", f"chinwag study accept {self.reference}"))
+        return requests + [OpenRequest("question", f"chinwag study review {self.reference}") for _ in self.description["held"]]
+
+    def find_blocker(self) -> Blocker | None:
+        if self.description["why"] is None:
+            return None
+        return Blocker("waiting", self.description["why"], self.description["next"])
+
+
+def list_activities(status: Json, cards: Iterable[Json], studies: Iterable[Json]) -> list[Activity]:
+    """Return all activities of a device, given the responses to `GET /status`, `GET /tasks` and `GET /studies`.
+
+    A caller that needs only the tasks' names, states and blockers can pass their entries in `status` as `cards`.
+    """
+    statuses = {task["id"]: task for task in status.get("tasks", ())}
+    activities: list[Activity] = []
+    for card in cards:
+        activity_class = CustomActivity if "custom" in card else TaskActivity
+        activities.append(activity_class(card, statuses.get(card["id"], {})))
+    activities += [VerticalActivity(task) for task in status.get("vertical", {}).get("tasks", ())]
+    activities += [StudyActivity(study) for study in studies]
+    return activities
+
+
+def _list_approvals(status: Json) -> list[OpenRequest]:
+    if not status.get("approval"):
+        return []
+    return [OpenRequest("approval", status["approval"]["next"])]
+
+
+def _explain_stall(status: Json) -> Blocker | None:
+    if status.get("state") not in STALLED_STATES or not status["why"]:
+        return None
+    return Blocker(status["state"], status["why"], status["next"])
