@@ -56,8 +56,10 @@ def init(source: str | None, sheet: str | None, target: str | None, name: str | 
     config, task_messages, remedy = _update_task_sources(home, before, config)
     if config != before:
         save_config(home, config)
+    notes = []
     if profile is not None:
         cache_profile(home.path, profile)
+        notes = _register_default_dataset(home, profile.source)
     lines = [
         f"{out.strong(config.peer.name)} {format_short_id(identity.peer)} is {'now' if is_new else 'already'} a peer; its "
         f"home is {home.path}"
@@ -75,11 +77,20 @@ def init(source: str | None, sheet: str | None, target: str | None, name: str | 
         "short": format_short_id(identity.peer),
     }
     result |= {"network": identity.network.hex(), "is_new": is_new, "report": asdict(profile) if profile else None}
-    out.print_result(result, *lines, *(task_messages if config.tasks else ["Nothing is shared yet."]))
+    out.print_result(result, *lines, *notes, *(task_messages if config.tasks else ["Nothing is shared yet."]))
     out.next(
         remedy or ("chinwag status" if home.control.exists() else "chinwag start"),
         "then, in another terminal: chinwag invite, or chinwag join LINK" if is_new else "",
     )
+
+
+def _register_default_dataset(home: Home, source: str) -> list[str]:
+    """Register the default data file as a dataset, and return notes for the owner."""
+    from ..home.datasets import DatasetRegistry
+    from ..worker.dataset_registration import describe_shared_budget, register_source
+
+    dataset = register_source(home.path, source, adopt_layout=True)
+    return describe_shared_budget(DatasetRegistry(home.path).load(), dataset)
 
 
 def _ask_for_update_policy(out: CommandOutput) -> str:

@@ -169,6 +169,13 @@ class ResumeSharing:
 
 
 @dataclass(frozen=True, slots=True)
+class MergeBudgets:
+    """Event reporting that privacy budgets belong to the same rows. `aliases` maps each budget's id to the id that replaces it."""
+
+    aliases: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
 class SetBudgetCap:
     """Event reporting that the device's owner has set a dataset's total differential privacy budget (epsilon)."""
 
@@ -262,7 +269,7 @@ class ExtensionCommand:
 Event = (
     Candidate | Connected | DialFailed | Received | Disconnected | Tick | Trained | RowsChanged
     | AddTask | AcceptTask | LeaveTask | SetGrant | PauseSharing | ResumeSharing | OpenInvite | ConfirmMember | RevokePeer
-    | NamePeer | AddressesChanged | LogGrew | ConditionsChanged | Publish | ExtensionCommand | SetBudgetCap
+    | NamePeer | AddressesChanged | LogGrew | ConditionsChanged | Publish | ExtensionCommand | SetBudgetCap | MergeBudgets
     | Approve | DeleteSnapshots
 )  # fmt: skip
 

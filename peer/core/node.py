@@ -260,6 +260,8 @@ class Node:
                 return self._commands.pause(now)
             case ev.ResumeSharing():
                 return self._commands.resume(now)
+            case ev.MergeBudgets(aliases):
+                return [ev.Persist(self.budgets.merge(aliases))]
             case ev.SetBudgetCap():
                 return [ev.Persist((self.budgets.set_cap(event.dataset, event.epsilon, event.label),))]
             case ev.SetGrant(task, grant):

@@ -1,6 +1,6 @@
 """The differential privacy budget of each local dataset, shared by all tasks and studies.
 
-A dataset is identified by its source (`source_id`), so its budget survives edits of the file and the erasure of a task. A charge must be
+A budget has the id that the dataset registry gives it, so it survives changes of the file and the erasure of a task. A charge must be
 durable before the noisy sum that it pays for leaves the device, and is never refunded. Reservations are not stored: they only keep a
 computation from starting that could not be finished.
 """
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import math
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final
 
@@ -16,6 +17,7 @@ from ..privacy.accounting import DELTA, epsilon_to_rho, rho_to_epsilon
 from .persisted_records import Saved, StoreValue
 
 NAMESPACE: Final = "budgets"
+ALIAS_NAMESPACE: Final = "budget-aliases"
 
 DEFAULT_CAP: Final = 10.0
 """The total epsilon that a dataset may spend until its owner sets another cap."""
@@ -44,6 +46,14 @@ class _Budget:
     def spent(self) -> float:
         return math.fsum(rho for _, rho in self.charges.values())
 
+    def absorb(self, other: _Budget) -> None:
+        """Add the spending of another budget for the same rows, and keep the lower cap."""
+        self.cap = min(self.cap, other.cap)
+        self.has_exact_release = self.has_exact_release or other.has_exact_release
+        for holder, (name, rho) in other.charges.items():
+            _, earlier = self.charges.get(holder, (name, 0.0))
+            self.charges[holder] = name, earlier + rho
+
 
 class PrivacyBudgets:
     """Tracks each dataset's differential privacy spending (zCDP rho) against the epsilon limit that its owner has set.
@@ -54,6 +64,45 @@ class PrivacyBudgets:
     def __init__(self, saved: Saved) -> None:
         self._budgets = {dataset: _Budget(**json.loads(value)) for dataset, value in saved.values.get(NAMESPACE, {}).items()}
         self._reserved: dict[bytes, tuple[str, float]] = {}
+        self._aliases = {dataset: value.decode() for dataset, value in saved.values.get(ALIAS_NAMESPACE, {}).items()}
+        """The budget into which each merged budget went. Tasks and studies may still refer to the merged one."""
+
+    def resolve(self, dataset: str) -> str:
+        """Return the id of the budget that the id `dataset` stands for."""
+        return self._aliases.get(dataset, dataset)
+
+    def has_record(self, dataset: str) -> bool:
+        """Return True if a cap, a charge or an exact release is stored under this very id."""
+        return dataset in self._budgets
+
+    def list_charged(self, holder: bytes, label: str) -> list[str]:
+        """Return the ids of the budgets with the file name `label` that the task or study `holder` has spent from."""
+        return [key for key, budget in self._budgets.items() if budget.label == label and holder.hex() in budget.charges]
+
+    def merge(self, aliases: Mapping[str, str]) -> tuple[StoreValue, ...]:
+        """Merge each budget into the one that `aliases` maps it to, and return the records to persist in one transaction.
+
+        The spending is added and the lower cap is kept. A repeated merge changes nothing.
+        """
+        records: dict[tuple[str, str], StoreValue] = {}
+        for first, second in aliases.items():
+            merged = self.resolve(first)
+            kept = self.resolve(second)
+            if merged == kept:
+                continue
+            for key in [merged, *(key for key, target in self._aliases.items() if target == merged)]:
+                self._aliases[key] = kept
+                records[ALIAS_NAMESPACE, key] = StoreValue(ALIAS_NAMESPACE, key, kept.encode())
+            if merged not in self._budgets:
+                continue
+            budget = self._budgets.pop(merged)
+            if kept in self._budgets:
+                self._budgets[kept].absorb(budget)
+            else:
+                self._budgets[kept] = budget
+            records[NAMESPACE, merged] = StoreValue(NAMESPACE, merged, None)
+            records[NAMESPACE, kept] = self._encode(kept)
+        return tuple(records.values())
 
     def check(self, dataset: str, holder: bytes, rho: float) -> None:
         """Raise BudgetExceeded if a privacy cost of `rho` (zCDP) exceeds the dataset's remaining budget.
@@ -61,8 +110,9 @@ class PrivacyBudgets:
         Amounts reserved by tasks or studies other than `holder` count as spent.
         """
         assert rho >= 0.0
+        dataset = self.resolve(dataset)
         budget = self._budgets.get(dataset, _Budget())
-        reserved = sum(amount for other, (key, amount) in self._reserved.items() if key == dataset and other != holder)
+        reserved = sum(amount for other, (key, amount) in self._reserved.items() if self.resolve(key) == dataset and other != holder)
         if (total := budget.spent + reserved + rho) > epsilon_to_rho(budget.cap) * (1 + ROUNDING):
             needed = math.ceil(rho_to_epsilon(total) * 10) / 10
             raise BudgetExceeded(
@@ -127,9 +177,10 @@ class PrivacyBudgets:
         ]
 
     def _open(self, dataset: str, label: str) -> _Budget:
-        budget = self._budgets.setdefault(dataset, _Budget())
+        budget = self._budgets.setdefault(self.resolve(dataset), _Budget())
         budget.label = label or budget.label
         return budget
 
     def _encode(self, dataset: str) -> StoreValue:
+        dataset = self.resolve(dataset)
         return StoreValue(NAMESPACE, dataset, json.dumps(asdict(self._budgets[dataset])).encode())

@@ -127,6 +127,13 @@ class DataSources:
         tasks = {key: TaskTable() if reads_file(table, source) else table for key, table in config.tasks.items()}
         self._save(config, rows=RowsTable(), tasks=tasks)
 
+    def forget_dataset(self, is_selected: Callable[[str], bool]) -> None:
+        """Delete the default data file setting and the task settings whose source satisfies `is_selected`."""
+        config = self._load()
+        rows = RowsTable() if config.rows.source and is_selected(config.rows.source) else config.rows
+        tasks = {key: TaskTable() if table.source and is_selected(table.source) else table for key, table in config.tasks.items()}
+        self._save(config, rows=rows, tasks=tasks)
+
     def set_target(self, target: str) -> None:
         """Save the default target column."""
         config = self._load()
@@ -190,6 +197,7 @@ def build_open_settings(table: TaskTable, peer: PeerId, task: TaskId, home: Path
     has_dataset_split = table.split == "dataset" or table.split_by or table.split_time
     return {
         "plans": str(home / "splits.json") if home is not None and has_dataset_split else None,
+        "home": str(home) if home is not None else None,
         "snapshots": str(home / "snapshots") if home is not None else None,
         "split_by": table.split_by,
         "split_time": table.split_time,

@@ -7,16 +7,19 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterable, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
 
 from ..api_client import ControlError, Exit
 from ..core.events import TaskId
 from ..home.config import Home
-from ..home.uploads import FOLDER, PendingUpload, delete_unused_uploads
+from ..home.datasets import Dataset
+from ..home.uploads import PendingUpload, delete_unused_uploads
 from ..tabular.io.source_spec import join_options, split_options, split_sheet_source
 from .data_sources import MAX_READ_TIME_FRACTION, DataSources, FileStamp, read_file_stamp, reads_file
+from .dataset_catalog import DatasetCatalog, RunFileJob, is_upload
 
 PROFILE_WAIT_S: Final = 0.3
 """Seconds a request waits for the profile before it reports "still reading". The page cannot render during this wait."""
@@ -35,9 +38,6 @@ FormatOverrides = Mapping[str, Mapping[str, str]]
 
 NO_OVERRIDES: Final[FormatOverrides] = {"kinds": {}, "map": {}}
 
-RunFileJob = Callable[[str, Mapping[str, Any]], Awaitable[Mapping[str, Any]]]
-"""Callback that runs a task-independent trainer job and returns its result, or raises ControlError."""
-
 GetTaskCards = Callable[[], Mapping[str, bytes]]
 """Callback that returns the signed task cards, keyed by their table names in config.toml."""
 
@@ -48,8 +48,15 @@ class DataFile:
     `on_read` is called when background profiling finishes, if a client was told to wait for it.
     """
 
-    def __init__(self, home: Home, rows: DataSources, read: RunFileJob, cards: GetTaskCards, on_read: Callable[[], None]) -> None:
-        self._home, self._rows, self._read, self._cards, self._on_read = home, rows, read, cards, on_read
+    def __init__(
+        self, home: Home, rows: DataSources, datasets: DatasetCatalog, read: RunFileJob, cards: GetTaskCards, on_read: Callable[[], None]
+    ) -> None:
+        self._home = home
+        self._rows = rows
+        self._datasets = datasets
+        self._read = read
+        self._cards = cards
+        self._on_read = on_read
         self._lock = asyncio.Lock()
         self._overrides: FormatOverrides = NO_OVERRIDES
         self._profile: asyncio.Future[Mapping[str, Any]] | None = None
@@ -112,6 +119,37 @@ class DataFile:
 
         Raises ControlError, and changes nothing, if the file is not a table or cannot be stored.
         """
+        async with self._receive(name, chunks) as file:
+            return await self._replace(file, selector)
+
+    async def add_upload(self, name: str, chunks: AsyncIterable[bytes], selector: str = "") -> Mapping[str, Any]:
+        """Store an uploaded file as a further dataset, and return its description. It replaces no other file.
+
+        Raises ControlError, and changes nothing, if the file is not a table or cannot be stored.
+        """
+        async with self._receive(name, chunks) as file:
+            await self._read("look", {"source": f"{file.path}{selector}", "target": None, "said": NO_OVERRIDES})
+            destination = await asyncio.to_thread(file.commit, self._list_used_files())
+            return await self._datasets.add(f"{destination}{selector}", None, replace=False, mapping={})
+
+    async def select(self, dataset: Dataset) -> None:
+        """Make a dataset the default one. Tasks that used the previous default keep its file, which stays registered."""
+        async with self._lock:
+            defaults = self._rows.load_defaults()
+            await self._datasets.keep(defaults.source)
+            target = defaults.target if defaults.target in dataset.columns else None
+            dependents = self._rows.find_dependent_tasks(split_sheet_source(dataset.source)[0])
+            self._rows.replace(dataset.source, target, dict.fromkeys(dependents, False))
+
+    async def remove(self, reference: str) -> None:
+        """Remove the dataset with this name or id, and delete its file if that is a stored upload. Raises ControlError if it is in use."""
+        async with self._lock:
+            self._datasets.remove(reference)
+            await self._delete_unused_uploads()
+
+    @asynccontextmanager
+    async def _receive(self, name: str, chunks: AsyncIterable[bytes]) -> AsyncIterator[PendingUpload]:
+        """Write an upload to a temporary file, which is deleted at the end of the block unless it was committed."""
         if self._lock.locked():
             raise ControlError("Another file is still being read.", "wait until it has finished", Exit.REFUSED)
         async with self._lock:
@@ -125,14 +163,14 @@ class DataFile:
                         buffer.clear()
                 await asyncio.to_thread(file.write, bytes(buffer))
                 await asyncio.to_thread(file.finish)
-                return await self._replace(file, selector)
+                yield file
             finally:
                 await asyncio.shield(asyncio.to_thread(file.discard))
 
     @property
     def is_copy(self) -> bool:
         """True if the default data file is a stored upload rather than the owner's original."""
-        return split_sheet_source(self._rows.load_defaults().source or "")[0].parent == self._home.path / FOLDER
+        return is_upload(self._home, self._rows.load_defaults().source or "")
 
     async def delete_copy(self, accepted: Mapping[TaskId, str]) -> None:
         """Delete the default data file if it was uploaded through the web page.
@@ -147,8 +185,13 @@ class DataFile:
             for task, name in accepted.items():
                 if reads_file(self._rows.table(task, name), source):
                     raise ControlError(f"The task {name} still reads this copy.", "stop that task under Sharing first", Exit.REFUSED)
+            for use in self._datasets.list_uses():
+                if use.kind != "task" and split_sheet_source(use.source)[0] == split_sheet_source(source)[0]:
+                    raise ControlError(f"{use.name} still reads this copy.", "leave it first", Exit.REFUSED)
             self._rows.forget(source)
-            await asyncio.to_thread(delete_unused_uploads, self._home.path, self._rows.files())
+            if (dataset := self._datasets.registry.find(source)) is not None:
+                self._datasets.remove(dataset.id)
+            await self._delete_unused_uploads()
             self._profile = self._profile_key = self._previous_profile = None
 
     async def set_target(self, target: str, overrides: FormatOverrides) -> Mapping[str, Any]:
@@ -175,6 +218,7 @@ class DataFile:
             source = join_options(split_options(self._require_source())[0], layout)
             profile, follows = await self._profile_replacement(source, split_sheet_source(source)[0])
             self._rows.replace(source, profile["target"], follows)
+            await self._datasets.register([source], adopt_layout=True)
             await self._cache_profile(profile, NO_OVERRIDES)
             return profile
 
@@ -209,11 +253,27 @@ class DataFile:
         """Make an upload the default data file, and switch over each task that used the old file and fits the new one."""
         profile, follows = await self._profile_replacement(f"{file.path}{selector}", file.destination)
         profile = {**profile, "dataset": None}  # That id belongs to the temporary path.
-        destination = await asyncio.to_thread(file.commit, self._rows.files(moving=[key for key, is_moved in follows.items() if is_moved]))
+        used = self._rows.files(moving=[key for key, is_moved in follows.items() if is_moved])
+        if not self._is_new_export(f"{file.destination}{selector}", profile):
+            used |= self._datasets.list_needed_files()
+        destination = await asyncio.to_thread(file.commit, used)
         self._rows.replace(f"{destination}{selector}", profile["target"], follows)
-        await asyncio.to_thread(delete_unused_uploads, self._home.path, self._rows.files())
+        await self._datasets.register([f"{destination}{selector}"], adopt_layout=True)
+        await self._delete_unused_uploads()
         await self._cache_profile(profile, NO_OVERRIDES)
         return profile
+
+    def _is_new_export(self, source: str, profile: Mapping[str, Any]) -> bool:
+        """Return True if an upload has the name and all the columns of a dataset, whose studies may then read it instead."""
+        dataset = self._datasets.registry.find(source)
+        return dataset is not None and set(dataset.columns) <= {column["name"] for column in profile["columns"]}
+
+    def _list_used_files(self) -> set[Path]:
+        return self._rows.files() | self._datasets.list_needed_files()
+
+    async def _delete_unused_uploads(self) -> None:
+        await asyncio.to_thread(delete_unused_uploads, self._home.path, self._list_used_files())
+        self._datasets.drop_deleted_uploads()
 
     async def _cache_profile(self, profile: Mapping[str, Any], overrides: FormatOverrides) -> None:
         """Cache the default data file's column statistics until the file or its target column changes."""

@@ -40,6 +40,7 @@ from ..relay.inviter_connection import connect_to_inviter
 from ..tabular.io.file_validation import source_label
 from .core_event_loop import MonotonicWallClock
 from .data_sources import DataSources, short_id
+from .dataset_catalog import DatasetCatalog
 from .default_dataset import DataFile
 from .desktop_notifications import build_notification, show_notification
 from .event_stream import EventRing
@@ -83,11 +84,13 @@ class Daemon:
         self._runtime: PeerRuntime | None = None
         self._running: asyncio.Task[None] | None = None
         self._reloading: asyncio.Task[None] | None = None
+        self._migrating: asyncio.Task[None] | None = None
         self._failure: ControlError | ConfigError | None = None
         self.clock = MonotonicWallClock()
         self.declined = DeclinedRequests(home.path)
         self.ring = EventRing(int(self._since * 1000))
-        self.data_file = DataFile(home, self._sources, self.read_file, self.cards, lambda: self.publish("data.read", {}))
+        self.datasets = DatasetCatalog(home, self._sources, lambda: self.node, self.read_file, self.ask)
+        self.data_file = DataFile(home, self._sources, self.datasets, self.read_file, self.cards, lambda: self.publish("data.read", {}))
         self._server = server
         self._notices: set[asyncio.Task[None]] = set()
         self._supervisor = SystemdNotifier.from_environment()
@@ -103,11 +106,14 @@ class Daemon:
                     self._watch_stdin()
                 self.publish("peer.started", {"name": self._sources.config.peer.name, "addresses": self.addresses(), "url": url})
                 self._supervisor.ready(self._format_status_line())
+                self._migrating = asyncio.create_task(self._migrate_datasets(), name="datasets")
                 await self._wait()
                 self.publish("peer.stopped", {"name": self._sources.config.peer.name})
             finally:
                 self._supervisor.stopping()
                 watchdog.cancel()
+                if self._migrating is not None:
+                    self._migrating.cancel()
                 self.ring.close()
                 await asyncio.gather(self._server.stop(), self._stop_runtime())
 
@@ -185,9 +191,13 @@ class Daemon:
         self, task: TaskId, name: str, source: str | None, mapping: Mapping[str, str] | None, test: str | None, holdout: float | None
     ) -> TaskTable:
         """Return a task's configured data file, column mapping and test split, overridden by the given arguments. Nothing is saved."""
+        source = source and self.datasets.registry.resolve(source)
+        test = test and self.datasets.registry.resolve(test)
         table = self._sources.apply_overrides(self._sources.table(task, name), source, mapping, test, holdout)
-        is_new = any(known["id"] == task.hex() and known["decision"] == "offered" for known in self.tasks())
-        return self._sources.adopt_dataset_split(table) if is_new else table
+        for known in self.tasks():
+            if known["id"] == task.hex() and known["decision"] == "offered":
+                return self._sources.adopt_dataset_split(self.datasets.complete_table(table, known))
+        return table
 
     async def try_rows(self, task: TaskId, table: TaskTable) -> Mapping[str, Any]:
         """Test whether a task can load the data file and column mapping configured in `table`, and return a summary of the loaded data.
@@ -209,7 +219,7 @@ class Daemon:
 
         Raises ControlError if the file is unusable.
         """
-        return _unwrap_result(await self._active_runtime.read_file(job, settings))
+        return _unwrap_result(await self._active_runtime.read_file(job, {**settings, "home": str(self.home.path)}))
 
     async def preview(self, task: TaskId, table: TaskTable) -> Mapping[str, Any]:
         """Return a preview of how a task would parse the data file configured in `table`. Raises ControlError if it is not tabular."""
@@ -234,7 +244,11 @@ class Daemon:
         others = [
             t for t in self.tasks() if t["name"] == name and task.hex() not in (t["id"], *t["former_ids"]) and t["decision"] == "accepted"
         ]
+        before = self._sources.table(task, name)
         self._sources.save_table(task, name, table, is_name_taken=bool(others))
+        for known in self.tasks():
+            if known["id"] == task.hex():
+                self.datasets.remember_table(before, table, known)
 
     # Joining a network and reloading settings
 
@@ -329,6 +343,14 @@ class Daemon:
         if self._runtime is None:
             raise ControlError("The daemon is changing networks or settings, or stopping.", "chinwag status", Exit.NOT_RUNNING)
         return self._runtime
+
+    async def _migrate_datasets(self) -> None:
+        """Register the files that earlier releases or edits of config.toml put to use. An idle device does not start its trainer."""
+        try:
+            if self.datasets.list_uses() or self.node.budgets.describe():
+                await self.datasets.synchronize()
+        except ControlError as error:
+            log.error("the list of datasets is incomplete: %s", error.sentence)
 
     async def _start_runtime(self, port: int) -> None:
         runtime = PeerRuntime(self.home, self._sources, self.clock, self.publish, f"chinwag/{self._version}")

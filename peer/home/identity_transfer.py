@@ -24,7 +24,7 @@ from .declined_tasks import FILE as DECLINED
 
 IDENTITY_IN_TRANSIT: Final = "identity.moving"
 
-STATE_FILES: Final = ("config.toml", DECLINED, "splits.json", "state.db*")
+STATE_FILES: Final = ("config.toml", DECLINED, "datasets.json", "splits.json", "state.db*")
 STATE_FOLDERS: Final = ("checkpoints", "snapshots", "studies", "tensors", "vertical")
 """The state that moves with a peer. It includes the records of released rows, on which protection against differencing depends."""
 

@@ -18,6 +18,7 @@ from protocol.wire import WireError, decode
 
 from ..core.vertical.stored_state import TableSettings, VerticalTask
 from ..home.atomic_files import make_private_folder
+from ..home.datasets import DatasetRegistry
 from ..learning.errors import DataError, describe_os_error
 from ..tabular.io.file_validation import source_id, source_label
 from ..tabular.io.output_format import write_table
@@ -110,7 +111,9 @@ def _read_table(job: str, settings: Mapping[str, Any]) -> object:
     """
     import_seal()
     table, join = msgspec.convert(settings["table"], TableSettings), decode(JoinRule, settings["join"])
-    table = msgspec.structs.replace(table, dataset=source_id(table.source), label=source_label(table.source))
+    dataset = DatasetRegistry(Path(settings["home"])).find(table.source)
+    budget = source_id(table.source) if dataset is None else dataset.budget
+    table = msgspec.structs.replace(table, dataset=budget, label=source_label(table.source))
     if job == "vertical.check":
         load_table(table, join)
         return table

@@ -10,6 +10,7 @@ from protocol.tensors import Arrays
 
 EXTENSION_JOBS: Final[dict[str, str]] = {
     # Each entry maps an extension's name to the module that defines its `run_job`.
+    "datasets": "peer.worker.dataset_registration",
     "task-notices": "peer.worker.category_proposals",
     "ledger": "peer.worker.aggregated_row_comparison",
     "studies": "peer.worker.studies",

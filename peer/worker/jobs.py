@@ -51,11 +51,12 @@ from ..learning.secagg.training import run_training_job
 from ..learning.training import gossip_sgd
 from ..learning.training.local_baseline import fit_local_baseline
 from ..learning.trees.privacy_limits import check_tree_limits
-from ..tabular.io.file_validation import source_id, source_label, source_version
+from ..tabular.io.file_validation import source_label, source_version
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.table import process_table
 from ..tabular.preview import inspect_source, preview
 from ..tabular.unmatched_values import list_unmatched_values
+from .dataset_registration import identify_budget, predict_budget
 from .dataset_split import DatasetSplit
 from .multi_model_status import score_submodels
 from .multi_target_prediction import MultiTargetPredictor
@@ -184,11 +185,15 @@ class JobRunner:
         if job == "look":
             tasks = {key: (_parse_task(entry), entry["map"]) for key, entry in settings.get("tasks", {}).items()}
             source, target, is_meant = settings["source"], settings["target"], bool(settings.get("is_target_meant"))
-            return {}, inspect_source(source, target, settings["said"], tasks, self._on_progress, require_target=is_meant)
+            profile = inspect_source(source, target, settings["said"], tasks, self._on_progress, require_target=is_meant)
+            return {}, profile | {"dataset": predict_budget(settings.get("home"), source)}
         if job == "preview":
             card = _parse_task(settings)
             unmatched = process_table(settings["source"], lambda table: list_unmatched_values(card, table, settings["map"]))
-            return {}, preview(card, settings["source"], settings["map"], self._on_progress) | {"unmatched": unmatched}
+            previewed = preview(card, settings["source"], settings["map"], self._on_progress)
+            if "dataset" in previewed:
+                previewed["dataset"] = predict_budget(settings.get("home"), settings["source"])
+            return {}, previewed | {"unmatched": unmatched}
         if job in MODEL_JOBS:
             if task not in self._predictors:
                 self._predictors[task] = _create_predictor(_parse_task(settings), None, {})
@@ -219,6 +224,8 @@ class JobRunner:
         file_version = source_version(source) if task.has_private_sums else 0.0
         split, view_facts = self._snapshots.open(task_id, task, settings, self._on_progress)
         rows, train, test, notes = split.rows, split.train, split.test, list(split.notes)
+        budget, budget_notes = identify_budget(settings.get("home"), source, is_private=task.epsilon is not None)
+        notes += budget_notes
         dataset, test_rows = TaskDataset(task, train, test), len(test)
         if not test_rows and task.metric is not None:
             notes.append("No row is held out, so scores are computed on the training rows and are too optimistic.")
@@ -237,7 +244,7 @@ class JobRunner:
             "alone": baseline.score(scored) if baseline is not None else None,
             "detail": compute_error_metrics(baseline, scored) if baseline is not None else None,
             "notes": notes,
-            "origin": source_id(source),
+            "origin": budget,
             "origin_label": source_label(source),
             **view_facts,
         }

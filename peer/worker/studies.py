@@ -32,10 +32,12 @@ from ..analytics.query_execution import answer_question
 from ..analytics.query_results import StudyError
 from ..analytics.suppression import Suppressor
 from ..home.atomic_files import make_private_folder, write_atomic
+from ..home.datasets import DatasetRegistry
 from ..learning.errors import DataError, describe_os_error
 from ..learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns, JobOutput
 from ..learning.secagg.table_cell_hashes import Cells
-from ..tabular.io.file_validation import source_id, source_label
+from ..tabular.io.file_validation import source_label
+from .dataset_registration import describe_shared_budget, register_source
 from .dataset_snapshots import get_store
 
 _RUNS: dict[Path, AlgorithmRuns] = {}
@@ -52,13 +54,29 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
         _RUNS.pop(folder, None)
         shutil.rmtree(folder, ignore_errors=True)
         return {}, {}
-    card, source = decode(StudyCard, settings["card"]), settings["source"]
+    card = decode(StudyCard, settings["card"])
     if job == "studies.read" and not card.epsilon:
         return {}, {"view": _open_view(task, card, settings)[1]}
+    return {}, _read_dataset(card, folder, settings)
+
+
+def _read_dataset(card: StudyCard, folder: Path, settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Read and register a study's file, and freeze the rows of a private study. Return what the enrolment and its owner need to know."""
+    home = Path(settings["home"])
+    source = _find_source(settings)
     frame, notes = read_frame(card, source, settings["map"])
+    dataset = register_source(home, source, update_sketch=card.epsilon is not None)
+    # Questions look for the copy under the origin of the enrolment, even if that budget has since been merged into another.
+    origin = settings.get("origin") or dataset.budget
     if card.epsilon:
-        _write_copy(folder / source_id(source), frame, keep=())
-    return {}, {"rows": len(frame), "notes": notes, "origin": source_id(source), "label": source_label(source)}
+        _write_copy(folder / origin, frame, keep=())
+        notes += describe_shared_budget(DatasetRegistry(home).load(), dataset)
+    return {"rows": len(frame), "notes": notes, "origin": origin, "dataset": dataset.id, "label": source_label(source)}
+
+
+def _find_source(settings: Mapping[str, Any]) -> str:
+    """Return the current source of the study's dataset, which the owner may have pointed at another file since accepting."""
+    return DatasetRegistry(Path(settings["home"])).follow(settings.get("dataset", ""), settings["source"])
 
 
 def _answer(study: bytes, folder: Path, settings: Mapping[str, Any]) -> Algorithm[JobOutput]:
@@ -92,7 +110,7 @@ def _open_view(study: bytes, card: StudyCard, settings: Mapping[str, Any]) -> tu
         return frame, Cells.from_columns(columns)
 
     store = get_store(str(Path(settings["home"], "snapshots")))
-    return store.open(study, {key: settings.get(key) for key in ("source", "map", "view")}, read)
+    return store.open(study, {"source": _find_source(settings), "map": settings.get("map"), "view": settings.get("view")}, read)
 
 
 def _write_copy(path: Path, frame: Frame, keep: Collection[str]) -> None:

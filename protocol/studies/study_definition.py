@@ -56,6 +56,11 @@ class StudyCard(Structure):
         return self.updates or "batched"
 
     @property
+    def is_per_site(self) -> bool:
+        """True if the owners accept that members can work out their sites' totals. "immediate" accepts even more."""
+        return self.updates is not None
+
+    @property
     def quorum(self) -> int:
         return self.colluders + 2
 

@@ -21,8 +21,8 @@ from ..root_command import Command
 def budget(dataset: str | None, cap: float | None) -> None:
     """Show how much of each dataset's privacy budget the tasks and studies with --epsilon have spent.
 
-    DATASET is a file or an id from the list; --cap uses this device's data file by default. A smaller epsilon means stronger privacy.
-    Spending is permanent, even if the file is edited or the task is erased.
+    DATASET is a dataset's name, a file or an id from the list; --cap uses the default dataset if none is given. A smaller epsilon means
+    stronger privacy. Spending is permanent, even if the file is edited or the task is erased.
     """
     out = get_output()
     control = Control.of(out.home)
@@ -35,15 +35,18 @@ def budget(dataset: str | None, cap: float | None) -> None:
 def _identify_dataset(home: Path, dataset: str | None) -> dict[str, str]:
     """Return the request fields that identify a dataset given by id or file name, or else the device's default dataset."""
     from ...home.config import Home, load_config
-    from ...tabular.io.file_validation import source_id, source_label
-    from ...tabular.io.table import read_table
+    from ...home.datasets import DatasetRegistry
+    from ...tabular.io.file_validation import source_label
+    from ...worker.dataset_registration import register_source
+    from .options import resolve_source
 
     if dataset is not None and re.fullmatch("[0-9a-f]{16}", dataset):
-        return {"dataset": dataset}
+        known = DatasetRegistry(home).get(dataset)
+        return {"dataset": dataset if known is None else known.budget}
     if not (source := dataset or load_config(Home(home)).rows.source):
         raise ControlError("This device has no default data file.", "chinwag budget FILE --cap EPSILON", Exit.USAGE)
-    read_table(source)  # A cap on a misspelled file name would protect nothing.
-    return {"dataset": source_id(source), "label": source_label(source)}
+    source = resolve_source(source)
+    return {"dataset": register_source(home, source).budget, "label": source_label(source)}
 
 
 def _format_budgets(out: CommandOutput, budgets: list[dict[str, Any]]) -> Iterator[str]:

@@ -27,6 +27,7 @@ from .options import (
     value_map_option,
 )
 from .profile_cache import load_profile
+from .registry import add, list_datasets, remove
 
 if TYPE_CHECKING:
     from ...tabular.column_profile import ColumnReport
@@ -43,9 +44,12 @@ local_unit_option = click.option(
 
 @click.group(cls=Group)
 def data() -> None:
-    """Inspect local data and map it to a task."""
+    """Manage and inspect local datasets, and map them to a task."""
 
 
+data.add_command(add)
+data.add_command(list_datasets)
+data.add_command(remove)
 data.add_command(offer)
 
 
@@ -114,7 +118,8 @@ def map_columns(
     --unit temp=°F declares the local unit of temp. Its values are converted to the task's unit. If Chinwag does not know the
     conversion, add the factor: --unit 'glucose=mmol/L*18.016'.
 
-    The mapping is saved in config.toml. THEIRS= with an empty right side removes an entry.
+    The mapping is saved in config.toml, and later tasks and studies on the same dataset start from it. THEIRS= with an empty
+    right side removes an entry.
     """
     from ...api_client import Control, ControlError, Exit, check_task_supported
     from ..tasks.accept import find_proposal, format_proposal, send_proposal

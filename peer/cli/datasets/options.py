@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext, suppress
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ..output import CommandOutput
+from ..output import CommandOutput, get_output
 from ..tasks.evaluation_options import add_evaluation_options, get_evaluation_fields
 from .profile_cache import is_large
 
@@ -53,6 +54,7 @@ def select_sheet(out: CommandOutput, source: str | None, sheet: str | None) -> s
     from ...home.config import Home, load_config
     from ...tabular.io.file_validation import join_sheet_source
 
+    source = source and resolve_dataset_name(source)
     if sheet is None:
         return source
     source = source or load_config(Home(out.home)).rows.source
@@ -71,7 +73,7 @@ def add_dataset_options(command: Any) -> Any:
         click.option("--holdout", type=click.FloatRange(0, 1, max_open=True), help="Fraction of rows held out for scoring (default: 0.2)."),
         click.option("--test", metavar="FILE", help="Test data, used only for scoring."),
         sheet_option,
-        click.option("--data", "source", metavar="FILE", help="Local data file (default: the file given to init)."),
+        click.option("--data", "source", metavar="FILE", help="Data file or dataset name (default: the one given to init)."),
     ):
         command = option(command)
     return command
@@ -153,16 +155,20 @@ def accept_task(
     """
     from ...api_client import READ_TIMEOUT_S, ControlError
     from ...home.config import Home, load_config
+    from ...home.dataset_mappings import describe_saved_mapping
 
     source = fields.get("source") or load_config(Home(out.home)).rows.source
+    task = {"id": task_id, "name": name}
+    before = load_mapping(out.home, task)
+    body = fields if mapping is None else fields | {"map": mapping}
     try:
         with _show_read_progress(out, control, source) if source and is_large(source) else nullcontext():
-            return control.post(
-                f"/tasks/{task_id}/accept", fields | ({} if mapping is None else {"map": mapping}), timeout_s=READ_TIMEOUT_S
-            )
+            answer = control.post(f"/tasks/{task_id}/accept", body, timeout_s=READ_TIMEOUT_S)
     except ControlError as error:
         error.next = extend_map_suggestion(error.next, name, fields, new)
         raise
+    out.print_info(*describe_saved_mapping(load_mapping(out.home, task), {**before, **(mapping or {})}))
+    return answer
 
 
 @contextmanager
@@ -214,11 +220,27 @@ def _format_map_argument(theirs: str, ours: str, rest: str) -> str:
     return "" if any(f"--unit {mark}{column}=" in rest for mark in ("", "'")) else f"--unit={column}={ours}"
 
 
+def resolve_dataset_name(reference: str) -> str:
+    """Return the source of the dataset with this name or id. Any other text is returned unchanged.
+
+    An existing file or folder takes precedence, so that a new dataset never changes what a path means.
+    """
+    from ...home.config import Home
+    from ...home.datasets import DatasetRegistry
+
+    if os.sep in reference or os.path.lexists(reference):
+        return reference
+    context = click.get_current_context(silent=True)
+    home = Home.find().path if context is None else get_output().home
+    return DatasetRegistry(home).resolve(reference)
+
+
 def resolve_source(source: str) -> str:
     """Return the absolute path of a data file, because the daemon has a different working directory.
 
-    Names of built-in datasets (`sklearn:NAME`) are returned unchanged.
+    The name of a dataset is replaced by its source. Names of built-in datasets (`sklearn:NAME`) are returned unchanged.
     """
+    source = resolve_dataset_name(source)
     return source if source.startswith("sklearn:") else str(Path(source).expanduser().absolute())
 
 
@@ -271,8 +293,11 @@ def _parse_mapping_entry(text: str, task: Mapping[str, Any] | None) -> tuple[str
 
 def load_mapping(home: Path, task: dict[str, Any]) -> dict[str, str]:
     """Return the column mapping saved for `task` in config.toml."""
-    from ...home.config import Home, load_config
+    from ...home.config import Home, NoPeerHere, load_config
 
-    tables = load_config(Home(home)).tasks
+    try:
+        tables = load_config(Home(home)).tasks
+    except NoPeerHere:
+        return {}
     table = tables.get(task["id"][:16]) or tables.get(task["name"])
     return dict(table.map) if table else {}

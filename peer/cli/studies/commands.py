@@ -18,7 +18,7 @@ Pairs = tuple[tuple[str, str], ...]
 DECISIONS = {"offered": "has not accepted", "accepted": "accepted", "optional": "accepted as optional", "left": "declined or left"}
 
 name_argument = click.argument("name", required=False)
-data_option = click.option("--data", "source", metavar="FILE", help="Local data file (default: the file given to init).")
+data_option = click.option("--data", "source", metavar="FILE", help="Data file or dataset name (default: the one given to init).")
 yes_option = click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
 partial_option = click.option("--partial", is_flag=True, help="Go on without offline devices and unapproved changes, where that is safe.")
 

@@ -66,7 +66,10 @@ class Member:
     def describe_dataset(self) -> dict[str, Any]:
         """Return the study definition, data file and column mapping that the worker process needs to read this device's rows."""
         enrolment = self.log.record.enrolment
-        return {"card": self.log.card.encode()} | ({"source": enrolment.source, "map": enrolment.mapping} if enrolment else {})
+        settings: dict[str, Any] = {"card": self.log.card.encode()}
+        if enrolment is not None:
+            settings |= {"source": enrolment.source, "map": enrolment.mapping, "dataset": enrolment.dataset_id, "origin": enrolment.origin}
+        return settings
 
     # Events
 

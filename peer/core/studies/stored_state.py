@@ -23,7 +23,7 @@ TAKING_PART: Final = ("accepted", "optional")
 class Enrolment(msgspec.Struct, frozen=True):
     """The local data file and column mapping that a device contributes to a federated analytics study.
 
-    `origin` is the dataset id under which privacy spending is recorded. With `is_reviewed`, each query needs the owner's approval.
+    `origin` is the id of the privacy budget. With `is_reviewed`, each query needs the owner's approval.
     """
 
     source: str
@@ -31,6 +31,12 @@ class Enrolment(msgspec.Struct, frozen=True):
     origin: str
     label: str
     is_reviewed: bool = False
+    dataset: str = ""
+
+    @property
+    def dataset_id(self) -> str:
+        """The id of the dataset in the registry. Releases up to 0.3.0 stored only `origin`, which their datasets take as their id."""
+        return self.dataset or self.origin
 
 
 class StudyRecord(msgspec.Struct):

@@ -7,23 +7,21 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
 from msgspec import UNSET, UnsetType
-from starlette.requests import ClientDisconnect, Request
+from starlette.requests import Request
 from starlette.routing import Route
 
 from protocol.tasks import Task, open_task
 
 from ...api_client import ControlError, Exit, check_task_supported
 from ...core.events import TaskId
-from ...home.uploads import MAX_BYTES, TooLarge
-from ...tabular.io.source_spec import join_options
 from ...tabular.row_display import EMPTY_PREVIEW
-from ..auth import RequestRefused
 from ..noise_forecast import NoiseForecast, forecast_noise
 from ..requests import Acceptance, RequestModel
 from ..responses import Number, ResponseModel
-from ..routing import json_route, parse_query, read_json_body, resolve_task
-from . import default_updates
+from ..routing import json_route, read_json_body, resolve_task
+from . import dataset_registry, default_updates
 from .boosting_privacy_limits import enforce_tree_limits
+from .uploads import TableLayout, UploadQuery, receive_upload
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -33,28 +31,6 @@ class FileName(RequestModel, frozen=True):
     """Query parameters of an upload. `name` is the file name, whose extension identifies the format."""
 
     name: str = "rows"
-
-
-class TableLayout(RequestModel, frozen=True):
-    """A request to change how a data file's header is read and how its rows are reshaped.
-
-    The fields take the values of the CLI options --header, --pivot and --carry. An empty string turns an option off.
-    """
-
-    header: str = ""
-    pivot: str = ""
-    carry: str = ""
-
-    @property
-    def options(self) -> dict[str, str]:
-        return {name: getattr(self, name) for name in TableLayout.__struct_fields__}
-
-
-class UploadQuery(TableLayout, frozen=True):
-    """Query parameters of a data upload. `name` is the file name, and `sheet` selects a sheet, database table or archive member."""
-
-    name: str = "rows"
-    sheet: str = ""
 
 
 class Aim(RequestModel, frozen=True):
@@ -281,16 +257,7 @@ def routes(daemon: Daemon) -> list[Route]:
 
         The limit is 256 MiB. If the file is not a table, nothing changes.
         """
-        query, length = parse_query(request, UploadQuery), request.headers.get("content-length", "")
-        if length.isascii() and length.isdigit() and int(length) > MAX_BYTES:
-            raise _make_too_large_error(TooLarge(query.name))
-        selector = join_options(f"#{query.sheet}" if query.sheet else "", query.options)
-        try:
-            return {"data": await daemon.data_file.upload(query.name, request.stream(), selector)}
-        except TooLarge as error:
-            raise _make_too_large_error(error) from None
-        except ClientDisconnect:
-            raise ControlError("The upload was interrupted.", "upload the file again", Exit.FAILED) from None
+        return {"data": await receive_upload(request, daemon.data_file.upload)}
 
     async def set_target(request: Request) -> Mapping[str, Any]:
         """Set the target column and correct inferred column types."""
@@ -308,6 +275,7 @@ def routes(daemon: Daemon) -> list[Route]:
         json_route("POST", "/data/target", set_target, Understood, takes=Aim, command="chinwag init --target"),
         json_route("POST", "/data/layout", set_layout, Understood, takes=TableLayout, command="chinwag init --header"),
         *_create_preview_routes(daemon),
+        *dataset_registry.routes(daemon),
         *default_updates.routes(daemon),
     ]
 
@@ -355,7 +323,3 @@ def _add_privacy_checks(daemon: Daemon, task_id: TaskId, preview: Mapping[str, A
     if task.epsilon is None:
         return preview
     return {**preview, "forecast": forecast_noise(task, daemon.node.budgets, preview, holdout)}
-
-
-def _make_too_large_error(error: TooLarge) -> RequestRefused:
-    return RequestRefused(413, error.sentence, error.next, error.exit)

@@ -58,11 +58,13 @@ class Budgets(ResponseModel, frozen=True):
 def routes(daemon: Daemon) -> list[ApiRoute]:
     async def list_budgets(request: Request) -> Mapping[str, Any]:
         """List the privacy budget of each dataset."""
+        await daemon.datasets.synchronize()
         return {"budgets": daemon.node.budgets.describe()}
 
     async def cap_budget(request: Request) -> Mapping[str, Any]:
         """Set the cap of a dataset's privacy budget."""
         params = await read_json_body(request, BudgetCap)
+        await daemon.datasets.synchronize()
         await submit_command(daemon, SetBudgetCap(params.dataset, params.cap, params.label))
         return await list_budgets(request)
 

@@ -28,6 +28,7 @@ from ...core.studies.commands import find_repeat
 from ...core.studies.coordinator import Studies
 from ...core.studies.stored_state import Enrolment
 from ...home.config import load_config
+from ...home.dataset_mappings import UNIT, WantedColumn, describe_saved_mapping
 from ..auth import RequestRefused
 from ..routing import ApiRoute, json_route, parse_query, read_json_body, submit_command
 from ..static import HEADERS
@@ -125,15 +126,22 @@ class StudyApi:
     async def accept(self, request: Request) -> Mapping[str, Any]:
         """Contribute a dataset to a study, after checking that it has the study's columns."""
         params, study = await read_json_body(request, schemas.StudyAcceptance), self._find_open_study(request)
-        source, log = self._choose_source(params.source), study.log
-        settings = {"card": log.card.encode(), "study": log.id, "home": str(self._daemon.home.path), "source": source, "map": params.map}
-        report = await self._daemon.read_file("studies.check", settings)
-        enrolment = Enrolment(source, params.map, report["origin"], report["label"], params.review)
+        log = study.log
+        source = self._choose_source(params.source)
+        mapping = self._complete_mapping(study, source, params.map)
+        report = await self._daemon.read_file(
+            "studies.check", {"card": log.card.encode(), "study": log.id, "source": source, "map": mapping}
+        )
+        enrolment = Enrolment(source, mapping, report["origin"], report["label"], params.review, report["dataset"])
+        self._daemon.datasets.remember_mapping(source, params.map | mapping, [column.name for column in log.card.columns])
         disclosure = study.disclosure + [OPTIONAL_WARNING] * (params.optional and not log.card.epsilon)
         await self._submit(study, "accept", enrolment=enrolment, is_optional=params.optional, disclosure=disclosure)
         problem = study.member.find_budget_problem(study.member.get_unspent())
         notes = [f"The dataset's budget does not cover the whole study. {problem} To raise it: {problem.next}"] if problem else []
-        return study.describe() | {"rows": report["rows"], "notes": [*report["notes"], *notes]}
+        return study.describe() | {
+            "rows": report["rows"],
+            "notes": [*describe_saved_mapping(mapping, params.map), *report["notes"], *notes],
+        }
 
     async def leave(self, request: Request) -> Mapping[str, Any]:
         """Decline or leave an analytics study, and delete the snapshot of local data that was taken for it."""
@@ -254,8 +262,16 @@ class StudyApi:
 
     def _choose_source(self, source: str | None) -> str:
         if chosen := source or load_config(self._daemon.home).rows.source:
-            return chosen
+            return self._daemon.datasets.registry.resolve(chosen)
         raise ControlError("This device has no data file yet.", "add --data FILE, or choose a file under My data", Exit.SCHEMA)
+
+    def _complete_mapping(self, study: StudyReporter, source: str, given: Mapping[str, str]) -> dict[str, str]:
+        """Return the owner's mapping for a study, completed with the entries that the dataset has saved."""
+        wanted = [
+            WantedColumn(column.name, column.is_numeric and not column.is_date, column.levels or ()) for column in study.log.card.columns
+        ]
+        mapping = self._daemon.datasets.complete_mapping(source, wanted, given)
+        return {key: value for key, value in mapping.items() if not key.endswith(f":{UNIT}") or key in given}
 
     async def _submit(self, study: StudyReporter, verb: str, **arguments: Any) -> None:
         await submit_command(self._daemon, ExtensionCommand(Studies.name, verb, {"study": study.log.id, **arguments}))

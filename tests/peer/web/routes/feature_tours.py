@@ -64,10 +64,19 @@ async def tour_custom_model_routes(folder):
         assert (await get(daemon, "/grants"))["grants"]
 
 
+async def tour_dataset_routes(daemon, source):
+    await post(daemon, "/datasets", {"source": str(source), "name": "ward"})
+    await post(daemon, "/datasets/ward/select")
+    await read_first_line(daemon, "/datasets/upload?name=copy.csv", Path(source).read_bytes())
+    await post(daemon, "/datasets/copy/remove")
+    assert [dataset["name"] for dataset in (await get(daemon, "/datasets"))["datasets"]] == ["ward"]
+
+
 async def tour_study_routes(folder):
     sources, study = [write_site(folder, k) for k in range(3)], "/studies/ages"
     async with run_network(folder, "analyst", "clinic", "reviewer") as daemons:
         analyst, _, reviewer = daemons
+        await tour_dataset_routes(reviewer, sources[2])
         assert (await get(reviewer, "/default-updates"))["updates"] is None
         assert (await post(reviewer, "/default-updates", {"updates": "batched"}))["updates"] == "batched"
 

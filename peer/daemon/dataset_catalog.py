@@ -1,0 +1,276 @@
+"""The daemon's view of the registered datasets: what uses them, and the settings that they pass on to new tasks and studies."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+
+from ..api_client import ControlError, Exit
+from ..core.events import Event, MergeBudgets, TaskId
+from ..core.node import Node
+from ..core.studies.coordinator import Studies
+from ..core.vertical.coordinator import VerticalCoordinator
+from ..home.config import Home, TaskTable
+from ..home.dataset_mappings import SavedMapping, WantedColumn, complete_mapping, list_entries, remember_mapping
+from ..home.datasets import Dataset, DatasetRegistry, find_by_reference, find_by_source, merge_budgets
+from ..home.uploads import FOLDER
+from ..tabular.io.file_validation import source_label
+from ..tabular.io.source_spec import split_sheet_source
+from .data_sources import DataSources
+
+RunFileJob = Callable[[str, Mapping[str, Any]], Awaitable[Mapping[str, Any]]]
+"""Callback that runs a task-independent trainer job and returns its result, or raises ControlError."""
+
+
+class DatasetUse(NamedTuple):
+    """An accepted task, study or vertical task, with the source and mapping by which it reads its rows."""
+
+    id: str
+    name: str
+    kind: str
+    source: str
+    mapping: Mapping[str, str] = {}
+    columns: Sequence[str] = ()
+
+
+class DatasetCatalog:
+    """Connects the dataset registry with the running node. All methods raise ControlError."""
+
+    def __init__(
+        self, home: Home, sources: DataSources, get_node: Callable[[], Node], run_job: RunFileJob, submit: Callable[[Event], Awaitable[Any]]
+    ) -> None:
+        self.registry = DatasetRegistry(home.path)
+        self._home = home
+        self._sources = sources
+        self._get_node = get_node
+        self._run_job = run_job
+        self._submit = submit
+
+    # Listing
+
+    def list_uses(self) -> list[DatasetUse]:
+        """Return everything that currently reads local rows."""
+        node = self._get_node()
+        uses = []
+        for task in node.tasks():
+            if task["decision"] != "accepted" or "custom" in task:
+                continue
+            table = self._sources.table(TaskId(bytes.fromhex(task["id"])), task["name"])
+            if table.source:
+                columns = [column.name for column in list_task_columns(task)]
+                uses.append(DatasetUse(task["id"], task["name"], "task", table.source, table.map, columns))
+        for member in node.extensions.get(Studies).members.values():
+            enrolment = member.log.record.enrolment
+            if enrolment is not None:
+                card = member.log.card
+                source = self.registry.follow(enrolment.dataset_id, enrolment.source)
+                uses.append(DatasetUse(member.log.id.hex(), card.name, "study", source, enrolment.mapping, [c.name for c in card.columns]))
+        for vertical in node.extensions.get(VerticalCoordinator).tasks.values():
+            if vertical.decision == "accepted":
+                uses.append(DatasetUse(vertical.id.hex(), vertical.card.name, "vertical", vertical.table.source))
+        return uses
+
+    def describe(self) -> list[dict[str, Any]]:
+        """Return the current datasets as JSON values."""
+        return describe_datasets(self._home, self.registry.load(), self._sources.load_defaults().source, self.list_uses())
+
+    def require(self, reference: str) -> Dataset:
+        """Return the dataset with this name or id."""
+        dataset = self.registry.get(reference)
+        if dataset is None:
+            raise ControlError(f"There is no dataset {reference[:64]!r}.", "chinwag data list", Exit.USAGE)
+        return dataset
+
+    def list_needed_files(self) -> set[Path]:
+        """Return the files that must be kept although config.toml may not name them: those of studies and of added datasets."""
+        sources = [use.source for use in self.list_uses() if use.kind != "task"]
+        sources += [dataset.source for dataset in self.registry.list_current() if dataset.is_kept]
+        return {split_sheet_source(source)[0] for source in sources}
+
+    # Settings that tasks and studies share
+
+    def complete_mapping(self, source: str | None, wanted: Sequence[WantedColumn], given: Mapping[str, str]) -> dict[str, str]:
+        """Return the mapping `given`, completed with the entries that the source's dataset has saved for the `wanted` columns."""
+        dataset = self.registry.find(source) if source else None
+        if dataset is None:
+            return dict(given)
+        return complete_mapping(dataset.mapping, dataset.columns, wanted, given)
+
+    def complete_table(self, table: TaskTable, task: Mapping[str, Any]) -> TaskTable:
+        """Return the data settings of an offered task, completed with its dataset's mapping and split options."""
+        dataset = self.registry.find(table.source) if table.source else None
+        if dataset is None:
+            return table
+        table = msgspec.structs.replace(table, map=complete_mapping(dataset.mapping, dataset.columns, list_task_columns(task), table.map))
+        if table.split_by or table.split_time:
+            return table
+        return msgspec.structs.replace(table, split_by=dataset.split_by, split_time=dataset.split_time)
+
+    def remember_mapping(self, source: str, mapping: Mapping[str, str], columns: Sequence[str]) -> None:
+        """Save the mapping of a task or study with the column names `columns` in its dataset."""
+        with self.registry.edit() as datasets:
+            dataset = find_by_source([each for each in datasets if not each.is_removed], source)
+            if dataset is not None:
+                remember_mapping(dataset.mapping, mapping, columns)
+
+    def remember_table(self, before: TaskTable, table: TaskTable, task: Mapping[str, Any]) -> None:
+        """Save the changes from a task's previous data settings in its dataset."""
+        is_unchanged = all(getattr(before, name) == getattr(table, name) for name in ("source", "map", "split_by", "split_time"))
+        if not table.source or is_unchanged:
+            return
+        deleted = dict.fromkeys(before.map.keys() - table.map.keys(), "") if before.source == table.source else {}
+        with self.registry.edit() as datasets:
+            dataset = find_by_source([each for each in datasets if not each.is_removed], table.source)
+            if dataset is not None:
+                remember_mapping(dataset.mapping, deleted | table.map, [column.name for column in list_task_columns(task)])
+                dataset.split_by = table.split_by
+                dataset.split_time = table.split_time
+
+    # Changes
+
+    async def register(self, sources: Sequence[str], *, adopt_layout: bool = False) -> None:
+        """Register sources in the trainer. Those that cannot be read are skipped."""
+        await self._run_job("datasets.register", {"sources": list(sources), "adopt_layout": adopt_layout})
+
+    async def add(self, source: str, name: str | None, *, replace: bool, mapping: Mapping[str, str]) -> dict[str, Any]:
+        """Add or repoint a dataset, and return its description, its number of rows and notes."""
+        await self.synchronize()
+        before = self.describe()
+        settings = {"source": source, "name": name, "replace": replace, "map": dict(mapping)}
+        result = await self._run_job("datasets.add", settings)
+        await self.synchronize()
+        described = next(dataset for dataset in self.describe() if dataset["id"] == result["id"])
+        earlier_uses = [use for dataset in before if dataset["id"] == result["id"] for use in dataset["used_by"]]
+        notes = [f"The task {use['name']} stays with the previous file." for use in earlier_uses if use not in described["used_by"]]
+        return {"dataset": described, "rows": result["rows"], "notes": result["notes"] + notes}
+
+    async def keep(self, source: str | None) -> None:
+        """Mark the dataset of a source as wanted, so that its stored upload is not deleted while nothing uses it."""
+        await self.synchronize()
+        with self.registry.edit() as datasets:
+            dataset = find_by_source(datasets, source) if source else None
+            if dataset is not None:
+                dataset.is_kept = True
+
+    def remove(self, reference: str) -> None:
+        """Remove a dataset that nothing uses from the list, and forget its settings. Its privacy budget stays."""
+        dataset = self.require(reference)
+        for use in self.list_uses():
+            if find_by_source([dataset], use.source):
+                command = "chinwag study leave" if use.kind == "study" else "chinwag leave"
+                kind = "study" if use.kind == "study" else "task"
+                raise ControlError(f"The {kind} {use.name} still reads {dataset.name}.", f"{command} {use.id[:16]}", Exit.REFUSED)
+        self._sources.forget_dataset(lambda source: find_by_source([dataset], source) is not None)
+        self._mark_removed(lambda other: other.id == dataset.id)
+
+    def drop_deleted_uploads(self) -> None:
+        """Remove the datasets whose stored upload no longer exists."""
+        self._mark_removed(lambda dataset: is_upload(self._home, dataset.source) and not split_sheet_source(dataset.source)[0].exists())
+
+    def _mark_removed(self, is_selected: Callable[[Dataset], bool]) -> None:
+        with self.registry.edit() as datasets:
+            for dataset in filter(is_selected, datasets):
+                dataset.is_removed = True
+                dataset.is_kept = False
+                dataset.mapping = SavedMapping()
+                dataset.split_by = None
+                dataset.split_time = None
+
+    # Migration
+
+    async def synchronize(self) -> None:
+        """Register the files in use that the registry lacks, and merge the budgets that belong to one dataset.
+
+        This also migrates the home folder of an earlier release. It only adds to the registry, and the budgets are merged in one
+        transaction, so it can be repeated after an interruption at any point.
+        """
+        default = self._sources.load_defaults().source
+        sources = [*([default] if default else []), *(use.source for use in self.list_uses())]
+        current = self.registry.list_current()
+        unknown = [source for source in dict.fromkeys(sources) if find_by_source(current, source) is None]
+        if unknown:
+            await self.register(unknown)
+        self._adopt_earlier_settings()
+        datasets = self.registry.load()
+        budgets = self._get_node().budgets
+        aliases = {}
+        for dataset in datasets:
+            for key in (dataset.id, *filter(budgets.has_record, dataset.origins)):
+                if budgets.resolve(key) != budgets.resolve(dataset.budget):
+                    aliases[key] = dataset.budget
+        if aliases:
+            await self._submit(MergeBudgets(aliases))
+
+    def _adopt_earlier_settings(self) -> None:
+        """Give each dataset, once, the mappings and budgets of the tasks and studies that used its file before it was registered."""
+        if all(dataset.is_migrated for dataset in self.registry.load()):
+            return
+        uses = self.list_uses()
+        budgets = self._get_node().budgets
+        with self.registry.edit() as datasets:
+            for use in uses:
+                dataset = find_by_source(datasets, use.source)
+                if dataset is None or dataset.is_migrated:
+                    continue
+                if not dataset.is_removed:
+                    remember_mapping(dataset.mapping, use.mapping, use.columns)
+                # The same file name under another id means that the link target or the archive member has changed.
+                for key in budgets.list_charged(bytes.fromhex(use.id), source_label(use.source)):
+                    merge_budgets(datasets, kept=dataset.budget, merged=key)
+                    if key not in dataset.origins:
+                        dataset.origins.insert(0, key)
+            for dataset in datasets:
+                dataset.is_migrated = True
+
+
+def list_task_columns(task: Mapping[str, Any]) -> list[WantedColumn]:
+    """Return the source columns and targets of a task, given its description in `GET /tasks`."""
+    values: dict[str, list[str]] = {}
+    numeric = set()
+    for column in task.get("columns") or ():
+        name = column.get("source") or column["name"]
+        values.setdefault(name, []).extend(column.get("texts") or ())
+        if not column.get("source"):
+            numeric.add(name)
+    if task.get("target"):
+        values[task["target"]] = list(task.get("classes") or ())
+        if not task.get("classes"):
+            numeric.add(task["target"])
+    for name in task.get("extra_targets") or ():
+        values.setdefault(name, [])
+    return [WantedColumn(name, name in numeric, listed) for name, listed in values.items()]
+
+
+def is_upload(home: Home, source: str) -> bool:
+    """Return True if a source is a stored upload rather than the owner's original."""
+    return split_sheet_source(source)[0].parent == home.path / FOLDER
+
+
+def describe_datasets(home: Home, datasets: Sequence[Dataset], default: str | None, uses: Sequence[DatasetUse]) -> list[dict[str, Any]]:
+    """Return the current datasets among `datasets` as JSON values. `default` is the device's default source."""
+    current = [dataset for dataset in datasets if not dataset.is_removed]
+    default_dataset = find_by_source(current, default) if default else None
+    readers = [(find_by_source(current, use.source), use) for use in uses]
+    described = []
+    for dataset in current:
+        sharing = find_by_reference(current, dataset.budget)
+        described.append(
+            {
+                "id": dataset.id,
+                "name": dataset.name,
+                "source": dataset.source,
+                "label": source_label(dataset.source),
+                "is_default": dataset is default_dataset,
+                "is_copy": is_upload(home, dataset.source),
+                "map": list_entries(dataset.mapping),
+                "split_by": dataset.split_by,
+                "split_time": dataset.split_time,
+                "budget": dataset.budget,
+                "shares_budget_with": sharing.name if sharing is not None and sharing is not dataset else None,
+                "used_by": [{"id": use.id, "name": use.name, "kind": use.kind} for read, use in readers if read is dataset],
+            }
+        )
+    return described

@@ -1,0 +1,176 @@
+"""The registry of this device's named datasets, stored in `datasets.json`.
+
+A dataset keeps its id when its file is rewritten, relinked or replaced, so the privacy budget, the saved mapping and the split options
+follow it. The daemon, the trainer and commands all write the registry. Each change is made under a lock and written atomically.
+
+This module reads no tables. `peer/worker/dataset_registration.py` inspects a file and adds it.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from ..api_client import ControlError, Exit
+from ..tabular.io.source_spec import split_options, split_sheet_source
+from .atomic_files import make_private_folder, write_atomic
+from .dataset_mappings import SavedMapping
+
+FILE: Final = "datasets.json"
+LOCK_FILE: Final = "datasets.lock"
+
+LOCK_TIMEOUT_S: Final = 30.0
+"""Seconds for which a writer waits for another one. No table is read while the lock is held, so waits are short."""
+
+
+class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """One table of this device, with the settings that all tasks and studies on it share.
+
+    Attributes
+    ----------
+    source
+        The file with its sheet and layout options, as in `visits.xlsx#2026#header=3`.
+    budget
+        The id of the privacy budget. It differs from `id` if the dataset repeats the rows of another one.
+    origins
+        The `source_id` of every file that the dataset has been read from. Releases up to 0.3.0 keyed budgets by these.
+    former_locations
+        The path and sheet of each file that the owner has replaced. Studies that name one read `source` instead.
+    parts
+        The spellings of the sheet or archive member that select this table. An empty string stands for the default one.
+    sketch
+        The smallest row hashes, by which a copy of the rows is recognized under another name.
+    is_kept
+        True if the owner added the dataset explicitly. Its stored upload is then kept while nothing uses it.
+    is_migrated
+        True once the mappings and budgets of the tasks that read the file before its registration have been taken over.
+    is_removed
+        True if the dataset is no longer listed. The record stays, so that adding the file again does not reset its budget.
+    """
+
+    id: str
+    name: str
+    source: str
+    budget: str
+    origins: list[str] = []
+    former_locations: list[tuple[str, str]] = []
+    parts: list[str] = []
+    columns: list[str] = []
+    sketch: list[int] = []
+    mapping: SavedMapping = msgspec.field(default_factory=SavedMapping)
+    split_by: str | None = None
+    split_time: str | None = None
+    is_kept: bool = False
+    is_migrated: bool = False
+    is_removed: bool = False
+
+
+class DatasetRegistry:
+    """Reader and writer of the datasets in one home folder. All methods raise ControlError if the registry file is unusable."""
+
+    def __init__(self, home: Path) -> None:
+        self._home = home
+        self._path = home / FILE
+
+    def load(self) -> list[Dataset]:
+        """Return all datasets in the order of their registration, including the removed ones."""
+        try:
+            return msgspec.json.decode(self._path.read_bytes(), type=list[Dataset])
+        except FileNotFoundError:
+            return []
+        except (OSError, msgspec.DecodeError) as error:
+            raise ControlError(f"{self._path} cannot be read: {error}.", "restore it from a backup", Exit.FAILED) from None
+
+    def list_current(self) -> list[Dataset]:
+        """Return the datasets that have not been removed."""
+        return [dataset for dataset in self.load() if not dataset.is_removed]
+
+    def get(self, reference: str) -> Dataset | None:
+        """Return the current dataset with this name or id, or None."""
+        return find_by_reference(self.load(), reference)
+
+    def find(self, source: str) -> Dataset | None:
+        """Return the current dataset that reads the same table as `source`, in any layout, or None."""
+        return find_by_source(self.list_current(), source)
+
+    def resolve(self, reference: str) -> str:
+        """Return the source of the dataset with this name or id. Any other text is taken for a source and returned unchanged."""
+        dataset = self.get(reference)
+        return reference if dataset is None else dataset.source
+
+    def follow(self, dataset_id: str, source: str) -> str:
+        """Return the source from which a study reads its dataset: `source`, unless the dataset was pointed at another file since."""
+        for dataset in self.list_current():
+            # Releases up to 0.3.0 stored the origin of the file instead of an id.
+            if dataset_id in (dataset.id, *dataset.origins) and identify_location(source) in dataset.former_locations:
+                return dataset.source
+        return source
+
+    @contextmanager
+    def edit(self) -> Iterator[list[Dataset]]:
+        """Yield all datasets for modification in place, and store them if the block changes any and raises no exception."""
+        try:
+            make_private_folder(self._home)
+            lock_path = self._home / LOCK_FILE
+            lock_path.touch(mode=0o600)
+            # SQLite provides a lock that works on every platform and is released when its process is killed.
+            with closing(sqlite3.connect(lock_path, timeout=LOCK_TIMEOUT_S, isolation_level=None)) as lock:
+                lock.execute("BEGIN EXCLUSIVE")
+                datasets = self.load()
+                before = msgspec.json.encode(datasets)
+                yield datasets
+                after = msgspec.json.encode(datasets)
+                if after != before:
+                    write_atomic(self._path, after)
+        except (OSError, sqlite3.Error) as error:
+            raise ControlError(f"{self._path} cannot be written: {error}.", "free some disk space", Exit.FAILED) from None
+
+
+def find_by_reference(datasets: Iterable[Dataset], reference: str) -> Dataset | None:
+    """Return the current dataset with this name or id, or None."""
+    for dataset in datasets:
+        if not dataset.is_removed and reference in (dataset.name, dataset.id):
+            return dataset
+    return None
+
+
+def find_by_source(datasets: Iterable[Dataset], source: str) -> Dataset | None:
+    """Return the dataset that reads the same table as `source`, or None.
+
+    A dataset with the same path takes precedence over one that reaches the same file through a link.
+    """
+    path, part = split_source(source)
+    candidates = [dataset for dataset in datasets if part in dataset.parts]
+    for normalize in (os.path.abspath, os.path.realpath):
+        for dataset in candidates:
+            if normalize(split_source(dataset.source)[0]) == normalize(path):
+                return dataset
+    return None
+
+
+def split_source(source: str) -> tuple[str, str]:
+    """Return the path of a source and its sheet or archive member, which is empty for the default one."""
+    if source.startswith("sklearn:"):
+        # A built-in dataset has no path. A fixed root makes its name independent of the working directory.
+        return os.sep + split_options(source)[0], ""
+    path, part = split_sheet_source(source)
+    return str(path), part or ""
+
+
+def identify_location(source: str) -> tuple[str, str]:
+    """Return the absolute path and the sheet of a source, without resolving links."""
+    path, part = split_source(source)
+    return os.path.abspath(path), part
+
+
+def merge_budgets(datasets: Iterable[Dataset], kept: str, merged: str) -> None:
+    """Make every dataset that spends the budget `merged` spend the budget `kept` instead."""
+    for dataset in datasets:
+        if dataset.budget == merged:
+            dataset.budget = kept

@@ -1,0 +1,110 @@
+"""REST endpoints that list, add, select and remove this device's named datasets."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Annotated, Any, Literal
+
+import msgspec
+from starlette.requests import Request
+
+from ..requests import RequestModel
+from ..responses import ResponseModel
+from ..routing import ApiRoute, json_route, read_json_body
+from .uploads import UploadQuery, receive_upload
+
+if TYPE_CHECKING:
+    from ...daemon.process_lifecycle import Daemon
+
+
+class NewDataset(RequestModel, frozen=True):
+    """A request to register the file `source` as a dataset.
+
+    With `replace`, the existing dataset `name` is pointed at that file and keeps its budget and settings. `map` adds entries to the
+    dataset's saved mapping, and an empty value deletes one.
+    """
+
+    source: Annotated[str, msgspec.Meta(min_length=1)]
+    name: str | None = None
+    replace: bool = False
+    map: dict[str, str] = msgspec.field(default_factory=dict)
+
+
+class DatasetReader(ResponseModel, frozen=True):
+    """A task or study that reads a dataset."""
+
+    id: str
+    name: str
+    kind: Literal["task", "study", "vertical"]
+
+
+class DatasetSummary(ResponseModel, frozen=True):
+    """A named dataset. Routes that take a `source` also take its `id` or `name`.
+
+    `map` is proposed to every new task and study. `budget` is its id in `/budgets`, and `shares_budget_with` names the dataset whose
+    rows it repeats. `is_copy` is true if the file is a stored upload.
+    """
+
+    id: str
+    name: str
+    source: str
+    label: str
+    is_default: bool
+    is_copy: bool
+    map: dict[str, str]
+    split_by: str | None
+    split_time: str | None
+    budget: str
+    shares_budget_with: str | None
+    used_by: list[DatasetReader]
+
+
+class DatasetList(ResponseModel, frozen=True):
+    """The datasets of this device."""
+
+    datasets: list[DatasetSummary]
+
+
+class DatasetAdded(ResponseModel, frozen=True):
+    """A dataset that was added or changed, with its number of rows and notes for the owner."""
+
+    dataset: DatasetSummary
+    rows: int
+    notes: list[str]
+
+
+def routes(daemon: Daemon) -> list[ApiRoute]:
+    async def list_datasets(request: Request) -> Mapping[str, Any]:
+        """List the named datasets and what uses them."""
+        await daemon.datasets.synchronize()
+        return {"datasets": daemon.datasets.describe()}
+
+    async def add(request: Request) -> Mapping[str, Any]:
+        """Register a file as a dataset, or point a dataset at another file."""
+        params = await read_json_body(request, NewDataset)
+        source = daemon.datasets.registry.resolve(params.source)
+        return await daemon.datasets.add(source, params.name, replace=params.replace, mapping=params.map)
+
+    async def upload(request: Request) -> Mapping[str, Any]:
+        """Upload the request body as a further dataset, without changing the default one."""
+        return await receive_upload(request, daemon.data_file.add_upload)
+
+    async def select(request: Request) -> Mapping[str, Any]:
+        """Make a dataset the default one. Accepted tasks stay with their files."""
+        await daemon.data_file.select(daemon.datasets.require(request.path_params["id"]))
+        return await list_datasets(request)
+
+    async def remove(request: Request) -> Mapping[str, Any]:
+        """Remove an unused dataset, and delete its file if it is a stored upload."""
+        await daemon.datasets.synchronize()
+        await daemon.data_file.remove(request.path_params["id"])
+        return {"datasets": daemon.datasets.describe()}
+
+    binary = "application/octet-stream"
+    return [
+        json_route("GET", "/datasets", list_datasets, DatasetList, command="chinwag data list"),
+        json_route("POST", "/datasets", add, DatasetAdded, takes=NewDataset, command="chinwag data add"),
+        json_route("POST", "/datasets/upload", upload, DatasetAdded, takes=binary, query=UploadQuery, command="chinwag data add"),
+        json_route("POST", "/datasets/{id}/select", select, DatasetList, command="chinwag init --data"),
+        json_route("POST", "/datasets/{id}/remove", remove, DatasetList, command="chinwag data remove"),
+    ]

@@ -1,0 +1,55 @@
+"""The reception of a data file in a request body, which the upload endpoints share."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterable, Awaitable, Callable, Mapping
+from typing import Any
+
+from starlette.requests import ClientDisconnect, Request
+
+from ...api_client import ControlError, Exit
+from ...home.uploads import MAX_BYTES, TooLarge
+from ...tabular.io.source_spec import join_options
+from ..auth import RequestRefused
+from ..requests import RequestModel
+from ..routing import parse_query
+
+StoreUpload = Callable[[str, AsyncIterable[bytes], str], Awaitable[Mapping[str, Any]]]
+"""A function that stores a file, given its name, its content and its sheet and layout options."""
+
+
+class TableLayout(RequestModel, frozen=True):
+    """A request to change how a data file's header is read and how its rows are reshaped.
+
+    The fields take the values of the CLI options --header, --pivot and --carry. An empty string turns an option off.
+    """
+
+    header: str = ""
+    pivot: str = ""
+    carry: str = ""
+
+    @property
+    def options(self) -> dict[str, str]:
+        return {name: getattr(self, name) for name in TableLayout.__struct_fields__}
+
+
+class UploadQuery(TableLayout, frozen=True):
+    """Query parameters of a data upload. `name` is the file name, and `sheet` selects a sheet, database table or archive member."""
+
+    name: str = "rows"
+    sheet: str = ""
+
+
+async def receive_upload(request: Request, store: StoreUpload) -> Mapping[str, Any]:
+    """Pass the file in the request body to `store`, and return its result. Raises ControlError if the upload fails or is too large."""
+    query = parse_query(request, UploadQuery)
+    length = request.headers.get("content-length", "")
+    selector = join_options(f"#{query.sheet}" if query.sheet else "", query.options)
+    try:
+        if length.isascii() and length.isdigit() and int(length) > MAX_BYTES:
+            raise TooLarge(query.name)
+        return await store(query.name, request.stream(), selector)
+    except TooLarge as error:
+        raise RequestRefused(413, error.sentence, error.next, error.exit) from None
+    except ClientDisconnect:
+        raise ControlError("The upload was interrupted.", "upload the file again", Exit.FAILED) from None

@@ -1,0 +1,299 @@
+"""Registration of data files as datasets. It reads the files, so it runs in the trainer or in a command, but not in the daemon.
+
+    job                  settings                          result
+    datasets.register    sources                           nothing; unreadable sources are skipped
+    datasets.add         source, name, replace, map        the id of the dataset, its rows and notes
+
+A new dataset takes its file's `source_id` as its id. Releases up to 0.3.0 keyed budgets by that value, so their budgets carry over.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import secrets
+import shlex
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import islice
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from protocol.tensors import Arrays
+
+from ..api_client import ControlError
+from ..home.config import Home, load_config, save_config
+from ..home.dataset_mappings import SavedMapping, remember_mapping
+from ..home.datasets import Dataset, DatasetRegistry, find_by_reference, find_by_source, identify_location, merge_budgets, split_source
+from ..learning.errors import DataError
+from ..tabular.io.file_validation import source_id, source_label
+from ..tabular.io.source_spec import split_options
+from ..tabular.io.table import Table, process_table
+
+SKETCH_SIZE: Final = 128
+"""Number of row hashes that a dataset keeps. They estimate the overlap of two tables to within about 10 points."""
+
+MAX_SKETCHED_CELLS: Final = 1_000_000
+"""Number of cells after which hashing stops, so that registering a large file takes a fraction of a second."""
+
+MIN_SHARED_HASHES: Final = 10
+"""Number of equal row hashes below which an overlap is taken for a coincidence."""
+
+MAX_NAME_CHARS: Final = 64
+
+NAME_PATTERN: Final = re.compile(r"\w[\w .()-]*")
+"""Names contain no path separator, `#` or wildcard, so that `--data` can tell most of them from a source."""
+
+
+@dataclass(frozen=True, slots=True)
+class Inspection:
+    """The facts about a data file that the registry keeps. `rows` is None unless they were counted."""
+
+    source: str
+    origin: str
+    columns: list[str]
+    sketch: list[int]
+    rows: int | None
+
+
+def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) -> tuple[dict[str, Any], dict[str, Any]]:
+    home = Path(settings["home"])
+    if job == "datasets.register":
+        register_sources(home, settings["sources"], adopt_layout=settings["adopt_layout"])
+        return {}, {}
+    return {}, add_dataset(home, settings["source"], settings["name"], replace=settings["replace"], mapping=settings["map"])
+
+
+def register_sources(home: Path, sources: Sequence[str], *, adopt_layout: bool = False) -> None:
+    """Register each source that can be read. The tasks that use the others report why they cannot."""
+    for source in sources:
+        with suppress(DataError):
+            register_source(home, source, adopt_layout=adopt_layout)
+
+
+def register_source(home: Path, source: str, *, adopt_layout: bool = False, update_sketch: bool = True) -> Dataset:
+    """Return the dataset that `source` belongs to, registering it if it is new. Raises DataError.
+
+    With `adopt_layout`, the path and layout options of `source` become the dataset's own. Without `update_sketch`, only the header of
+    a known file is read.
+    """
+    registry = DatasetRegistry(home)
+    try:
+        inspection = inspect_file(source, with_sketch=update_sketch or registry.find(source) is None)
+        with registry.edit() as datasets:
+            dataset = _find_or_create(datasets, inspection)
+            if adopt_layout:
+                dataset.source = source
+            _update(datasets, dataset, inspection)
+    except ControlError as error:
+        raise DataError(error.sentence, error.next) from None
+    return dataset
+
+
+def identify_budget(home: str | None, source: str, *, is_private: bool) -> tuple[str, list[str]]:
+    """Register a source, and return the id of its privacy budget. Raises DataError.
+
+    If the rows are read under differential privacy (`is_private`), also return a note about a shared budget. Without a home folder, as
+    in simulations, the budget is identified by the file alone.
+    """
+    if home is None:
+        return source_id(source), []
+    dataset = register_source(Path(home), source, update_sketch=is_private)
+    notes = describe_shared_budget(DatasetRegistry(Path(home)).load(), dataset) if is_private else []
+    return dataset.budget, notes
+
+
+def predict_budget(home: str | None, source: str) -> str:
+    """Return the id of the privacy budget that a source would spend, without registering it. Raises DataError."""
+    if home is None:
+        return source_id(source)
+    datasets = DatasetRegistry(Path(home)).load()
+    dataset = find_by_source(datasets, source) or _find_or_create(datasets, inspect_file(source))
+    return dataset.budget
+
+
+def add_dataset(home: Path, source: str, name: str | None, *, replace: bool, mapping: Mapping[str, str]) -> dict[str, Any]:
+    """Add a dataset at the owner's request, and return its `id`, its number of `rows` and `notes`. Raises DataError.
+
+    If the file is registered already, its dataset gets the new name, layout and mapping entries. With `replace`, the existing dataset
+    `name` is pointed at `source`, and its tasks and studies follow.
+    """
+    if name is not None and (len(name) > MAX_NAME_CHARS or not NAME_PATTERN.fullmatch(name)):
+        advice = f"use up to {MAX_NAME_CHARS} letters, digits, spaces, dots, hyphens and parentheses"
+        raise DataError(f"{name[:MAX_NAME_CHARS]!r} cannot be the name of a dataset.", advice)
+    inspection = inspect_file(source, count_rows=True)
+    notes: list[str] = []
+    try:
+        with DatasetRegistry(home).edit() as datasets:
+            named = find_by_reference(datasets, name) if name is not None else None
+            if replace:
+                if named is None:
+                    raise DataError("--replace needs the name of an existing dataset.", "chinwag data list")
+                dataset = named
+                notes += _repoint(home, datasets, dataset, inspection)
+            else:
+                dataset = _find_or_create(datasets, inspection)
+                if named is not None and named is not dataset:
+                    command = shlex.join(["chinwag", "data", "add", source, "--name", named.name, "--replace"])
+                    raise DataError(f"The dataset {named.name} reads {source_label(named.source)}.", f"{command}   or choose another name")
+                if name is not None and named is None:
+                    dataset.name = name
+            dataset.source = source
+            dataset.is_kept = True
+            _update(datasets, dataset, inspection)
+            _remember_entries(dataset, mapping)
+    except ControlError as error:
+        raise DataError(error.sentence, error.next) from None
+    return {"id": dataset.id, "rows": inspection.rows, "notes": notes + describe_shared_budget(datasets, dataset)}
+
+
+def describe_shared_budget(datasets: Sequence[Dataset], dataset: Dataset) -> list[str]:
+    """Return a note that names the dataset whose rows `dataset` repeats, or no note if it has its own budget."""
+    for other in datasets:
+        if other.id == dataset.budget and other.id != dataset.id:
+            return [f"{source_label(dataset.source)} repeats rows of the dataset {other.name}, so the two share one privacy budget."]
+    return []
+
+
+def inspect_file(source: str, *, with_sketch: bool = True, count_rows: bool = False) -> Inspection:
+    """Read the column names of a source and, on request, its row sketch and its number of rows. Raises DataError."""
+
+    def scan(table: Table) -> Inspection:
+        hashes: list[int] = []
+        max_hashes = max(MAX_SKETCHED_CELLS // len(table.names), SKETCH_SIZE)
+        rows = 0
+        for block in table.blocks() if with_sketch else ():
+            cells = islice(zip(*block.columns, strict=True), max_hashes - len(hashes))
+            hashes.extend(map(_hash_row, cells))
+            rows += len(block.lines)
+            if rows >= max_hashes and not count_rows:
+                break
+        distinct = sorted(set(hashes))
+        # If most rows are duplicates, as in a table of a few categories, unrelated files have equal rows too.
+        sketch = distinct[:SKETCH_SIZE] if 2 * len(distinct) > len(hashes) else []
+        return Inspection(source, source_id(source), list(table.names), sketch, rows if count_rows else None)
+
+    return process_table(source, scan)
+
+
+def _hash_row(cells: Sequence[str]) -> int:
+    """Hash a row to 48 bits, which JSON tools preserve. Sorting the cells makes the hash independent of the column order."""
+    text = "\0".join(sorted(cells))
+    return int.from_bytes(hashlib.blake2b(text.encode(errors="replace"), digest_size=6).digest(), "big")
+
+
+def _find_or_create(datasets: list[Dataset], inspection: Inspection) -> Dataset:
+    """Return the dataset that reads the inspected table. A new one is appended to `datasets`."""
+    current = [dataset for dataset in datasets if not dataset.is_removed]
+    dataset = (
+        find_by_source(current, inspection.source) or _find_by_part(current, inspection) or find_by_source(datasets, inspection.source)
+    )
+    if dataset is not None:
+        if dataset.is_removed:
+            dataset.name = _choose_name(datasets, inspection.source)
+            dataset.source = inspection.source
+            dataset.is_removed = False
+        return dataset
+    is_id_taken = any(other.id == inspection.origin for other in datasets)
+    key = secrets.token_hex(8) if is_id_taken else inspection.origin
+    dataset = Dataset(id=key, name=_choose_name(datasets, inspection.source), source=inspection.source, budget=key)
+    for other in reversed(datasets):
+        if inspection.origin in other.origins or _have_common_rows(other.sketch, inspection.sketch):
+            dataset.budget = other.budget
+            dataset.mapping = msgspec.json.decode(msgspec.json.encode(other.mapping), type=SavedMapping)
+            dataset.split_by = other.split_by if other.split_by in inspection.columns else None
+            dataset.split_time = other.split_time if other.split_time in inspection.columns else None
+            break
+    datasets.append(dataset)
+    return dataset
+
+
+def _find_by_part(datasets: Sequence[Dataset], inspection: Inspection) -> Dataset | None:
+    """Return the dataset that reads the same sheet under another spelling, such as `book.xlsx` for `book.xlsx#Sheet1`."""
+    path = Path(split_source(inspection.source)[0]).resolve()
+    for dataset in datasets:
+        if dataset.origins[-1:] == [inspection.origin] and Path(split_source(dataset.source)[0]).resolve() == path:
+            return dataset
+    return None
+
+
+def _have_common_rows(first: Sequence[int], second: Sequence[int]) -> bool:
+    """Return True if at least half of the smaller table's rows occur in the other, judging by their bottom-k sketches."""
+    # A full sketch says nothing about hashes above its largest one.
+    limit = min((sketch[-1] for sketch in (first, second) if len(sketch) == SKETCH_SIZE), default=2**48)
+    left = {value for value in first if value <= limit}
+    right = {value for value in second if value <= limit}
+    shared = len(left & right)
+    return shared >= MIN_SHARED_HASHES and 2 * shared >= min(len(left), len(right))
+
+
+def _update(datasets: Sequence[Dataset], dataset: Dataset, inspection: Inspection) -> None:
+    """Record the current state of a dataset's file. If another dataset has read that file, their budgets become one."""
+    for other in datasets:
+        if inspection.origin in other.origins:
+            merge_budgets(datasets, kept=dataset.budget, merged=other.budget)
+    dataset.origins = [origin for origin in dataset.origins if origin != inspection.origin] + [inspection.origin]
+    part = split_source(inspection.source)[1]
+    if part not in dataset.parts:
+        dataset.parts.append(part)
+    if split_options(inspection.source)[1] != split_options(dataset.source)[1]:
+        return  # One task reshapes the table, which says nothing about the dataset's own columns and rows.
+    dataset.columns = inspection.columns
+    dataset.sketch = inspection.sketch or dataset.sketch
+
+
+def _repoint(home: Path, datasets: Sequence[Dataset], dataset: Dataset, inspection: Inspection) -> list[str]:
+    """Move a dataset and the settings that name its file to the inspected file, and return notes for the owner."""
+    label = source_label(inspection.source)
+    missing = [name for name in dataset.columns if name not in inspection.columns]
+    if 2 * len(missing) > len(dataset.columns):
+        command = shlex.join(["chinwag", "data", "add", inspection.source])
+        raise DataError(f"{label} lacks most columns of the dataset {dataset.name}, so it is another table.", command)
+    duplicate = find_by_source([other for other in datasets if other is not dataset], inspection.source)
+
+    def move(source: str | None) -> str | None:
+        return inspection.source if source is not None and find_by_source([dataset], source) else source
+
+    # The configuration is written first. If the process is killed in between, repeating the command completes the change.
+    config = load_config(Home(home))
+    rows = msgspec.structs.replace(config.rows, source=move(config.rows.source))
+    tasks = {key: msgspec.structs.replace(table, source=move(table.source)) for key, table in config.tasks.items()}
+    save_config(Home(home), msgspec.structs.replace(config, rows=rows, tasks=tasks))
+    if duplicate is not None:
+        merge_budgets(datasets, kept=dataset.budget, merged=duplicate.budget)
+        duplicate.is_removed = True
+    path, _ = identify_location(dataset.source)
+    former = [*dataset.former_locations, *((path, part) for part in dataset.parts)]
+    dataset.former_locations = [location for location in former if location != identify_location(inspection.source)]
+    dataset.parts = []
+    return [f"{label} lacks {', '.join(missing)}, which the previous file had."] if missing else []
+
+
+def _remember_entries(dataset: Dataset, mapping: Mapping[str, str]) -> None:
+    """Save mapping entries that the owner gave for the dataset itself, where no card says which column names exist."""
+    names = list(dataset.columns)
+    for key, value in mapping.items():
+        if any(key.startswith(f"{name}:") for name in (*dataset.columns, *mapping)):
+            continue
+        if value not in (*dataset.columns, "NA", ""):
+            problem = f"{source_label(dataset.source)} has no column {key.partition(':')[0] if ':' in key else value!r}."
+            raise DataError(problem, "write --map THEIRS=OURS or --map COLUMN:CELL=VALUE")
+        names.append(key)
+    remember_mapping(dataset.mapping, mapping, names)
+
+
+def _choose_name(datasets: Sequence[Dataset], source: str) -> str:
+    """Return an unused name that is derived from the file name and the sheet."""
+    path, part = split_source(source)
+    file = Path(path.replace("sklearn:", ""))
+    words = re.findall(r"\w+", f"{file.name.partition('.')[0]} {Path(part).stem}") or re.findall(r"\w+", file.parent.name)
+    stem = "-".join(words)[: MAX_NAME_CHARS - 8] or "data"
+    name = stem
+    count = 1
+    while find_by_reference(datasets, name) is not None:
+        count += 1
+        name = f"{stem}-{count}"
+    return name
