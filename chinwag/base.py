@@ -5,6 +5,8 @@ ensembles fit repeatedly on subsets, and each fit would contribute different row
 unless `allow_search` is set.
 
 Backends are injected through `networks_by_name`. scikit-learn is imported eagerly, since any user of an estimator has already loaded it.
+
+An unreachable network is a warning, because a local or cached model is still useful. A task with other columns or labels is an error.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Inspection of the call stack, to detect enclosing scikit-learn searches and to attribute warnings to the user's code."""
+"""Inspection of the call stack, to detect enclosing scikit-learn searches and to attribute warnings to the user's code.
+
+A clone cannot tell who created it, so the stack is the only evidence that a fit is one of many on subsets.
+"""
 
 from __future__ import annotations
 

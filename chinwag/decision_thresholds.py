@@ -1,4 +1,8 @@
-"""The `class_weights` and `threshold` parameters of GossipClassifier, which change predicted classes but not probabilities."""
+"""The `class_weights` and `threshold` parameters of GossipClassifier, which change predicted classes but not probabilities.
+
+They are a local decision rule, because prevalence and the cost of a miss differ between sites. The name differs from scikit-learn's
+`class_weight`, which weights training rows and for which `check_estimator` requires support for negative features.
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,8 @@ TLS has authenticated the inviter's key. The `proof` signature also binds the re
 inviter.
 
 This module performs no I/O. The socket code is in `peer/links/join_client.py`.
+
+Joining uses the peer port, so one listener and one firewall rule suffice. Client certificates are optional only while an invite is open.
 """
 
 from __future__ import annotations

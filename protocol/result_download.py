@@ -2,6 +2,8 @@
 
 New and non-contributing peers predict with a fetched result until they have their own. FETCH is answered with RESULT followed by chunks,
 or with REFUSE. A fetch changes neither peer's averaging state, so it needs no durable writes.
+
+Only results on which several peers agreed are served, because a lone peer's result is its local statistics.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 Each member has at most one notice per task, and a higher sequence number replaces it. Notices can therefore arrive in any order, any
 number of times and through any member.
+
+Notices are separate from the card, so that open cards stay readable for release 0.1.0.
 """
 
 from __future__ import annotations

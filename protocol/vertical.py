@@ -2,6 +2,8 @@
 
 The label holder drives the protocol with requests, and the other parties answer only that device. The messages are neither signed nor
 gossiped, because they travel only on the authenticated connection between these two devices.
+
+A vertical task shares no state with gossip, so its statistics cannot be fetched and other members never see it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Discovery of the categories that reach the minimum cell size over all devices, without revealing where they occur.
 
 The members descend a trie of hashed labels with threshold tests, and then spell out the surviving leaves.
+
+A category that is rare at each site but frequent overall is thus counted exactly, and no device has to announce it.
 """
 
 from __future__ import annotations

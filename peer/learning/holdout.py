@@ -2,6 +2,9 @@
 
 Held-out rows enter no training statistic or gradient. Devices split by hash (`peer/worker/dataset_split.py`). The seeded split serves
 scenarios and the tasks that were accepted with release 0.2.0 or earlier.
+
+A plain hash would miss the requested test size, so a dataset's first read picks a key that balances the classes and a cutoff that gives
+the exact size.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 Cross-validation chooses the penalty on a path from "no change" through "intercept only" to "almost local". Nothing is sent, and the
 result is never served to peers. Classes that the device has hardly seen keep their shared probabilities.
+
+Personalized models are recomputed rather than stored, so they cannot go stale or outlive the rows. With two classes, a nearly absent
+class still corrects the intercept, or a site where an outcome is rare would keep the network's prevalence.
 """
 
 from __future__ import annotations

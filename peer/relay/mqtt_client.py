@@ -2,6 +2,8 @@
 
 aiomqtt needs a selector event loop. On Windows the daemon needs a proactor loop for its trainer subprocess, so aiomqtt runs on a second
 loop in a thread there.
+
+The dependency stays at aiomqtt 2, because version 3 drops MQTT 3.1.1.
 """
 
 from __future__ import annotations

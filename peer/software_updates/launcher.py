@@ -3,6 +3,9 @@
     python -m peer.software_updates.launcher HOME [ARGUMENTS OF chinwag]
 
 Without further arguments it only performs a pending switch. It always runs from the base installation, so no release can break it.
+
+`chinwag start` becomes the launcher, so foreground, background and service starts share one mechanism. A release that adds a consent
+restriction must raise the store format, or a rollback would ignore the restriction.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Vertical training, evaluation and joint prediction at the lead, the party that holds the target (SPEC 15.4 to 15.6).
 
 Each stage stores its result. An interrupted run therefore repeats only unfinished work, with fresh keys and the same stored rows.
+
+The lead drives every step and forwards between partners, which doubles their traffic but needs no link between them and makes restarts
+simple. Evaluation is outside the prediction quota, or a small quota would leave the model uncalibrated.
 """
 
 from __future__ import annotations

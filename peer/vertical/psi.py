@@ -2,6 +2,8 @@
 
 A partner with key b publishes the token b·H(y) of each of its identifiers. The lead sends a·H(x), receives ab·H(x) and removes its own
 key a. It thus obtains the token of x, which it can look up, while the partner learns nothing about x.
+
+The lead refers to rows by token, so it can cache a partner's tokens, and a reference stays valid when the partner's file grows.
 """
 
 from __future__ import annotations

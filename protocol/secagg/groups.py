@@ -2,6 +2,8 @@
 
 A group is named by the leading bits of its members' ids, and the empty prefix covers all peers. A group splits in two as it grows, so a
 peer may hold aggregates of both a group and its subgroups. It must select among them so that no peer's rows are counted twice.
+
+Prefixes need no coordinator and are stable under churn.
 """
 
 from __future__ import annotations

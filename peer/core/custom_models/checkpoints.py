@@ -1,4 +1,8 @@
-"""Checkpoints, training history and early stopping for user-defined models."""
+"""Checkpoints, training history and early stopping for user-defined models.
+
+A checkpoint need not be written before every round. Keys and updates live only in memory, so a restart cannot reuse either, and a
+neighbour has the lost rounds.
+"""
 
 from __future__ import annotations
 

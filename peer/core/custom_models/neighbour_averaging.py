@@ -2,6 +2,9 @@
 
 `gossip` averages with one neighbour as soon as any has a new model, and with all of them in the last round. `robust` waits for a round's
 models and aggregates them robustly. A device that has fallen behind adopts the others' weights and applies its update on top of them.
+
+Models are downloaded rather than exchanged atomically. A prepared update would cost a durable copy of the model, and training does not
+need an exactly preserved mean.
 """
 
 from __future__ import annotations

@@ -6,6 +6,8 @@ contributions remain valid while training continues.
 
 When the average converges, each peer subtracts it. If it changes later, because a peer joins or data changes, each peer subtracts the
 difference (`WeightsPart.recentre`). Both happen in the exchange's transaction, so nothing is subtracted twice.
+
+As part of the statistics, this average would miscount weight exchanges that straddle a restart.
 """
 
 from __future__ import annotations

@@ -6,6 +6,10 @@ out of lockstep. After convergence the period doubles each round, up to a minute
 
 Partners are chosen uniformly at random, which all measured convergence properties assume. When all members know each other, a faster
 all-reduce schedule applies (`allreduce.py`).
+
+Reconnecting after an unclean disconnect restores the full rate, or a healed partition could stay idle for a minute. A clean CLOSE does
+not, because large networks close connections routinely. Unresponsive peers do not count towards convergence, since one of them could
+otherwise block a small network for ever.
 """
 
 from __future__ import annotations

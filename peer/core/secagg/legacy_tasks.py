@@ -1,4 +1,8 @@
-"""Differencing protection for tasks in the format of Chinwag 0.2.0 (SPEC 5.9.5), and the migration of their history (SPEC 10.5)."""
+"""Differencing protection for tasks in the format of Chinwag 0.2.0 (SPEC 5.9.5), and the migration of their history (SPEC 10.5).
+
+Old member lists are recovered by hashing subsets of the known members. That needs no message, so it also works while the others are
+offline or run 0.2.0.
+"""
 
 from __future__ import annotations
 

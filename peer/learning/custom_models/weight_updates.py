@@ -2,6 +2,8 @@
 
 An update holds one integer per value and one scale per tensor. With 16-bit words it takes half the memory of the model. All functions
 work in blocks, so their temporary arrays stay in the cache however large the model is.
+
+The training script quantizes its own update, which halves the transfer to the daemon.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Differentially private estimates of each column's range, mean and spread."""
+"""Differentially private estimates of each column's range, mean and spread.
+
+Scaling by the ranges alone is worse when they are loose. The noisy spreads shrink towards their average as the noise grows.
+"""
 
 from __future__ import annotations
 

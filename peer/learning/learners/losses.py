@@ -7,6 +7,8 @@
 
 The target's mean and standard deviation come from the pooled statistics. `OutputChange` describes how outputs and gradients must be
 converted when those statistics change.
+
+The hinge is squared because L-BFGS and control variates need a smooth loss.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 Adam (Kingma 2015) normalizes by gradient moments, so its displacement is not the gradient times a learning rate. It still uses a control
 variate, with the same gain as SGD. That gain depends on no device's moments, so the control variates still sum to zero. A gain derived
 from Adam's own rate would be fifty times as large and converges slowly.
+
+Exchanging Adam's second moments would double the traffic for little gain. SGD is the default because it is steadier with very few rows
+per peer.
 """
 
 from __future__ import annotations

@@ -3,6 +3,7 @@
 The models equal scikit-learn's Ridge and RidgeClassifier(alpha = alpha * rows) on the pooled, mean-imputed data. They minimize the mean
 squared error + alpha |w|² in the original units, with an unpenalized intercept. With alpha = 0 the result is the minimum-norm
 least-squares solution. The classifier fits one-vs-rest targets of 1 and -1 and predicts the class with the largest output.
+The penalty is per row, so its meaning does not change as devices join.
 
     ridge               sums (e+1,)  second ((e+1)(e+2)/2,)          moments of [z, y]
     ridge-classifier    counts (K,)  sums (K, e)  second (e(e+1)/2,)

@@ -1,4 +1,7 @@
-"""The local measurements from which clusters are found, validated and chosen, with or without secure aggregation."""
+"""The local measurements from which clusters are found, validated and chosen, with or without secure aggregation.
+
+Validation also measures the features, because groups with shifted features are often predicted almost as well together.
+"""
 
 from __future__ import annotations
 

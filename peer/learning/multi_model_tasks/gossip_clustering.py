@@ -7,6 +7,8 @@
 
 A device then contributes to the cluster whose proxy fits its rows best, as in IFCA (Ghosh et al. 2020). That choice stays in force while
 a later search runs. The proxy is ridge regression or LDA, whose statistics are additive, so a merged cluster needs no further round.
+
+A proxy is used because a gossip epoch is far slower than a secure sum.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Ward clustering of a histogram of devices, with a minimum cluster size.
 
 Every device must derive the same clusters, so this module uses only arithmetic that IEEE 754 fully specifies.
+
+Iterative reassignment would reveal the device that moves, and a cut at the mean would divide the middle one of three groups.
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@ indicator for each nullable column. The sums of z and z z' exactly determine the
 Shared units map a column's declared range to [-1, 1]; a column without a range is unscaled. This avoids the loss of precision in sums of
 squares when the mean is far from zero. Fixed-point encoding has limited headroom, so secure aggregation standardizes the
 columns without a range (`standardization.py`). The functions that convert units then need the statistics, which hold the moments.
+
+Indicators quadruple the state. Columns are nonetheless nullable by default in tasks with up to 32 columns, so that a sensor outage does
+not exclude a device.
 """
 
 from __future__ import annotations

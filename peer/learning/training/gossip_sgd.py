@@ -9,6 +9,8 @@ is tied to the initial rate: if it grows as the rate decays, peers with 2 and 20
 
 RATE and STEPS come from the learner, and the rate also depends on the layer. Choosing Adam changes only the local update. Rows are
 sampled in proportion to their weights, and results are deterministic given the seed.
+
+A layer's rate falls with its fan-in, because with a single rate the first layer barely moves.
 """
 
 from __future__ import annotations

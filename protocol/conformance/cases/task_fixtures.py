@@ -1,4 +1,7 @@
-"""Helpers that send the tested peer a case-specific task and have its owner accept it with given rows."""
+"""Helpers that send the tested peer a case-specific task and have its owner accept it with given rows.
+
+A shell command plays the owner. Most implementations already have a CLI, whereas each would have to build and secure a test interface.
+"""
 
 from __future__ import annotations
 
