@@ -163,7 +163,8 @@ def format_broker_status(out: CommandOutput, status: dict[str, Any]) -> str:
     if not status["is_connected"]:
         return f"{status['url']}  {out.bad('not reached')}: {status['trouble'] or 'still trying'}"
     members, links = plural(status["members"], "device"), plural(status["links"], "link")
-    return f"{status['url']}  {out.good('connected')}, {members} there, {links} through it"
+    trouble = f", but {status['trouble']}" if status["trouble"] else ""
+    return f"{status['url']}  {out.good('connected')}, {members} there, {links} through it{trouble}"
 
 
 def _prompt_credentials(broker: BrokerSettings) -> BrokerSettings:

@@ -43,6 +43,9 @@ FINAL_PUBACK_TIMEOUT_S: Final = 0.8
 MAX_UNREAD: Final = 128
 """Maximum messages from the selector thread that wait for the main loop, at most 24 MiB. Reading pauses at this limit."""
 
+FIRST_FAILURE_CODE: Final = 0x80
+"""The lowest reason code with which a broker refuses a subscription."""
+
 REFUSALS: Final = {
     "Not authorized": "it refuses this user and password",
     "Bad user name or password": "it refuses this user and password",
@@ -59,7 +62,7 @@ class MqttClient:
     def __init__(self, settings: BrokerSettings, will: Callable[[], tuple[str, bytes] | None] = lambda: None) -> None:
         self.settings = settings
         self.error: str | None = None
-        """A user-facing description of the connection failure. It is None while connected and before the first attempt ends."""
+        """A user-facing description of a failed connection or a refused subscription, or None if there has been neither since connecting."""
         self.is_connected = False
         self.on_message: Callable[[str, bytes], None] = lambda topic, message: None
         self.on_connect: Callable[[], None] = lambda: None
@@ -127,8 +130,18 @@ class MqttClient:
             self._ended.cancel()
 
     def subscribe(self, topics: Iterable[str]) -> None:
+        """Subscribe with QoS 1 without waiting. If the broker refuses a topic, `error` names it."""
         subscriptions = [(topic, 1) for topic in topics]
-        self._request(lambda session: session.subscribe(subscriptions))
+
+        async def send(session: MqttSession) -> None:
+            # aiomqtt returns a refusal as a reason code instead of raising an error.
+            codes = await session.subscribe(subscriptions)
+            for (topic, _), code in zip(subscriptions, codes, strict=False):
+                if getattr(code, "value", code) >= FIRST_FAILURE_CODE:
+                    self.error = f"it refuses the subscription to {topic}"
+                    raise aiomqtt.MqttError(self.error)
+
+        self._request(send)
 
     def unsubscribe(self, topics: Iterable[str]) -> None:
         names = list(topics)

@@ -151,7 +151,7 @@ class _TaskPublisher:
 
     def status(self) -> dict[str, Any]:
         target = {"broker": self._outlet.broker, "topic": self._outlet.topic, "is_asked": self._outlet.is_asked}
-        error = self._error if self._broker.is_connected else self._broker.error
+        error = self._broker.error or self._error
         if error is None and not self._is_confirmed and time.monotonic() > self._confirm_by:
             error = f"its messages do not come back from the broker; let this user read and write {self._topic('#')}"
         state = {"is_connected": self._broker.is_connected, "is_confirmed": self._is_confirmed, "trouble": error}

@@ -4,6 +4,8 @@ import asyncio
 from unittest.mock import AsyncMock
 
 import pytest
+from paho.mqtt.packettypes import PacketTypes
+from paho.mqtt.reasoncodes import ReasonCode
 
 from peer.core.events import PublishToBroker
 from peer.home.mqtt_settings import BadUrl, parse_broker_url
@@ -124,3 +126,16 @@ def test_url_password_is_decoded_and_never_shown():
         with pytest.raises(BadUrl) as error:
             parse_broker_url(url)
         assert "cret" not in error.value.why
+
+
+@pytest.mark.parametrize(("code", "is_granted"), [(1, True), (0x80, False)])
+def test_refused_subscription_is_not_acknowledged_and_names_its_topic(code, is_granted):
+    async def run_scenario():
+        client = MqttClient(parse_broker_url("mqtt://127.0.0.1"))
+        client._session = AsyncMock()
+        client._session.subscribe.return_value = [ReasonCode(PacketTypes.SUBACK, identifier=value) for value in (1, code)]
+        client.subscribe(["open", "closed"])
+        assert await client.flush() is is_granted
+        assert client.error == (None if is_granted else "it refuses the subscription to closed")
+
+    asyncio.run(run_scenario())

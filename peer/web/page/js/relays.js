@@ -23,7 +23,7 @@ export function renderRelays() {
 }
 
 function renderBroker({ url, is_connected: isConnected, trouble, members }) {
-	const details = isConnected ? `Connected. ${pluralize(members, "other device")} there.` : `Not connected: ${trouble ?? "still trying"}.`;
+	const details = isConnected ? `Connected. ${pluralize(members, "other device")} there.${trouble ? ` But ${trouble}.` : ""}` : `Not connected: ${trouble ?? "still trying"}.`;
 	const name = url.replace(/^\w+:\/\//, "");
 	return h(
 		"li",
