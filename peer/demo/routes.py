@@ -91,7 +91,7 @@ def create_demo_app(network: DemoNetwork, web: WebServer) -> ASGIApp:
         cookie = web.sessions.redeem_token((await read_json_body(request, Entry)).word)
         if cookie is None:
             raise RequestRefused(401, "This link has already been used or has expired.", "chinwag demo", Exit.REFUSED)
-        return JsonResponse({"name": "demo"}, headers={"Set-Cookie": cookie})
+        return JsonResponse({"name": "demo"}, headers=web.sessions.build_login_headers(cookie))
 
     async def get_status(request: Request) -> Mapping[str, Any]:
         """Return the status of all peers."""

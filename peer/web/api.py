@@ -141,7 +141,7 @@ class Api:
         return cookie
 
     def _build_login_response(self, cookie: str) -> Response:
-        return JsonResponse({"name": self._daemon.status()["name"]}, headers={"Set-Cookie": cookie})
+        return JsonResponse({"name": self._daemon.status()["name"]}, headers=self._sessions.build_login_headers(cookie))
 
     # Read-only endpoints
 

@@ -11,13 +11,13 @@ import hmac
 from typing import Any
 
 import msgspec
-from starlette.datastructures import Headers
+from starlette.datastructures import Headers, QueryParams
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ..api_client import API, ControlError, Exit
-from .browser_sessions import CSRF_HEADER, Sessions, is_same_origin
+from .browser_sessions import CSRF_HEADER, KEY_PARAMETER, Sessions, is_same_origin
 
 MAX_BODY_BYTES = 256 * 1024
 """Request body size limit. The largest valid body is a task with 1,024 columns, about 100 KiB of JSON."""
@@ -65,7 +65,7 @@ def build_error_response(error: ControlError) -> Response:
 
 
 class AuthMiddleware:
-    """ASGI middleware that checks the Host header and requires a bearer token or session cookie on API routes."""
+    """ASGI middleware that checks the Host header and requires a bearer token or a browser session on API routes."""
 
     def __init__(self, app: ASGIApp, token: str, sessions: Sessions) -> None:
         self._app = app
@@ -75,14 +75,15 @@ class AuthMiddleware:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             return
+        query_key = QueryParams(scope["query_string"]).get(KEY_PARAMETER, "")
         try:
-            self._check(Headers(scope=scope), scope["method"], scope["path"], is_remote=scope["scheme"] == "https")
+            self._check(Headers(scope=scope), scope["method"], scope["path"], query_key, is_remote=scope["scheme"] == "https")
         except RequestRefused as refusal:
             await build_error_response(refusal)(scope, receive, send)
         else:
             await self._app(scope, receive, send)
 
-    def _check(self, headers: Headers, method: str, path: str, *, is_remote: bool) -> None:
+    def _check(self, headers: Headers, method: str, path: str, query_key: str, *, is_remote: bool) -> None:
         host = headers.get("host", "")
         name, colon, port = host.rpartition(":")
         if not is_remote and (name if colon and port.isdigit() else host).lower() not in LOOPBACK_NAMES:
@@ -94,7 +95,7 @@ class AuthMiddleware:
         scheme, _, token = headers.get("authorization", "").partition(" ")
         if scheme.lower() == "bearer" and hmac.compare_digest(token.strip().encode(), self._token):
             return
-        if not self._sessions.is_authenticated(headers, method, is_remote=is_remote):
+        if not self._sessions.is_authenticated(headers, method, is_remote=is_remote, query_key=query_key):
             raise RequestRefused(
                 401,
                 "The token of this daemon is missing or wrong.",

@@ -1,8 +1,10 @@
 """Browser sessions for the web page.
 
 `chinwag open` creates a link with a single-use login token in its fragment, which browsers never transmit. The page exchanges the token
-for an HttpOnly, SameSite cookie. The cookie secret and the port are stored in the owner-only file `page.json`, so an open page survives
-a daemon restart.
+for an HttpOnly, SameSite cookie and a page key, and every request needs both. The cookie alone is not enough, because a browser sends it
+to every port of 127.0.0.1 (RFC 6265, section 8.5), including the servers of other accounts. The page keeps its key in `localStorage`,
+which is separate for each port. Both secrets and the port are stored in the owner-only file `page.json`, so an open page survives a
+daemon restart.
 
 Remote browsers log in with a password instead (see `remote_access.py`). Their cookie is derived from it and becomes invalid when it
 changes.
@@ -34,7 +36,16 @@ COOKIE_S: Final = 365 * 86_400
 """Lifetime of the cookie in seconds. Browsers cap it at 400 days."""
 
 CSRF_HEADER: Final = "x-chinwag"
-"""CSRF header required on state-changing requests. Another site could send it only after a CORS preflight, which is refused."""
+"""CSRF header required on state-changing requests. Another site could send it only after a CORS preflight, which is refused.
+
+The page sends its key as the value.
+"""
+
+KEY_HEADER: Final = "X-Chinwag-Key"
+"""Response header in which a login returns the page key."""
+
+KEY_PARAMETER: Final = "page_key"
+"""Query parameter for the page key where a browser cannot send a header: event streams, images and download links."""
 
 
 class Sessions:
@@ -45,7 +56,7 @@ class Sessions:
         self._password = password
         self._clock = clock
         self._login_tokens: dict[str, float] = {}
-        self._secret, self.port = _read(path)
+        self._secret, self._page_key, self.port = _read(path)
 
     def create_login_token(self) -> str:
         """Create a single-use token for a login link."""
@@ -70,19 +81,24 @@ class Sessions:
             return None
         return self._cookie(self._derive_remote_secret(self._password)) + "; Secure"
 
+    def build_login_headers(self, cookie: str) -> dict[str, str]:
+        """Return the response headers that give a browser its cookie and the page key."""
+        return {"Set-Cookie": cookie, KEY_HEADER: self._page_key}
+
     def save_port(self, port: int) -> None:
-        """Save the web server's port and cookie secret, so that browsers stay logged in after a restart. Write errors are ignored."""
-        if port != self.port or not self._path.exists():
-            self.port = port
+        """Save the web server's port and secrets, so that browsers stay logged in after a restart. Write errors are ignored."""
+        self.port = port
+        if _read(self._path) != (self._secret, self._page_key, port):
             try:
-                write_atomic(self._path, json.dumps({"cookie": self._secret, "port": port}).encode())
+                write_atomic(self._path, json.dumps({"cookie": self._secret, "key": self._page_key, "port": port}).encode())
             except OSError:
                 pass
 
-    def is_authenticated(self, headers: Headers, method: str, *, is_remote: bool = False) -> bool:
+    def is_authenticated(self, headers: Headers, method: str, *, is_remote: bool = False, query_key: str = "") -> bool:
         """Return True if a request has a valid session cookie and passes the same-origin and CSRF checks.
 
-        `is_remote` selects the password-derived cookie used by browsers on other devices.
+        `is_remote` selects the password-derived cookie used by browsers on other devices. A local request also needs the page key, in
+        the CSRF header or as `query_key`.
         """
         secret: str | None = self._secret
         if is_remote:
@@ -90,6 +106,9 @@ class Sessions:
         # Browsers also send the cookies of other programs on this host, which `http.cookies` may be too strict to parse.
         cookie = cookie_parser(headers.get("cookie", "")).get(self._name)
         if cookie is None or secret is None or not hmac.compare_digest(cookie.encode(), secret.encode()):
+            return False
+        page_key = query_key or headers.get(CSRF_HEADER, "")
+        if not is_remote and not hmac.compare_digest(page_key.encode(), self._page_key.encode()):
             return False
         return is_same_origin(headers) and (method in ("GET", "HEAD") or CSRF_HEADER in headers)
 
@@ -112,13 +131,18 @@ def is_same_origin(headers: Headers) -> bool:
     return origin in (None, f"http://{host}", f"https://{host}") and headers.get("sec-fetch-site", "same-origin") in ("same-origin", "none")
 
 
-def _read(path: Path) -> tuple[str, int]:
-    """Load the saved cookie secret and port, or return a new secret and port 0."""
+def _read(path: Path) -> tuple[str, str, int]:
+    """Load the saved cookie secret, page key and port. A missing or invalid secret is replaced with a new one, and a port with 0."""
     try:
         saved = json.loads(path.read_bytes())
         secret, port = saved["cookie"], saved["port"]
-        if isinstance(secret, str) and len(secret) >= 32 and secret.isascii() and isinstance(port, int) and 0 < port < 65536:
-            return secret, port
+        if _is_secret(secret) and isinstance(port, int) and 0 < port < 65536:
+            page_key = saved["key"] if _is_secret(saved.get("key")) else secrets.token_urlsafe(32)
+            return secret, page_key, port
     except (OSError, ValueError, KeyError, TypeError):
         pass
-    return secrets.token_urlsafe(32), 0
+    return secrets.token_urlsafe(32), secrets.token_urlsafe(32), 0
+
+
+def _is_secret(value: object) -> bool:
+    return isinstance(value, str) and len(value) >= 32 and value.isascii()

@@ -38,13 +38,14 @@ class Browser:
     """An HTTP client that stores the session cookie and sends the page's X-Chinwag header."""
 
     def __init__(self, link: str) -> None:
-        self.address, self.cookie = urlsplit(link), ""
+        self.address, self.cookie, self.key = urlsplit(link), "", "page"
 
     def ask(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
         connection = http.client.HTTPConnection(self.address.netloc, timeout=60)
-        connection.request(method, path, json.dumps(body), {"X-Chinwag": "page", "Cookie": self.cookie})
+        connection.request(method, path, json.dumps(body), {"X-Chinwag": self.key, "Cookie": self.cookie})
         answer = connection.getresponse()
         self.cookie = (answer.getheader("Set-Cookie") or self.cookie).partition(";")[0]
+        self.key = answer.getheader("X-Chinwag-Key") or self.key
         text = answer.read().decode()
         connection.close()
         return answer.status, json.loads(text) if text.startswith("{") else text

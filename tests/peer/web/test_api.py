@@ -458,6 +458,8 @@ def test_login_link_works_once_and_cookie_replaces_token(tmp_path: Path) -> None
         answer = page.getresponse()
         assert json.loads(answer.read()) == {"name": "pi"}
         cookie = answer.headers["Set-Cookie"].partition(";")[0]
+        assert send_raw(control, "/api/v1/status", own | {"Cookie": cookie})[0] == 401
+        own["X-Chinwag"] = answer.headers["X-Chinwag-Key"]
         page.close()
         assert send_raw(control, "/api/v1/session", own, "POST", json.dumps({"word": word}).encode())[0] == 401
         assert send_raw(control, "/api/v1/session", {"Host": own["Host"]}, "POST", b'{"word": "x"}')[0] == 401

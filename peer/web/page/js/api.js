@@ -1,15 +1,25 @@
 // Client for the daemon's REST API, with one function per endpoint. Error responses are thrown as Errors.
 
 const ROOT = "/api/v1";
+const KEY_ITEM = "chinwag-key";
+
+/** Return the page key, which the daemon requires besides the cookie. Unlike the cookie, it never reaches another port of this host. */
+const getKey = () => localStorage.getItem(KEY_ITEM) ?? "page";
+
+/** Send a request to the API. Another site would need a CORS preflight to send its header, and the daemon refuses those. */
+export const fetchRoute = (path, { headers, ...options }) => fetch(ROOT + path, { ...options, headers: { "X-Chinwag": getKey(), ...headers } });
+
+/** Return the URL of a route for an image, link or event stream, none of which can send a header. */
+export const buildUrl = (path) => `${ROOT}${path}?page_key=${getKey()}`;
 
 async function call(method, path, body) {
 	const isFile = body instanceof Blob;
-	const response = await fetch(ROOT + path, {
+	const response = await fetchRoute(path, {
 		method,
-		// CSRF protection: another site would need a CORS preflight to send this header, and the daemon refuses those.
-		headers: { "X-Chinwag": "page", ...(body && !isFile && { "Content-Type": "application/json" }) },
+		headers: body && !isFile ? { "Content-Type": "application/json" } : {},
 		body: isFile ? body : body && JSON.stringify(body),
 	});
+	if (response.headers.has("X-Chinwag-Key")) localStorage.setItem(KEY_ITEM, response.headers.get("X-Chinwag-Key"));
 	const payload = await response.json();
 	if (!response.ok) throw Object.assign(new Error(payload.error), { next: payload.next, status: response.status });
 	return payload;
@@ -125,7 +135,7 @@ const EVENT_TYPES = [
 
 /** Subscribe to the daemon's events. `onEvent` receives the type and fields, and `onOffline` whether the connection is down. */
 export function subscribe(onEvent, onOffline) {
-	const stream = new EventSource(`${ROOT}/events`);
+	const stream = new EventSource(buildUrl("/events"));
 	stream.onopen = () => onOffline(false);
 	stream.onerror = () => onOffline(true);
 	for (const kind of EVENT_TYPES) stream.addEventListener(kind, (event) => onEvent(kind, JSON.parse(event.data)));

@@ -1,6 +1,6 @@
 // Client for the endpoints that evaluate, select and download a task's model.
 
-import { get, post } from "./api.js";
+import { fetchRoute, get, post } from "./api.js";
 import { h } from "./dom.js";
 
 const REVOKE_URL_MS = 60_000; // A browser may still be reading the file after the click.
@@ -19,7 +19,7 @@ export const downloadPredictions = (route, file) =>
 
 /** Save a response as a file and return the daemon's description of it, with the `file` name added. */
 async function download(path, body, formatName) {
-	const response = await fetch(`/api/v1${path}`, { method: body ? "POST" : "GET", headers: { "X-Chinwag": "page" }, body });
+	const response = await fetchRoute(path, { method: body ? "POST" : "GET", body });
 	if (!response.ok) {
 		const { error, next } = await response.json();
 		throw Object.assign(new Error(error), { next });

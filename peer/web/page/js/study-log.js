@@ -1,7 +1,7 @@
 // The log of a study's questions, with their tables, plots and downloads.
 
 import { actionButton } from "./action-button.js";
-import { get, post } from "./api.js";
+import { buildUrl, get, post } from "./api.js";
 import { renderSection } from "./controls.js";
 import { h } from "./dom.js";
 import { formatTime } from "./format.js";
@@ -15,11 +15,11 @@ export function renderTable([header, ...rows], label) {
 
 /** Render an answer. A dry run has no `url`, and therefore no plot or downloads. */
 export function renderAnswer({ number, text, display }, url) {
-	const link = (name, suffix, label) => h("a", { href: `${url}/${name}`, download: `question-${number}.${suffix}` }, label);
+	const link = (name, suffix, label) => h("a", { href: buildUrl(`${url}/${name}`), download: `question-${number}.${suffix}` }, label);
 	return h(
 		"div",
 		{ class: "stack" },
-		display.has_plot && h("img", { src: `${url}/plot`, alt: `Plot of ${text}. The table below holds its values.` }),
+		display.has_plot && h("img", { src: buildUrl(`${url}/plot`), alt: `Plot of ${text}. The table below holds its values.` }),
 		renderTable(display.table, text),
 		display.statistics && h("p", {}, h("strong", {}, display.statistics)),
 		h("p", { class: "soft small" }, display.footnotes.join(" ")),
@@ -68,7 +68,7 @@ function renderEntry(question, path, { isOpen, isHeld, mayCancel }) {
 	const ontoggle = async ({ target }) => {
 		if (!target.open || question.state !== "answered" || body.querySelector("table")) return;
 		const full = await get(path).catch((error) => ({ error: error.message }));
-		body.replaceChildren(full.error ? h("p", { class: "trouble" }, full.error) : renderAnswer(full, `/api/v1${path}`));
+		body.replaceChildren(full.error ? h("p", { class: "trouble" }, full.error) : renderAnswer(full, path));
 	};
 	const facts = h("p", { class: "soft small" }, [formatTime(question.at), question.devices.join(", ")].filter(Boolean).join(" · "));
 	const title = `${question.number}. ${question.text}${question.state === "answered" ? "" : ` (${question.state})`}`;
