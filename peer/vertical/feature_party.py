@@ -15,8 +15,9 @@ from msgspec import Struct
 from protocol.vertical import MAX_FEATURES, VerticalRequest
 from protocol.wire import WireError
 
-from ..core.vertical.stored_state import VerticalTask, scores_reveal_values
+from ..core.vertical.stored_state import VerticalTask
 from ..core.vertical.task_builder import check_width
+from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.io.file_validation import source_version
 from . import privacy_checks, psi
 from .bfv import Multiplier, compute_scale
@@ -56,6 +57,8 @@ class Partner(Party):
         """The identifier behind each token."""
         self._tokens: bytes | None = None
         self._multiplier: Multiplier | None = None
+        self._determined_columns: dict[int, list[str]] = {}
+        """The columns whose values the scores of each batch reveal, as far as they have been measured."""
         self._spool = self.files.path / "spool"
 
     def answer(self, request: VerticalRequest, payload: bytes) -> Steps[bytes]:
@@ -90,6 +93,7 @@ class Partner(Party):
                 self._pin_weights(batch, payload)
             case "evaluate":
                 self._check_prediction_grant()
+                self._check_determined_columns(batch)
                 model = self.files.read(f"weights-{batch}", PartialModel)
                 return _encode_scores(model, privacy_checks.quantize_scores(self.read_holdout(batch) @ model.weights, model.grid).tobytes())
             case "score":
@@ -170,13 +174,18 @@ class Partner(Party):
         matrix = self.release_matrix(batch)
         weights = decode_matrix(payload, "<f8", matrix.shape[1], self.card.outputs)
         if (name := f"weights-{batch}") not in self.files:
-            snapshots = map(self.read_snapshot, range(batch + 1))
-            scores = np.vstack([snapshot.train @ weights / compute_scale(len(snapshot.train)) for snapshot in snapshots])
+            scores = self._read_training_rows(batch) @ weights
             self.files.write(name, PartialModel(weights, privacy_checks.fit_score_grid(scores)))
         elif not np.allclose(self.files.read(name, PartialModel).weights, weights):
             raise WireError("the batch already has other weights")
         self._multiplier = None
         self.report_batches(batch + 1)
+        self.report["determined_columns"] = self._find_determined_columns(batch)
+
+    def _read_training_rows(self, batch: int) -> Floats:
+        """Return this party's features for the training rows of batches 0 to `batch`."""
+        snapshots = map(self.read_snapshot, range(batch + 1))
+        return np.vstack([snapshot.train / compute_scale(len(snapshot.train)) for snapshot in snapshots])
 
     # Prediction
 
@@ -186,9 +195,26 @@ class Partner(Party):
     def _check_prediction_grant(self) -> None:
         if self.task.terms.predictions == "never":
             raise StepError("no-predictions")
-        if scores_reveal_values(self._count_columns(), self.card.outputs) and not self.task.terms.disclose_values:
+        if self.task.has_too_few_columns(self._count_columns()) and not self.task.terms.disclose_values:
             message = "Predictions are withheld: so few columns are in use that scores would reveal their approximate values."
             raise StepError("no-predictions", message, f"chinwag task accept {quote(self.card.name)} --disclose-values")
+
+    def _check_determined_columns(self, batch: int) -> None:
+        """Raise StepError if the scores of a batch's model reveal a column's values, unless the owner has allowed that."""
+        determined = self._find_determined_columns(batch)
+        self.report["determined_columns"] = determined
+        if determined and not self.task.terms.disclose_values:
+            message = f"Predictions are withheld: for many rows, the score would reveal the value of {', '.join(determined)}."
+            raise StepError("no-predictions", message, f"chinwag task accept {quote(self.card.name)} --disclose-values")
+
+    def _find_determined_columns(self, batch: int) -> list[str]:
+        if batch not in self._determined_columns:
+            model = self.files.read(f"weights-{batch}", PartialModel)
+            rows = self._read_training_rows(batch)
+            levels = privacy_checks.quantize_scores(rows @ model.weights, model.grid)
+            columns = [feature.column for feature in self.read_encoding().features]
+            self._determined_columns[batch] = privacy_checks.find_determined_columns(rows, columns, levels)
+        return self._determined_columns[batch]
 
     def _score(self, batch: int, identifiers: list[str]) -> bytes:
         """Return this party's quantized contribution to the predictions for the identified rows, as far as its owner's consent allows.
@@ -196,6 +222,7 @@ class Partner(Party):
         A row that was scored before gets the stored answer, which reveals nothing new and does not count toward the daily quota.
         """
         self._check_prediction_grant()
+        self._check_determined_columns(batch)
         model, today = self.files.read(f"weights-{batch}", PartialModel), int(self.now // DAY_S)
         answers = self.files.read("answers", Answers) if "answers" in self.files else {}
         new = [identifier for identifier in identifiers if f"{batch}:{identifier}" not in answers]

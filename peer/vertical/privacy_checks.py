@@ -5,12 +5,14 @@ They assume that all parties follow the protocol, and give no formal guarantee. 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from hashlib import sha256
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
 
+from ..core.vertical.stored_state import SCORE_BITS
 from ..learning.stats.sufficient_statistics import Floats
 from .protocol_generators import StepError
 
@@ -32,9 +34,15 @@ MAX_REPLACED_FRACTION: Final = 0.05
 SAMPLE_ROWS: Final = 2048
 """The support within this many rows is a cheap lower bound that settles most checks."""
 
-SCORE_LEVELS: Final = 32
+SCORE_LEVELS: Final[int] = 2**SCORE_BITS
 SCORE_DEVIATIONS: Final = 4.0
 """A partial score is rounded to 5 bits over this many standard deviations on either side of its mean."""
+
+MAX_DETERMINED_FRACTION: Final = 0.2
+"""Fraction of rows for which a score may determine a column. The extreme scores of any useful model determine a few."""
+
+MAX_MEASURED_ROWS: Final = 20_000
+"""Number of rows on which that fraction is measured. It leaves about 200 rows for a value that 1 % of the rows have."""
 
 
 def compute_min_support(other_width: int) -> int:
@@ -115,3 +123,48 @@ def quantize_scores(scores: Floats, grid: Floats) -> NDArray[np.uint8]:
     """Quantize model scores to the uint8 index of the nearest level on `grid`, which holds the lowest level and the step size."""
     levels = np.rint((scores - grid[0]) / np.where(grid[1] > 0, grid[1], np.inf))
     return np.asarray(np.clip(levels, 0, SCORE_LEVELS - 1), np.uint8)
+
+
+def find_determined_columns(matrix: Floats, columns: Sequence[str], levels: NDArray[np.uint8]) -> list[str]:
+    """Return the columns whose values can often be read from a row's quantized score by a party that knows the weights.
+
+    Parameters
+    ----------
+    matrix : ndarray of shape (n_rows, n_features)
+        The encoded training rows.
+    columns : sequence of str
+        The table column of each feature.
+    levels : ndarray of shape (n_rows, n_outputs)
+        The quantized score of each row.
+    """
+    stride = 1 + len(matrix) // MAX_MEASURED_ROWS
+    scores = _number_distinct_rows(levels[::stride])
+    determined = []
+    for column in dict.fromkeys(columns):
+        features = [index for index, name in enumerate(columns) if name == column]
+        values = _number_distinct_rows(matrix[::stride, features])
+        if measure_determination(values, scores) > MAX_DETERMINED_FRACTION:
+            determined.append(column)
+    return determined
+
+
+def measure_determination(values: NDArray[np.intp], scores: NDArray[np.intp]) -> float:
+    """Return the fraction of rows whose score occurs only with their own value, beyond what chance would give.
+
+    Both arguments hold one non-negative code per row. Rows with the most frequent value are not counted, because guessing that value
+    needs no score. The correction for chance keeps a score that only a few rows share from counting as a disclosure.
+    """
+    value_counts = np.bincount(values)
+    is_counted = values != value_counts.argmax()
+    if not is_counted.any():
+        return 0.0
+    pairs = _number_distinct_rows(np.column_stack([values, scores]))
+    rows_with_score = np.bincount(scores)[scores]
+    is_determined = np.bincount(pairs)[pairs] == rows_with_score
+    chance = (value_counts[values] / len(values)) ** (rows_with_score - 1)
+    return float((is_determined - chance)[is_counted].mean())
+
+
+def _number_distinct_rows(matrix: NDArray[Any]) -> NDArray[np.intp]:
+    """Return one code per row, such that equal rows have equal codes."""
+    return np.unique(matrix, axis=0, return_inverse=True)[1].reshape(-1)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import cached_property
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct, field
 
@@ -12,6 +12,9 @@ from protocol.vertical import VerticalCard
 from protocol.wire import decode
 
 from ..events import TaskId
+
+SCORE_BITS: Final = 5
+"""The precision of a partner's score for one row and model output."""
 
 
 class TableSettings(Struct, frozen=True):
@@ -95,7 +98,19 @@ class VerticalTask(Struct, dict=True):
         """The parties that this device talks to: all others if it coordinates the vertical task, and otherwise only the coordinator."""
         return self.peers[1:] if self.is_lead else self.peers[:1]
 
+    def has_too_few_columns(self, columns: int) -> bool:
+        """Return True if scores computed from `columns` of this device's columns can be expected to reveal their values."""
+        has_numbers = "number" in self.table.columns.values()
+        has_wide_categories = self.card.parties[self.position].width > len(self.table.columns)
+        return scores_reveal_values(columns, self.card.outputs, has_many_values=has_numbers or has_wide_categories)
 
-def scores_reveal_values(columns: int, outputs: int) -> bool:
-    """Return True if a party has so few columns per model output that its partial predictions would approximate its raw values."""
-    return columns <= 2 * outputs
+
+def scores_reveal_values(columns: int, outputs: int, *, has_many_values: bool = False) -> bool:
+    """Return True if a party has so few columns per model output that its scores can be expected to reveal their values.
+
+    A score approximates up to two columns of any kind, and its bits can encode as many yes/no columns exactly. `has_many_values` says
+    that some columns may have more than two values. This rule needs no weights, so the owner can be asked before training.
+    `peer/vertical/privacy_checks.py` measures the actual scores afterwards.
+    """
+    columns_per_output = 2 if has_many_values else SCORE_BITS
+    return columns <= columns_per_output * outputs

@@ -11,7 +11,7 @@ from typing import Any, Final
 from protocol.vertical import MAX_EVALUATION_ROWS, VerticalCard, count_blocks
 
 from ...consent.short_forms import build_scores_form, build_vertical_form
-from .stored_state import VerticalTask, scores_reveal_values
+from .stored_state import VerticalTask
 
 WARNING: Final = (
     "This protects only against participants who follow the protocol: one who runs modified software can extract individual records. "
@@ -64,7 +64,16 @@ def list_disclosures(task: VerticalTask, lead: str) -> list[str]:
         f"{lead} learns cross-tabulations of your columns with each other and with all other columns, and may add new rows later.",
         f"If you allow predictions, {lead} receives a rounded score for each row that it asks about. To test the model, it also receives "
         f"scores for up to {MAX_EVALUATION_ROWS:,} held-out rows per batch, without asking and outside the quota.",
+        "Scores are withheld if they would reveal the values of a column, unless you allow that too.",
     ]
+
+
+def _reveals_values(task: VerticalTask) -> bool:
+    """Return True if this device's scores need the owner's permission to disclose values."""
+    if task.is_lead:
+        return False
+    columns = task.report.get("columns", len(task.table.columns))
+    return task.has_too_few_columns(columns) or bool(task.report.get("determined_columns"))
 
 
 def describe_task(
@@ -111,7 +120,7 @@ def describe_task(
         "reuse_warning": REUSE_WARNING,
         "disclose_values": task.terms.disclose_values,
         "predictions": task.terms.predictions,
-        "reveals_values": not task.is_lead and scores_reveal_values(task.report.get("columns", len(task.table.columns)), card.outputs),
+        "reveals_values": _reveals_values(task),
         "state": state,
         "stage": progress[0] if progress else None,
         "progress": progress[1] if progress else None,

@@ -38,7 +38,7 @@ class VerticalReport(ResponseModel, frozen=True):
     """This device's row counts and test scores for a vertical federated learning task.
 
     Only the device that created the task, which holds any labels, has scores. `dropped` names the features that were excluded because
-    their rare values could identify individual rows.
+    their rare values could identify individual rows. `determined_columns` names the columns whose values the scores would reveal.
     """
 
     batches: int | UnsetType = UNSET
@@ -48,6 +48,7 @@ class VerticalReport(ResponseModel, frozen=True):
     replaced_rows: int | UnsetType = UNSET
     answered_rows: int | UnsetType = UNSET
     columns: int | UnsetType = UNSET
+    determined_columns: list[str] | UnsetType = UNSET
     dropped: list[str] | UnsetType = UNSET
     metric: str | UnsetType | None = UNSET
     alone: float | UnsetType | None = UNSET

@@ -76,3 +76,29 @@ def test_exact_score_identifies_every_record_unless_quantized():
     levels = privacy_checks.quantize_scores(scores, grid := privacy_checks.fit_score_grid(scores))
     assert len(np.unique(levels)) <= 32
     assert np.abs(grid[0] + grid[1] * levels - scores).max() <= scores.std() / 8
+
+
+def find_determined(rows, weights):
+    scores = rows @ weights
+    levels = privacy_checks.quantize_scores(scores, privacy_checks.fit_score_grid(scores))
+    return privacy_checks.find_determined_columns(rows, [f"x{index}" for index in range(rows.shape[1])], levels)
+
+
+@pytest.mark.parametrize("width", [3, 4, 5])
+def test_score_of_a_few_yes_no_columns_determines_them(width):
+    random = np.random.default_rng(width)
+    rows = (random.random((2000, width)) < 0.3).astype(float)
+    assert all(find_determined(rows, random.normal(size=(width, 1))) for _ in range(20))
+
+
+def test_dominant_yes_no_column_is_found_among_many_numbers():
+    random = np.random.default_rng(0)
+    rows = np.column_stack([random.random(2000) < 0.05, random.random((2000, 10))])
+    assert find_determined(rows, np.array([[5.0]] + [[1.0]] * 10)) == ["x0"]
+
+
+@pytest.mark.parametrize("outputs", [1, 3])
+def test_ordinary_mixed_table_determines_nothing(outputs):
+    random = np.random.default_rng(0)
+    rows = np.column_stack([random.random((1000, 3)) < [0.02, 0.3, 0.5], random.normal(size=(1000, 6))])
+    assert find_determined(rows, random.uniform(0.5, 1.0, (9, outputs)) * random.choice([-1, 1], (9, outputs))) == []

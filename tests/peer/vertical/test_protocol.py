@@ -250,6 +250,23 @@ def test_scores_reveal_a_single_column_only_with_both_grants(split_table, terms)
     assert len(set(outputs)) <= 32
 
 
+@pytest.mark.parametrize("answers", [("no", "yes"), (0, 1)])
+def test_scores_that_determine_yes_no_columns_need_the_grant_to_disclose_values(split_table, answers):
+    table = split_table(widths=(1, 3), classes=0)
+    flags = (table.X[:, 1:] > 16).astype(int)
+    table.y = table.X[:, 0] + flags @ [4.0, 9.0, 17.0]
+    table.tables = [table.write(0), table.write(1, **{f"x{k + 1}": np.array(answers)[flags[:, k]] for k in range(3)})]
+    table.train(VerticalTerms("1000/day"))
+    partner = table.simulation.partners[0]
+    assert not table.predict().arrays["is_joint"].any()
+    assert "scores of single rows" not in {line.part for line in partner.disk.sent}
+    assert partner.status["report"]["determined_columns"] == ["x1", "x2", "x3"]
+    assert partner.status["reveals_values"]
+    assert partner.status["next"].endswith("--disclose-values")
+    table.simulation.train(OPEN)
+    assert table.predict().arrays["is_joint"].all()
+
+
 def test_gate_withholds_scores_even_if_the_worker_computes_them(split_table, monkeypatch):
     table = split_table()
     table.train(VerticalTerms())
