@@ -19,6 +19,7 @@ import msgspec
 
 from protocol.identity import PeerId, format_short_id
 
+from ..consent.disclosure_kinds import ROW_SCORES, describe_part
 from .audit_log import open_snapshot
 
 DEFAULT_REPORT_DAYS: Final = 31
@@ -41,7 +42,7 @@ class DailyTotal:
     """The number of messages and bytes sent to one peer for one task on one day.
 
     `who` is the peer's name and `name` is the task's. `own` counts messages with local statistics not yet averaged with any other
-    peer's.
+    peer's. `parts` lists the kinds of disclosure. It is empty for days whose entries were pruned, because summaries do not record them.
     """
 
     who: str
@@ -49,6 +50,7 @@ class DailyTotal:
     exchanges: int = 0
     bytes: int = 0
     own: int = 0
+    parts: tuple[str, ...] = ()
 
 
 class _Sum(msgspec.Struct):
@@ -69,6 +71,7 @@ class _Line(msgspec.Struct):
     at: float
     task: str = ""
     name: str = ""
+    part: str = ""
     to: str | None = None
     who: str = ""
     bytes: int = 0
@@ -129,6 +132,8 @@ class DailyAuditTotals:
         amount.exchanges += times
         amount.bytes += entry.bytes
         amount.own += own
+        if isinstance(entry, _Line) and entry.part not in amount.parts:
+            amount.parts += (entry.part,)
 
 
 def local_day_bounds(at: float) -> tuple[int, int]:
@@ -161,6 +166,8 @@ def format_daily_totals(totals: Mapping[DailyKey, DailyTotal], names: Mapping[st
             "exchanges": amount.exchanges,
             "bytes": amount.bytes,
             "own_sums": amount.own,
+            "contents": [describe_part(part) for part in amount.parts],
+            "has_row_scores": ROW_SCORES in amount.parts,
         }
         for key, amount in totals.items()
     ]

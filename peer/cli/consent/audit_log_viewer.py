@@ -7,27 +7,11 @@ from typing import Any, Final
 
 import click
 
+from ...consent.disclosure_kinds import describe_part
 from ...formatting import format_bytes
 from ..output import CommandOutput, format_time, get_output, plural, truncate_text
 from ..root_command import Command
 from .grants import describe_terms
-
-PART_DESCRIPTIONS = {
-    "statistics": "sums over its rows",
-    "weights": "weights trained on its rows",
-    "update": "its script's weights, example count and metrics",
-    "total": "a total of several devices' updates",
-    "checkpoint": "the shared weights of a custom model",
-    "drift": "gradient corrections from its rows",
-    "centres": "cluster centres of its rows",
-    "evaluation": "evaluation statistics",
-    "offer": "whether its rows are new or have changed",
-    "account": "which tasks and aggregates use the same rows",
-    "card": "the task's card: names of columns and classes",
-    "prediction": "a prediction, readable at the broker",
-    "model": "model scores, readable at the broker",
-}
-"""User-facing description of each kind of disclosure in the audit log."""
 
 GRANT_ID_DIGITS: Final = 8
 """Number of hexadecimal digits of a grant id to display."""
@@ -40,7 +24,7 @@ def sent(last: int, days: bool) -> None:
     """Show everything derived from this device's rows that it has shared, by task and recipient, with the newest last. With --last, each
     entry names the grant that authorized it, and the grants are listed below.
 
-    The rows themselves are never sent. The log is a hash chain; `chinwag audit verify` checks it for tampering.
+    The log is a hash chain; `chinwag audit verify` checks it for tampering.
     """
     from ...home.audit_log import read_audit_log
 
@@ -53,6 +37,7 @@ def sent(last: int, days: bool) -> None:
         out.print_result(log, "Nothing derived from this device's rows has been sent.")
         return
     lines = _format_totals(out, _label_recipients(log["sums"], log["sums"]))
+    lines += _format_contents(out, _read_daily_totals(out))
     if log["lines"]:
         lines += [
             "",
@@ -76,9 +61,7 @@ def _label_recipients(entries: list[dict[str, Any]], totals: list[dict[str, Any]
 
 def _print_daily_totals(out: CommandOutput) -> None:
     """Print how much data this device sent per day, task and recipient in its most recent month of activity."""
-    from ...home.daily_audit_totals import DEFAULT_REPORT_DAYS, DailyAuditTotals, format_daily_totals
-
-    totals = format_daily_totals(DailyAuditTotals(out.home).read(DEFAULT_REPORT_DAYS), {})
+    totals = _read_daily_totals(out)
     if not totals:
         out.print_result({"days": []}, "Nothing derived from this device's rows has been sent.")
         return
@@ -89,7 +72,27 @@ def _print_daily_totals(out: CommandOutput) -> None:
         rows.append(
             [day, entry["task"], truncate_text(entry["peer"], 24), f"{entry['exchanges']:,}", format_bytes(entry["bytes"]), unmixed]
         )
-    out.print_result({"days": totals}, *out.table(rows))
+    out.print_result({"days": totals}, *out.table(rows), *_format_contents(out, totals))
+
+
+def _read_daily_totals(out: CommandOutput) -> list[dict[str, Any]]:
+    from ...home.daily_audit_totals import DEFAULT_REPORT_DAYS, DailyAuditTotals, format_daily_totals
+
+    return format_daily_totals(DailyAuditTotals(out.home).read(DEFAULT_REPORT_DAYS), {})
+
+
+def _format_contents(out: CommandOutput, daily_totals: list[dict[str, Any]]) -> list[str]:
+    """Say what was sent for each task, as far as the log still has its entries, and who received scores of single rows."""
+    contents: dict[str, list[str]] = {}
+    for entry in daily_totals:
+        contents.setdefault(entry["task"], []).extend(entry["contents"])
+    lines = [f"  {task}: {'; '.join(dict.fromkeys(kinds))}" for task, kinds in contents.items() if kinds]
+    if lines:
+        lines.insert(0, "The latest entries hold:")
+    recipients = dict.fromkeys(entry["peer"] for entry in daily_totals if entry["has_row_scores"])
+    if recipients:
+        lines.append(out.strong(f"Scores for single rows were sent to {', '.join(recipients)}."))
+    return lines
 
 
 def _format_totals(out: CommandOutput, totals: list[dict[str, Any]]) -> list[str]:
@@ -107,12 +110,12 @@ def _format_totals(out: CommandOutput, totals: list[dict[str, Any]]) -> list[str
             ]
         )
     devices = len({entry["to"] for entry in totals if entry["to"]})
-    summary = f"In all {format_bytes(sum(entry['bytes'] for entry in totals))} to {plural(devices, 'device')}; no raw rows were sent."
+    summary = f"In all {format_bytes(sum(entry['bytes'] for entry in totals))} to {plural(devices, 'device')}."
     return [*out.table(rows), summary]
 
 
 def _format_entry(line: dict[str, Any]) -> list[str]:
-    description = "a result combined from several devices" if line.get("is_result") else PART_DESCRIPTIONS.get(line["part"], line["part"])
+    description = "a result combined from several devices" if line.get("is_result") else describe_part(line["part"])
     grant = line.get("grant", "")[:GRANT_ID_DIGITS]
     return [
         format_time(line["at"]),

@@ -16,6 +16,7 @@ import msgspec
 from protocol.vertical import ALIGNMENT_STEPS, PRODUCT_STEPS, SCORE_STEPS, VerticalReply, VerticalRequest
 from protocol.wire import WireError
 
+from ...consent.disclosure_kinds import ROW_SCORES
 from ...consent.grants import Grant
 from ..egress import Consent
 from ..events import Action, Notify, Persist, Seconds, Train, Trained
@@ -38,7 +39,7 @@ MAX_REQUESTS: Final = 16
 AUDIT_PARTS: Final = {
     **dict.fromkeys(ALIGNMENT_STEPS, "blinded identifiers"),
     **dict.fromkeys(PRODUCT_STEPS, "encrypted products"),
-    **dict.fromkeys(SCORE_STEPS, "scores of single rows"),
+    **dict.fromkeys(SCORE_STEPS, ROW_SCORES),
     "summary": "statistics",
     "weights": "weights",
 }

@@ -80,7 +80,7 @@ class DayTold(ResponseModel, frozen=True):
     """The amount of data sent to one peer for one task on the local calendar day that starts at the Unix time `day`.
 
     `peer` is the recipient's name, or "everybody" with a null `id`. `own_sums` counts transfers of this device's statistics before they
-    were averaged with any others.
+    were averaged with any others. `contents` describes what was sent, for as long as the log keeps single entries.
     """
 
     day: int
@@ -90,6 +90,8 @@ class DayTold(ResponseModel, frozen=True):
     exchanges: int
     bytes: int
     own_sums: int
+    contents: list[str]
+    has_row_scores: bool
 
 
 class DaysTold(ResponseModel, frozen=True):

@@ -38,7 +38,8 @@ export function renderAuditLog() {
 		h(
 			"div",
 			{},
-			h("p", { class: "big" }, `${formatBytes(sum(all, "bytes"))} in ${pluralize(days.length, "day")}. No rows were sent.`),
+			h("p", { class: "big" }, `${formatBytes(sum(all, "bytes"))} in ${pluralize(days.length, "day")}.`),
+			renderRowScores(all),
 			withTableToggle(
 				"What left this device",
 				renderChart(sent),
@@ -58,9 +59,9 @@ export function renderAuditLog() {
 				"p",
 				{ class: "key" },
 				h("i", { class: "dot" }),
-				"mixed with others’ ",
+				"masked, encrypted or mixed with others’ ",
 				h("i", { class: "dot own" }),
-				"some were your own sums, unmixed",
+				"some were your own sums or scores of single rows",
 			),
 			log(days.slice(0, 3)),
 			days.length > 3 &&
@@ -74,6 +75,13 @@ export function renderAuditLog() {
 				),
 		),
 	);
+}
+
+/** Name the devices that received scores of single rows, or return null if there are none. */
+export function renderRowScores(entries) {
+	const recipients = [...new Set(entries.filter((x) => x.has_row_scores).map((x) => x.peer))];
+	if (!recipients.length) return null;
+	return h("p", {}, h("mark", {}, `Scores for single rows were sent to ${formatList(recipients)}.`));
 }
 
 const listDays = (sent) => [...new Set(sent.map((x) => x.day))].sort((a, b) => b - a);
@@ -100,7 +108,7 @@ function renderChart(sent) {
 			h("span", {}, name),
 			cells.map((entries) =>
 				h("i", {
-					class: !entries.length ? "none" : sum(entries, "own_sums") ? "own" : "",
+					class: !entries.length ? "none" : entries.some((x) => x.own_sums || x.has_row_scores) ? "own" : "",
 					title: entries.length ? `${formatDay(entries[0].day)}, ${name}: ${formatBytes(sum(entries, "bytes"))}` : null,
 					style: { "--size": Math.sqrt(sum(entries, "bytes") / max) },
 				}),
@@ -112,6 +120,12 @@ function renderChart(sent) {
 			return h("small", {}, ago % 7 ? "" : ago ? formatShortDate(new Date().setHours(12) / 1000 - ago * 86400) : "today");
 		}),
 	);
+}
+
+/** List what the entries held. The log keeps this for a month. */
+function describeContents(start, entries) {
+	const contents = [...new Set(entries.flatMap((x) => x.contents))];
+	return contents.length > 0 && h("span", { class: "soft" }, `${start}: ${contents.join("; ")}. `);
 }
 
 function renderDay(sent, d) {
@@ -133,9 +147,13 @@ function renderDay(sent, d) {
 					"p",
 					{},
 					`${formatTitle(task)}: `,
-					taskEntries.length > to.length && "the question, added categories, an approval or whether rows changed, to everybody. ",
 					names.map((name, k) => [k ? ", " : "", h("b", {}, formatBytes(sum(of(name), "bytes"))), ` to ${name}`]),
 					to.length > 0 && ". ",
+					describeContents("These held", to),
+					describeContents(
+						"Every member received",
+						taskEntries.filter((x) => !x.id),
+					),
 					own.length > 0 && h("mark", {}, `${formatList(own)} saw your own sums, unmixed.`),
 				);
 			}),

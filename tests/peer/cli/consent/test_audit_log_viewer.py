@@ -43,9 +43,20 @@ def test_sent_shows_recipient_task_and_size(chinwag: Run) -> None:
     assert ran.code == 0
     rows = [" ".join(line.split()[:5]) for line in ran.out.splitlines()]
     assert rows[:3] == ["task to times size first", "pumps everybody 1 400 B", "pumps nas 2 2.4 kB"]
-    assert "In all 2.8 kB to 1 device; no raw rows were sent." in ran.out
+    assert "In all 2.8 kB to 1 device." in ran.out
+    assert "pumps: the task's card: names of columns and classes; sums over its rows" in ran.out
+    assert "single rows" not in ran.out
     assert "1.2 kB   sums over its rows" in ran.out
     assert "1.2 kB   a result combined from several devices" in ran.out
+
+
+@pytest.mark.parametrize("options", [(), ("--days",)])
+def test_sent_says_who_received_scores_of_single_rows(chinwag: Run, home: Path, options: tuple[str, ...]) -> None:
+    with contextlib.closing(Store(home)) as store:
+        store.commit((AuditEntry(1_800_000_001.0, TASK, "churn", "scores of single rows", NAS, "nas", 1_200, b"d" * 32),))
+    out = chinwag("sent", *options).out
+    assert "Scores for single rows were sent to nas." in out
+    assert "no raw rows" not in out
 
 
 def test_entries_show_their_grant(chinwag: Run, home: Path) -> None:
