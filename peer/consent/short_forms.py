@@ -104,6 +104,8 @@ def _describe_task_traffic(task: Task) -> str:
             f"Masked sums over your rows, with random noise (differential privacy, epsilon {task.epsilon:g}). "
             "Participants see only the model and noisy totals."
         )
+    if not task.has_private_sums and task.stores_statistics:
+        return "Unmasked sums over your rows. Every member can see your own sums, which stay in the model while this device is off."
     if not task.has_private_sums:
         weights = ", and weights trained on them" if KINDS[task.model].is_trained else ""
         return f"Unmasked sums over your rows{weights}. Participants see the model and can see your own sums."

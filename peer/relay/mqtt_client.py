@@ -13,7 +13,7 @@ import secrets
 import ssl
 import sys
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from functools import cache
 from typing import Any, Final, TypeVar
@@ -62,7 +62,7 @@ class MqttClient:
     def __init__(self, settings: BrokerSettings, will: Callable[[], tuple[str, bytes] | None] = lambda: None) -> None:
         self.settings = settings
         self.error: str | None = None
-        """A user-facing description of a failed connection or a refused subscription, or None if there has been neither since connecting."""
+        """A user-facing description of a failed connection or a refused subscription. A new connection resets it to None."""
         self.is_connected = False
         self.on_message: Callable[[str, bytes], None] = lambda topic, message: None
         self.on_connect: Callable[[], None] = lambda: None
@@ -135,9 +135,10 @@ class MqttClient:
 
         async def send(session: MqttSession) -> None:
             # aiomqtt returns a refusal as a reason code instead of raising an error.
-            codes = await session.subscribe(subscriptions)
+            codes: Sequence[Any] = await session.subscribe(subscriptions)
             for (topic, _), code in zip(subscriptions, codes, strict=False):
-                if getattr(code, "value", code) >= FIRST_FAILURE_CODE:
+                number = code if isinstance(code, int) else code.value
+                if number >= FIRST_FAILURE_CODE:
                     self.error = f"it refuses the subscription to {topic}"
                     raise aiomqtt.MqttError(self.error)
 

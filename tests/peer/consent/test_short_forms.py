@@ -69,6 +69,8 @@ def list_requests(about):
     requests |= {f"trees, {updates}": describe_task(make_task("boosted-classifier", updates, about)) for updates in UPDATE_POLICIES}
     for model in ("logistic", "k-means", "min-max-scaling", "categories"):
         requests[f"open task, {model}"] = describe_task(make_task(model, about=about))
+    storing = replace(make_task(about=about), stores_statistics=True, needs=("stored-statistics",))
+    requests["open task, stored statistics"] = describe_task(storing)
     requests["private task"] = describe_task(draft_private_task(make_task(about=about), 3.0))
     requests |= {f"custom model, {protocol}": describe_custom(protocol, about) for protocol in ("synchronous", "gossip")}
 
