@@ -17,7 +17,6 @@ import numpy as np
 
 from peer.learning.fitted_models import Classifier, Model
 from peer.tabular.loader import read_rows
-from peer.tabular.rare_categories import merge_rare_categories
 from scenarios.datasets import concatenate_rows
 
 from .loopback import start_daemons, train_task, write_table
@@ -62,12 +61,13 @@ def compare_with_pooled(model: Model, files: Sequence[str]) -> float:
     from sklearn.impute import SimpleImputer
     from sklearn.linear_model import Ridge
 
-    rows = concatenate_rows([merge_rare_categories(model.task, read_rows(model.task, file, {})) for file in files])
+    rows = concatenate_rows([read_rows(model.task, file, {}) for file in files])
     X = SimpleImputer().fit_transform(rows.X)
+    inputs = model.filled(rows.X)  # A few rows of unlisted categories are predicted as if their category were missing.
     if isinstance(model, Classifier):
-        expected = LinearDiscriminantAnalysis().fit(X, rows.y).predict_proba(X)
+        expected = LinearDiscriminantAnalysis().fit(X, rows.y).predict_proba(inputs)
         return float(np.abs(model.predict_proba(rows.X)[:, model.is_known] - expected).max())
-    expected = Ridge(model.task.alpha * len(X), solver="svd").fit(X, rows.y).predict(X)
+    expected = Ridge(model.task.alpha * len(X), solver="svd").fit(X, rows.y).predict(inputs)
     return float(np.abs(model.predict(rows.X) - expected).max() / rows.y.std())
 
 

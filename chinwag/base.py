@@ -13,7 +13,8 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -23,13 +24,15 @@ from sklearn.utils import estimator_html_repr
 from sklearn.utils.validation import _check_sample_weight, check_is_fitted
 
 from peer.learning.encoded_dataset import Rows
-from peer.learning.export.formats import EXPORT_FORMATS, serialize_model
+from peer.learning.export.formats import EXPORT_FORMATS, list_encoded_inputs, serialize_model
+from peer.learning.export.to_sklearn import UNLISTED_CATEGORY
 from peer.learning.fitted_models import Model
 from peer.learning.local_statistics import converge_locally, layout
 from peer.learning.models import fit
 from peer.learning.models.boosted import BoostedModel, compute_gain_importance
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.learning.training.local_baseline import fit_local_baseline
+from peer.learning.trees.features import list_features
 from protocol.merge_rules import apply_increments
 from protocol.model_registry import KINDS, ModelKind
 from protocol.tasks import DEFAULT_STRATEGY, Task
@@ -38,7 +41,6 @@ from protocol.tree_settings import accepts_sample_weights
 from . import task_from_arrays as inmemory
 from .backend_interface import LearningNetwork, NetworkUnavailable, StoppingCriteria, TaskResult, TrainingResult
 from .caller_warnings import detect_search, warn_caller
-from .dataframe_encoding import FrameReader
 from .differential_privacy import add_epsilon, clip_to_ranges, fit_with_noise
 from .input_validation import InputValidationMixin
 from .multi_model_task_builder import add_clusters, find_target_task
@@ -50,6 +52,9 @@ from .sklearn_model_wrapper import CustomEstimator, fit_custom, make_adapter, un
 
 PROGRESS_WIDTH = 78
 """Width of the progress line in characters, which leaves room for the cursor in an 80-column terminal."""
+
+FOREIGN_FORMATS = ("onnx", "skops", "lightgbm")
+"""The export formats that other libraries load."""
 
 networks_by_name: Callable[[str], LearningNetwork] | None = None
 """The function that resolves a task name to a backend. It is set by `chinwag/networks.py`."""
@@ -160,7 +165,47 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         if form not in EXPORT_FORMATS or not isinstance(self.model_, Model):
             forms = " or ".join(f".{name}" for name in EXPORT_FORMATS)
             raise ValueError(f"export writes a built-in model to a file ending in {forms}, not {self._name()} to {path}")
-        Path(path).write_bytes(serialize_model(models[target or 0], form, models[target or 0].describe()))
+        model = models[target or 0]
+        reader = getattr(self, "_reader", None)
+        card = model.describe()
+        if model.task.name == inmemory.NAME and not model.task.has_private_sums:
+            # These ranges are only the extremes of the training rows. `chinwag predict` would refuse values beyond them.
+            card["columns"] = [column | {"low": None, "high": None} for column in card["columns"]]
+        Path(path).write_bytes(serialize_model(model, form, card, None if reader is None else reader.conventions))
+        encoded = [*list_encoded_inputs(model.task, form), *(reader.number_forms or () if reader and form in FOREIGN_FORMATS else ())]
+        if encoded:
+            advice = f"pass it prepare_input(X, {form!r}) instead of X"
+            warn_caller(f"The library that loads {Path(path).name} cannot encode {', '.join(encoded)}; {advice}.", UserWarning)
+
+    def prepare_input(self, X: Any, format: str) -> Any:
+        """Convert rows to the input that a file from `export` takes in another library.
+
+        Parameters
+        ----------
+        X : array or data frame
+            Rows with the columns that the model was fitted on.
+        format : {"onnx", "skops", "lightgbm"}
+            The format of the file.
+
+        Returns
+        -------
+        ndarray of shape (n_rows, n_features), or pandas.DataFrame
+            The encoded features. For skops and LightGBM, a model with categorical columns gets a frame that keeps them as categories.
+        """
+        if format not in FOREIGN_FORMATS:
+            raise ValueError(f"format is one of {', '.join(FOREIGN_FORMATS)}, not {format!r}")
+        encoded = self._validate_for_predict(X)
+        features = list_features(self.model_.task)
+        if format == "onnx" or not any(feature.categories for feature in features):
+            return encoded
+
+        pd = import_module("pandas")  # It is an optional dependency.
+        columns = {}
+        for feature in features:
+            values = feature.extract(encoded)[:, 0]
+            categories = [*feature.categories, UNLISTED_CATEGORY]
+            columns[feature.name] = pd.Categorical.from_codes(values.astype(np.intp), categories) if feature.categories else values
+        return pd.DataFrame(columns)
 
     def _apply_model(self, method: str, X: Any) -> Any:
         """Return the output of the fitted model's `method`, such as "predict", on X, or a list of outputs if there are several targets.
@@ -286,7 +331,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         finally:
             self._report_progress("")
         if isinstance(result, TaskResult) and result.task != card:
-            card, self._reader = result.task, self._reader and FrameReader(result.task.columns, {})
+            card, self._reader = result.task, self._reader and replace(self._reader, columns=result.task.columns)
             self._encode_task_target(card, y)
         own = network.select_own_rows(rows) if hasattr(network, "select_own_rows") else rows
         self._store_result(fit(card, result.statistics, result.weights, own), card, result, is_own=False)

@@ -73,7 +73,8 @@ class InputValidationMixin:
     def _validate_input(self, X: Any, *y: Any, is_first: bool, **settings: Any) -> Any:
         kind = self._kind()
         if is_first:
-            self._reader = self._build_reader(X)
+            reader = self._build_reader(X)
+            self._reader = None if reader is None else reader.learn_conventions(X)
         settings["ensure_all_finite"] = "allow-nan" if kind.has_gaps else True
         if (reader := getattr(self, "_reader", None)) is not None:
             validated = self._read_frame(reader, X, *y, is_first=is_first, **settings)

@@ -12,12 +12,8 @@ from typing import Any, TypeVar
 import msgspec
 import numpy as np
 
-from peer.analytics.dataset_snapshots import PERSON, encode_labels, infer_columns, read_frame
-from peer.analytics.date_columns import detect_date_format, parse_dates
 from peer.analytics.local_simulation import LocalStudy
-from peer.analytics.local_table import Frame
 from peer.analytics.query_builder import build_card, predict_error
-from peer.analytics.query_parser import describe_unknown_column
 from peer.analytics.query_results import Answer, StudyError
 from peer.analytics.query_text import format_query
 from peer.analytics.request_schemas import QuestionRequest, StudyOptions
@@ -25,10 +21,8 @@ from peer.analytics.study_api_client import StudyClient
 from peer.api_client import Control, ControlError, Exit
 from peer.formatting import escape_unprintable
 from peer.home.config import Home
-from protocol.studies.queries import DATE_UNIT, NUMBER, StudyColumn
-from protocol.studies.study_definition import StudyCard
 
-from .dataframe_encoding import _is_numeric, _to_floats, _to_strings
+from .study_frames import infer_site_columns, read_site
 from .study_results import RegressionResult, StudyResult
 
 __all__ = ["Study", "StudyError"]
@@ -84,10 +78,10 @@ class Study:
             raise StudyError('Pass one data frame or file per device, such as [rows for _, rows in frame.groupby("site")].')
         terms["categories"] = {name: list(map(str, levels)) for name, levels in terms.get("categories", {}).items()}
         options = _convert({"name": "local", **terms}, StudyOptions)
-        card = build_card(options, _infer_columns(sites, options), bytes(32), bytes(32), bytes(16))
+        card = build_card(options, infer_site_columns(sites, options.columns, options.unit), bytes(32), bytes(32), bytes(16))
         random_bytes = os.urandom if random_state is None else np.random.default_rng(random_state).bytes
         study = cls.__new__(cls)
-        study._backend = LocalStudy(card, [_read_site(card, site) for site in sites], random_bytes)
+        study._backend = LocalStudy(card, [read_site(card, site, number) for number, site in enumerate(sites, 1)], random_bytes)
         return study
 
     @property
@@ -175,45 +169,3 @@ def _convert(fields: dict[str, Any], schema: type[T]) -> T:
         return msgspec.convert(msgspec.to_builtins(fields, enc_hook=lambda value: value.tolist()), schema)
     except (msgspec.ValidationError, AttributeError) as error:
         raise StudyError(f"Invalid argument: {error}.") from None
-
-
-def _infer_columns(sites: Sequence[Any], options: StudyOptions) -> list[StudyColumn]:
-    if isinstance(sites[0], str | Path):
-        return infer_columns(str(sites[0]), options.columns, options.unit)
-    names = [name for name in options.columns or map(str, sites[0].columns) if name != options.unit]
-    frames = [site for site in sites if hasattr(site, "columns")]
-    return [_infer_column(name, [_get_column(frame, name) for frame in frames]) for name in names]
-
-
-def _infer_column(name: str, parts: Sequence[Any]) -> StudyColumn:
-    if all(map(_is_numeric, parts)):
-        return StudyColumn(name, True)
-    cells = next(filter(any, map(_to_strings, parts)), [""])
-    is_date = not all(cell.isdecimal() for cell in cells if cell) and detect_date_format(cells) is not None
-    return StudyColumn(name, is_date, DATE_UNIT if is_date else None)
-
-
-def _get_column(frame: Any, name: str) -> Any:
-    keys = {str(key): key for key in frame.columns}
-    if name not in keys:
-        raise StudyError(describe_unknown_column(name, list(keys)))
-    return frame[keys[name]]
-
-
-def _read_site(card: StudyCard, site: Any) -> Frame:
-    if isinstance(site, str | Path):
-        return read_frame(card, str(site), {})[0]
-    values, labels = {}, {}
-    for column in card.columns:
-        cells = _get_column(site, column.name)
-        if column.is_date:
-            values[column.name] = parse_dates(column.name, _to_strings(cells), {}, "chinwag study accept NAME --map")[0]
-        elif column.is_numeric:
-            values[column.name] = _to_floats(cells)
-        else:
-            values[column.name], labels[column.name] = encode_labels(_to_strings(cells))
-        if (np.abs(values[column.name]) > NUMBER.high).any():
-            raise StudyError(f"{column.name} has a value that is infinite or beyond {NUMBER.high:g}.")
-    if card.person:
-        values[PERSON] = encode_labels(_to_strings(_get_column(site, card.person)))[0]
-    return Frame({}, values, labels)

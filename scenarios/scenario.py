@@ -22,7 +22,6 @@ from peer.core.model_state.stored_statistics import uses_stored_statistics
 from peer.home import toml
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
-from peer.tabular.rare_categories import merge_rare_categories
 from protocol.model_registry import KINDS
 from protocol.multi_model_tasks import draft_submodels
 from protocol.stored_statistics import MAX_CONTRIBUTORS, MAX_STATISTICS_BYTES, may_store_statistics
@@ -221,7 +220,7 @@ def partition_dataset(cell: Cell, seed: int) -> Split:
             if peers.count not in (None, len(shares)):
                 message = f"[peers] count is {peers.count}, but {data.source} has {len(shares)} {data.partition}, one per peer."
                 raise ScenarioError(message, "remove count or choose another partition")
-            return _build_split(dataset, shares)
+            return Split(dataset, tuple(shares))
         count = peers.count or DEFAULT_PEERS
         relays = round(peers.relays * count)
         if data.partition in heterogeneous_data.PARTITIONS:
@@ -237,18 +236,13 @@ def partition_dataset(cell: Cell, seed: int) -> Split:
         partitioned = partition.partition_rows(
             rows, count - relays, data.partition, alpha=data.alpha, shards=data.shards, min_rows=data.least, rng=derive_rng(seed, "deal")
         )
-        return _build_split(dataset, [*(rows.take(indices) for indices in partitioned), *[None] * relays])
+        return Split(dataset, (*(rows.take(indices) for indices in partitioned), *[None] * relays))
     except DataError as error:
         raise ScenarioError(error.sentence, error.next or RETRY_HINT) from None
     except WireError as error:
         raise ScenarioError(f"[protocol] {error}.") from None
     except partition.TooFewRows as error:
         raise ScenarioError(f"[data] {data.source}: {error}.") from None
-
-
-def _build_split(dataset: Dataset, shares: Sequence[Rows | None]) -> Split:
-    """Bundle a dataset with each peer's training rows, after merging each peer's rare categories as a real device does for privacy."""
-    return Split(dataset, tuple(rows and merge_rare_categories(dataset.task, rows) for rows in shares))
 
 
 def build_world(cell: Cell, seed: int) -> World:

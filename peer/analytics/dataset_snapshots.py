@@ -16,12 +16,13 @@ from protocol.tasks import Column
 
 from ..learning.errors import DataError
 from ..learning.measurement_units import convert_values, lookup_unit
-from ..tabular.class_label_mapping import category_key, class_key
+from ..tabular.class_label_mapping import canonicalize_label, category_key
 from ..tabular.clipping import describe_heavy_clipping
 from ..tabular.column_mapping import suggest
 from ..tabular.column_types import CATEGORICAL_TYPES, DATE, NUMERIC_TYPES
 from ..tabular.dataset_profile import profile_source
 from ..tabular.io.file_validation import source_label
+from ..tabular.io.label_text import compute_digest_suffix
 from ..tabular.io.number_formats import MISSING
 from ..tabular.io.table import Table, capitalize_first, process_table, quote_cell
 from ..tabular.number_format_inference import infer_column_formats
@@ -39,7 +40,10 @@ PERSON: Final = ""
 def clean_label(text: str) -> str:
     """Return a category label that can be sent to other devices: printable, Unicode-normalized and limited in length."""
     printable = text if text.isprintable() else "".join(character if character.isprintable() else " " for character in text)
-    label = unicodedata.normalize("NFC", printable)[:MAX_LABEL_CHARS].strip()
+    label = unicodedata.normalize("NFC", printable).strip()
+    if len(label) > MAX_LABEL_CHARS:  # The digest keeps labels distinct that begin alike.
+        suffix = compute_digest_suffix(label)
+        label = label[: MAX_LABEL_CHARS - len(suffix)] + suffix
     return label.strip("()") if label.lower() == OTHER else label
 
 
@@ -160,7 +164,7 @@ def encode_labels(cells: Sequence[str], *, has_decimal_comma: bool = False) -> t
     codes = {}
     for cell in dict.fromkeys(cells):
         is_code = cell.startswith("0") and cell.isdecimal()
-        label = "" if cell.lower() in MISSING else clean_label(cell if is_code else class_key(cell, has_decimal_comma))
+        label = "" if cell.lower() in MISSING else clean_label(cell if is_code else canonicalize_label(cell, has_decimal_comma))
         codes[cell] = indices.setdefault(label, len(indices)) if label else np.nan
     return np.array([codes[cell] for cell in cells], float), list(indices)
 

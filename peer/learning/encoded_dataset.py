@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -13,6 +14,14 @@ MAX_VALUE: Final = 1e50
 
 WEIGHT_KEY: Final = "(sample weight)"
 """The key under which a column mapping names the file's column of sample weights."""
+
+
+class InputConventions(NamedTuple):
+    """How the source of a dataset writes its categories and times, by column name. New rows are expected to follow the same conventions."""
+
+    spellings: Mapping[str, Mapping[str, str]]
+    """The category on the task card that each cell value stands for."""
+    time_zones: Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -33,6 +42,7 @@ class Rows:
     """The labels (n, t) of a task with several targets, with NaN where one is missing. `y` then only stratifies the split."""
     share_rare_columns: bool = False
     """True if the owner allows sums of optional columns that less than a quorum of devices has."""
+    conventions: InputConventions | None = None
 
     def __len__(self) -> int:
         return len(self.X)

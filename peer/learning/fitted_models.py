@@ -17,6 +17,7 @@ from protocol.tensors import Arrays
 
 from .encoded_dataset import Rows
 from .stats.sufficient_statistics import Floats, get_clipping_bounds, units
+from .unknown_categories import Imputation, plan_imputation
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -25,6 +26,9 @@ class Model(ABC):
 
     form: ClassVar[str]
     """Name of this class in model files, if it differs from the class name. It keeps old files loadable after a rename."""
+
+    needs_whole_categories: ClassVar[bool] = False
+    """True if the model cannot score a mix of categories, because it fits a narrow density to each indicator."""
 
     task: Task
     fill: Floats
@@ -68,9 +72,21 @@ class Model(ABC):
         }
 
     def filled(self, X: Floats) -> Floats:
-        """Impute the missing values of `X`, and clip its features to the bounds used in training, if any."""
-        X, bounds = np.where(np.isnan(X), self.fill, X), get_clipping_bounds(self.task)
+        """Impute the missing values and unknown categories of `X`, and clip its features to the bounds used in training, if any."""
+        X = np.where(np.isnan(X), self.fill, X)
+        imputation = self.plan_imputation()
+        if imputation is not None:
+            X = imputation.apply(X)
+        bounds = get_clipping_bounds(self.task)
         return X if bounds is None else np.clip(X, *bounds)
+
+    def compute_column_means(self) -> Floats:
+        """Return the mean of each feature in the training rows."""
+        return self.fill
+
+    def plan_imputation(self) -> Imputation | None:
+        """Return the rule for the categories that the model has not learned, or None if it needs none."""
+        return plan_imputation(self.task, self.compute_column_means(), self.about.get("rows"), uses_mode=self.needs_whole_categories)
 
 
 def form_of(model: type[Model]) -> str:
@@ -120,6 +136,8 @@ class Linear(Classifier):
 @dataclass(frozen=True, slots=True, eq=False)
 class Bayes(Classifier):
     """A Gaussian naive Bayes classifier with `mean` (K, d), `variance` (K, d) and `log_prior` (K,) in the original units."""
+
+    needs_whole_categories = True
 
     mean: Floats
     variance: Floats

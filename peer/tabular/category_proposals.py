@@ -20,7 +20,7 @@ from protocol.tasks import Column, Task
 from protocol.wire import WireError
 
 from ..learning.errors import DataError
-from .class_label_mapping import NO, YES, category_key, class_key
+from .class_label_mapping import NO, YES, card_key, class_key
 from .column_mapping import get_column_cells, locate_columns
 from .column_profile import MAX_INTEGER_CLASSES, category_sort_key
 from .column_types import MIN_CATEGORY_ROWS, group_spellings, is_valid_category
@@ -85,25 +85,25 @@ def _count_values(task: Task, source: str, mapping: Mapping[str, str], known: Ma
 def _group_cells(
     name: str, cells: Mapping[str, int], known: Sequence[str], mapping: Mapping[str, str], has_decimal_comma: bool
 ) -> dict[str, int]:
-    prefix, listed = f"{name}:", {category_key(text) for text in known}
-    meanings = {category_key(key.removeprefix(prefix), has_decimal_comma): text for key, text in mapping.items() if key.startswith(prefix)}
+    prefix, listed = f"{name}:", {card_key(text) for text in known}
+    meanings = {card_key(key.removeprefix(prefix), has_decimal_comma): text for key, text in mapping.items() if key.startswith(prefix)}
     counts: Counter[str] = Counter()
     for cell, rows in cells.items():
-        text = meanings.get(category_key(cell, has_decimal_comma), class_key(cell, has_decimal_comma))
-        counts["" if text.lower() in MISSING and category_key(text) not in listed else text] += rows
+        text = meanings.get(card_key(cell, has_decimal_comma), class_key(cell, has_decimal_comma))
+        counts["" if text.lower() in MISSING and card_key(text) not in listed else text] += rows
     return {text: sum(spellings.values()) for text, spellings in group_spellings(counts).items()}
 
 
 def _list_unknown(counts: Mapping[str, int], known: Sequence[str], min_rows: int) -> list[str]:
-    listed = {category_key(text) for text in known}
-    unknown = [text for text, rows in counts.items() if rows >= min_rows and category_key(text) not in listed and is_valid_category(text)]
+    listed = {card_key(text) for text in known}
+    unknown = [text for text, rows in counts.items() if rows >= min_rows and card_key(text) not in listed and is_valid_category(text)]
     return sorted(unknown, key=category_sort_key)
 
 
 def _are_doubtful(unknown: Sequence[str], counts: Mapping[str, int], classes: Sequence[str]) -> bool:
     """Return True if `unknown` labels are probably not new classes, but variants of the existing `classes` or numeric measurements."""
-    local, listed = {category_key(text): rows for text, rows in counts.items()}, {category_key(text) for text in classes}
-    is_respelled = any(_is_respelled(category_key(label), local, listed) for label in unknown)
+    local, listed = {card_key(text): rows for text, rows in counts.items()}, {card_key(text) for text in classes}
+    is_respelled = any(_is_respelled(card_key(label), local, listed) for label in unknown)
     return is_respelled or _is_recoded(local.keys(), listed) or _is_quantity({*local, *listed})
 
 

@@ -17,6 +17,7 @@ from typing import Final
 from protocol.tasks import MAX_CLASSES, Task
 
 from ..learning.errors import DataError
+from .io.label_text import fold_label, normalize_label, remove_controls, shorten_label
 from .io.number_formats import MISSING, parse_float, unwrap_cell
 from .io.text_table import Table, capitalize_first, quote_cell
 
@@ -34,9 +35,6 @@ NO: Final = frozenset({"0", "-1", "no", "n", "false", "negative"})
 SPELLED_CODE: Final = re.compile(r"0\d+(\.\d+)?|\d+E\d+|\d{16,}")
 """Pattern for labels that would lose information as numbers: 007, 12E4, and more digits than a float holds."""
 
-FULL_WIDTH: Final = {code: code - 0xFEE0 for code in range(0xFF01, 0xFF5F)}
-"""Translation of East Asian full-width characters to ASCII."""
-
 
 class LabelMapper:
     """Encoder from a file's labels to class indices. Call `index` for each label, then `check` to report unknown ones."""
@@ -45,8 +43,8 @@ class LabelMapper:
         self._task, self._table = task, table
         self._exact = {c: i for i, c in enumerate(task.target.classes)}
         self._classes = {class_key(c): i for i, c in reversed(list(enumerate(task.target.classes)))}
-        counts = Counter(map(normalize_label, task.target.classes))
-        self._folded = {normalize_label(c): i for i, c in enumerate(task.target.classes) if counts[normalize_label(c)] == 1}
+        counts = Counter(map(fold_label, task.target.classes))
+        self._folded = {fold_label(c): i for i, c in enumerate(task.target.classes) if counts[fold_label(c)] == 1}
         prefix = label_key(task, "")
         mapped = {
             key.removeprefix(prefix): class_name for key, class_name in mapping.items() if key.startswith(prefix) and task.target.classes
@@ -111,7 +109,7 @@ class LabelMapper:
 
         Return None if there is none.
         """
-        return self._exact.get(text, self._classes.get(key, self._folded.get(normalize_label(key))))
+        return self._exact.get(text, self._classes.get(key, self._folded.get(fold_label(key))))
 
     def _resolve_override(self, local_label: str, class_name: str) -> int:
         """Return the index of the class that the user mapped a label to. Raises DataError if the class does not exist."""
@@ -173,10 +171,15 @@ def label_key(task: Task, local_label: str) -> str:
     return f"{task.target.name}:{local_label}"
 
 
-def class_key(text: str, has_decimal_comma: bool = False) -> str:
+def canonicalize_label(text: str, has_decimal_comma: bool = False) -> str:
     """Canonicalize a label, so that "3", "3.0" and " 3" become "3". Codes such as 007 and other text keep their spelling."""
-    text = unicodedata.normalize("NFC", unwrap_cell(text.strip()))
+    text = remove_controls(unicodedata.normalize("NFC", unwrap_cell(text.strip())))
     return text if SPELLED_CODE.fullmatch(text) else _canonicalize_number(text, text.replace(",", ".") if has_decimal_comma else text)
+
+
+def class_key(text: str, has_decimal_comma: bool = False) -> str:
+    """Return the canonical form of a label as a task card lists it."""
+    return shorten_label(canonicalize_label(text, has_decimal_comma))
 
 
 def find_equal_number(key: str, listed: Iterable[str]) -> str | None:
@@ -198,17 +201,14 @@ def _canonicalize_number(text: str, number: str) -> str:
     return str(int(value)) if value == int(value) and abs(value) < 2**53 else repr(value)
 
 
-def normalize_label(label: str) -> str:
-    """Normalize a label's case, whitespace, full-width characters and final period.
-
-    Other punctuation is kept, because it distinguishes labels such as `<=50K` and `>50K`.
-    """
-    return " ".join(label.translate(FULL_WIDTH).casefold().split()).removesuffix(".")
-
-
 def category_key(cell: str, has_decimal_comma: bool = False) -> str:
     """Return a key for comparing categories that ignores case, spacing and number notation."""
-    return normalize_label(class_key(cell, has_decimal_comma))
+    return normalize_label(canonicalize_label(cell, has_decimal_comma))
+
+
+def card_key(cell: str, has_decimal_comma: bool = False) -> str:
+    """Return a key like `category_key` that also matches a long category to its shortened form on a task card."""
+    return fold_label(canonicalize_label(cell, has_decimal_comma))
 
 
 def _format_list(names: list[str] | tuple[str, ...]) -> str:

@@ -14,7 +14,8 @@ from protocol.model_registry import ModelKind
 from protocol.tasks import MAX_CATEGORY_BYTES, Column
 from protocol.wire import Text, WireError
 
-from .class_label_mapping import category_key
+from .class_label_mapping import card_key
+from .io.label_text import remove_controls, shorten_label
 
 NUMBER: Final = "number"
 DURATION: Final = "duration"
@@ -40,7 +41,7 @@ ROWS_PER_CATEGORY: Final = 5
 """Minimum average number of rows per category."""
 
 MIN_CATEGORY_ROWS: Final = 5
-"""Categories with fewer rows become *other* and stay off the task card, since they could identify a person (SPEC 7.1.10)."""
+"""Categories with fewer rows stay off the task card, since their names could identify a person."""
 
 IDENTIFIER_DISTINCT_RATIO: Final = 0.9
 """Fraction of distinct values at which a text column is treated as an identifier."""
@@ -83,7 +84,7 @@ def group_spellings(rows: Mapping[str, int]) -> dict[str, dict[str, int]]:
     """Group row counts of values that differ only in case, spacing or a final period, keyed by the most frequent spelling."""
     groups: dict[str, dict[str, int]] = {}
     for text, count in rows.items():
-        groups.setdefault(category_key(text), {})[text] = count
+        groups.setdefault(card_key(text), {})[text] = count
     return {max(spellings, key=spellings.__getitem__): spellings for spellings in groups.values()}
 
 
@@ -101,6 +102,7 @@ def make_one_hot_columns(source: str, texts: Sequence[str], taken: Collection[st
 
     The category "" stands for missing values. Feature names that are already `taken` are avoided.
     """
+    texts = [shorten_label(remove_controls(text)) for text in texts]
     names = _make_unique_names(source, [*(text or "missing" for text in texts[1:]), "other"], taken)
     encoded = [Column(name, False, source=source, texts=(text,)) for name, text in zip(names, texts[1:], strict=False)]
     return (*encoded, Column(names[-1], False, source=source, texts=tuple(texts), is_other=True))

@@ -19,12 +19,13 @@ from protocol.wire import WireError
 
 from ..learning.errors import DataError
 from ..learning.measurement_units import canonicalize_unit, split_unit_suffix
-from .class_label_mapping import category_key, class_key, normalize_label
+from .class_label_mapping import card_key, class_key
 from .column_profile import MAP_COMMAND, ColumnProfiler, ColumnReport, category_sort_key, describe_excluded_columns
 from .column_types import CATEGORICAL_TYPES, accepts_encoded_features, make_date_columns, make_one_hot_columns
 from .column_warnings import describe_column
 from .io.file_validation import source_label
 from .io.growing_file_reader import ProgressCallback
+from .io.label_text import fold_label, remove_controls
 from .io.number_formats import ColumnFormat
 from .io.table import Table, process_table, quote_cell
 from .io.tokenizer import Block
@@ -95,6 +96,7 @@ def _profile_table(
     table: Table, target: str | None, kinds: Mapping[str, str], on_progress: ProgressCallback | None, overrides: Mapping[str, str]
 ) -> DataReport:
     source = table.source
+    target = target and remove_controls(target)
     unknown = [name for name in (target, *kinds) if name is not None and name not in table.names]
     if unknown := [*unknown, *(key for key in overrides if not any(key.startswith(f"{name}:") for name in table.names))]:
         shown = ", ".join(table.names[:12]) + (" …" if len(table.names) > 12 else "")
@@ -248,8 +250,8 @@ def _build_features(
         if not accepts_encoded_features(kind):
             return ()
         if column.holds in CATEGORICAL_TYPES:
-            known = {category_key(text) for text in column.texts}
-            added = {category_key(text): text for text in more if category_key(text) not in known}
+            known = {card_key(text) for text in column.texts}
+            added = {card_key(text): text for text in more if card_key(text) not in known}
             texts = sorted([*column.texts, *added.values()], key=category_sort_key)
             return make_one_hot_columns(column.name, texts, taken) if len(texts) > 1 else ()
         # The sine and cosine features for hour and season can be negative.
@@ -268,8 +270,8 @@ def _build_target(report: DataReport, model: str, more_classes: Collection[str],
         if target_column.kind != "number":
             raise DataError(f"{model} predicts a number, and the column {target_column.name} of {name} holds text.")
         return Target(target_column.name, ())
-    known = {normalize_label(text) for text in report.classes}
-    more = {normalize_label(text): text for text in map(class_key, more_classes) if normalize_label(text) not in known}
+    known = {fold_label(text) for text in report.classes}
+    more = {fold_label(text): text for text in map(class_key, more_classes) if fold_label(text) not in known}
     classes = tuple(sorted([*report.classes, *more.values()], key=category_sort_key))
     if len(classes) < min_classes:
         holds = f"only the class {classes[0]}" if classes else "amounts, or too many different texts"

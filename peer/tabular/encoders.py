@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import shlex
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 import numpy as np
@@ -15,10 +15,12 @@ from numpy.typing import NDArray
 
 from protocol.tasks import DATE_PARTS, Column
 
+from ..learning.encoded_dataset import InputConventions
 from ..learning.stats.sufficient_statistics import Floats
-from .class_label_mapping import category_key, find_equal_number
+from .class_label_mapping import card_key, find_equal_number
 from .dates import DateFormat, find_stated_order
 from .io.date_parsing import SERIAL
+from .io.label_text import remove_controls, shorten_label
 from .io.number_formats import MISSING, NUMERIC_MISSING
 from .number_format_inference import CellExamples
 from .time_zones import MAX_SUMMER_SHIFT_S, UTC, ZONE_KEY_SUFFIX, compute_shifts, describe_offsets, parse_offsets
@@ -52,6 +54,19 @@ def build_encoders(
             )
             found.append((indices, encoder))
     return found
+
+
+def collect_conventions(encoders: Iterable[ColumnEncoder]) -> InputConventions:
+    """Return how the cells that the encoders have seen spell their categories, and in which time zones their times are."""
+    spellings: dict[str, dict[str, str]] = {}
+    time_zones: dict[str, str] = {}
+    for encoder in encoders:
+        source = encoder.columns[0].origin
+        if isinstance(encoder, CategoryEncoder):
+            spellings[source] = encoder.spellings
+        elif isinstance(encoder, DateEncoder) and encoder.time_zone:
+            time_zones[source] = encoder.time_zone
+    return InputConventions(spellings, time_zones)
 
 
 def select_overrides(mapping: Mapping[str, str], column: str) -> dict[str, str]:
@@ -98,16 +113,19 @@ class CategoryEncoder:
     def __init__(self, columns: Sequence[Column], overrides: Mapping[str, str], has_decimal_comma: bool = False) -> None:
         self.columns = columns
         self._has_decimal_comma = has_decimal_comma
-        self._overrides = {category_key(text, has_decimal_comma): category_key(meaning) for text, meaning in overrides.items()}
-        self._listed = [{category_key(text) for text in column.texts or ()} for column in columns]
-        self._texts = {category_key(text): text for column in columns for text in column.texts or ()}
+        self._overrides = {card_key(text, has_decimal_comma): card_key(meaning) for text, meaning in overrides.items()}
+        self._listed = [{card_key(text) for text in column.texts or ()} for column in columns]
+        self._texts = {card_key(text): text for column in columns for text in column.texts or ()}
         self._unknown, self._respelled, self._missing = CellExamples(), CellExamples(), CellExamples()
         self._renumbered = CellExamples()
+        self.spellings: dict[str, str] = {}
+        """The listed category of each cell value encoded so far that has one."""
 
     def encode(self, cells: Sequence[str]) -> NDArray[np.int8]:
         distinct = Counter(cells)
         place = {cell: k for k, cell in enumerate(distinct)}
         keys = [self._resolve_category(cell, rows) for cell, rows in distinct.items()]
+        self.spellings.update((cell, self._texts[key]) for cell, key in zip(distinct, keys, strict=True) if key in self._texts)
         values = [[(key in texts) != bool(c.is_other) for c, texts in zip(self.columns, self._listed, strict=True)] for key in keys]
         return np.array(values, dtype=np.int8).reshape(-1, len(self.columns))[[place[cell] for cell in cells]]
 
@@ -116,7 +134,7 @@ class CategoryEncoder:
 
         If it is missing, unknown or spelled differently, record it and its number of `rows` for later warnings.
         """
-        key = category_key(cell, self._has_decimal_comma)
+        key = card_key(cell, self._has_decimal_comma)
         key = self._overrides.get(key, key)
         if key not in self._texts and (equal := find_equal_number(key, self._texts)) is not None:
             self._renumbered.add(f"{cell} counts as {self._texts[equal]}", rows)
@@ -127,7 +145,7 @@ class CategoryEncoder:
                 self._missing.add(cell, rows)
         elif key not in self._texts:
             self._unknown.add(cell, rows)
-        elif cell != self._texts[key]:
+        elif shorten_label(remove_controls(cell)) != self._texts[key]:
             self._respelled.add(f"{cell} counts as {self._texts[key]}", rows)
         return key
 

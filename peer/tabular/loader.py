@@ -17,14 +17,14 @@ from protocol.model_registry import KINDS
 from protocol.tasks import DEFAULT_CATEGORIES, DEFAULT_MAX_ROWS, MAX_CATEGORY_BYTES, Column, Task
 from protocol.wire import Text, WireError
 
-from ..learning.encoded_dataset import MAX_VALUE, WEIGHT_KEY, Rows
+from ..learning.encoded_dataset import MAX_VALUE, WEIGHT_KEY, InputConventions, Rows
 from ..learning.errors import DataError
 from ..learning.measurement_units import convert_values
-from .class_label_mapping import category_key, class_key
+from .class_label_mapping import card_key, class_key
 from .clipping import clip_to_range
 from .column_mapping import ABSENT, ColumnLocation, adapt_to_encoded_table, get_column_cells, locate_columns, match_ignoring_case
 from .dates import DateFormat, DateFormatDetector
-from .encoders import HOURS, build_encoders, select_overrides
+from .encoders import HOURS, build_encoders, collect_conventions, select_overrides
 from .io.file_validation import source_label
 from .io.number_formats import MISSING, NUMERIC_MISSING, parse_float
 from .io.table import Table, capitalize_first, process_table, quote_cell, read_table
@@ -46,6 +46,7 @@ from .unit_conversion import (
 _CATEGORY: Final = Text(MAX_CATEGORY_BYTES)
 """Validator for category names, which must be short and printable."""
 
+BOOLEAN_CELLS: Final = {"true": 1.0, "false": 0.0} | dict.fromkeys(MISSING, np.nan)
 
 DateFormats = Mapping[ColumnLocation, DateFormat | None]
 """Date formats by column location, with None for columns in which no dates were detected."""
@@ -117,7 +118,13 @@ def _load_rows(
     y, known = (target.y, target.is_known) if task.has_target else (np.zeros(len(X)), np.ones(len(X), dtype=bool))
     if not known.all():
         X, y, notes = X[known], y[known], (*notes, target.describe_missing(known))
-    return _apply_secagg_limits(task, table, Rows(X, y, notes, texts=features.texts()), allow_missing=allow_missing), table, known
+    return (
+        _apply_secagg_limits(
+            task, table, Rows(X, y, notes, texts=features.texts(), conventions=features.conventions()), allow_missing=allow_missing
+        ),
+        table,
+        known,
+    )
 
 
 def _load_several_targets(
@@ -151,7 +158,7 @@ def _load_several_targets(
     counts = ", ".join(f"{name} {count:,}" for name, count in zip(names, (~np.isnan(labels)).sum(axis=0), strict=True))
     notes.append(f"Labelled rows: {counts}." + (" If a target has another name here, use chinwag data map." * (len(tasks) < len(names))))
     y = np.nan_to_num(labels[known, 0]).astype(np.int64 if task.is_classification else np.float64)
-    return Rows(X[known], y, tuple(notes), targets=labels[known]), table, known
+    return Rows(X[known], y, tuple(notes), targets=labels[known], conventions=features.conventions()), table, known
 
 
 def _apply_secagg_limits(task: Task, table: Table, rows: Rows, *, allow_missing: bool) -> Rows:
@@ -228,7 +235,9 @@ def read_to_predict(
 
     If `is_growing` is True, an unterminated last line is ignored.
     """
-    table = read_table(source, is_growing=is_growing)
+    origins = {column.origin for column in task.columns}
+    only_column = next(mapping.get(name, name) for name in origins) if len(origins) == 1 else None
+    table = read_table(source, is_growing=is_growing, only_column=only_column)
     mapping = match_ignoring_case(task, table, mapping)
     task = adapt_to_encoded_table(task, table, mapping)
     locations = locate_columns(task, table, mapping, needs_target=False)
@@ -240,12 +249,12 @@ def read_to_predict(
 
 
 def read_manual_row(
-    task: Task, values: Mapping[str, str | float | None], words: Sequence[Sequence[str]] = ()
+    task: Task, values: Mapping[str, str | float | None], words: Sequence[Sequence[str]] = (), mapping: Mapping[str, str] | None = None
 ) -> tuple[NDArray[np.float64], list[str]]:
     """Encode one manually entered row as features of shape (1, d), and return them with notes for the user.
 
     `values` is keyed by source column and uses the task's units; omitted columns are missing. `words` lists the model's known
-    categories. Raises DataError for an unknown column or an invalid value.
+    categories, and `mapping` may declare time zones. Raises DataError for an unknown column or an invalid value.
     """
     names = tuple(dict.fromkeys(column.origin for column in task.columns))
     if unknown := [name for name in values if name not in names]:
@@ -258,7 +267,7 @@ def read_manual_row(
         detector.add(cell)
         dates[place] = detector.form
     locations = locate_columns(task, table, {}, needs_target=False)
-    features = _FeatureBuilder(task, table, {}, locations, dates, words, allow_missing=True)
+    features = _FeatureBuilder(task, table, mapping or {}, locations, dates, words, allow_missing=True)
     features.add(Block((1,), tuple(cells)))
     return features.matrix(), features.notes()
 
@@ -271,13 +280,13 @@ def _map_missing_words(task: Task, table: Table, locations: Sequence[ColumnLocat
     """
     if task.epsilon is not None:
         return {}
-    listed = {(column.origin, category_key(text)) for column in task.columns for text in column.texts or ()}
+    listed = {(column.origin, card_key(text)) for column in task.columns for text in column.texts or ()}
     return {
         f"{column.origin}:{word}": ""
         for column, place in zip(task.columns, locations, strict=False)
         if column.texts is not None and isinstance(place, int) and table.forms
         for word in table.forms[place].missing_words
-        if (column.origin, category_key(word)) not in listed
+        if (column.origin, card_key(word)) not in listed
     }
 
 
@@ -322,6 +331,10 @@ class _FeatureBuilder:
         """Return each column's category names in code order, or () if no column is categorical."""
         return tuple(map(tuple, self._texts)) if any(c.is_category for c in self._task.columns) else ()
 
+    def conventions(self) -> InputConventions:
+        """Return how the rows added so far write their categories and times."""
+        return collect_conventions(encoder for _, encoder in self._encoders)
+
     def notes(self) -> list[str]:
         """Return notes for the user on converted, invalid and clipped values."""
         messages = [f"{name} was converted from {given.name} to {wanted.name}." for name, (given, wanted) in self.conversions.items()]
@@ -358,6 +371,9 @@ class _FeatureBuilder:
             self._check_missing(block, column, values, cells)
             return values
         found, invalid = self._table.parse_numbers(place, cells)
+        if invalid and all(cells[k].lower() in BOOLEAN_CELLS for k in invalid):  # A data frame's boolean column is numeric.
+            found[invalid] = [BOOLEAN_CELLS[cells[k].lower()] for k in invalid]
+            invalid = []
         if invalid and not self._allow_missing:
             raise self._row_error(block, invalid[0], column, f"{column.name} is {quote_cell(cells[invalid[0]])} where a number is needed")
         for k in invalid:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from protocol.tasks import Task
 
-from .class_label_mapping import category_key
+from .class_label_mapping import card_key
 from .io.number_formats import MISSING
 from .io.table import Table
 
@@ -35,10 +35,10 @@ def list_unmatched_values(task: Task, table: Table, mapping: Mapping[str, str]) 
                 counts[name].update(block.columns[place])
     result = []
     for name, counter in counts.items():
-        listed = {category_key(text) for text in choices[name]}
+        listed = {card_key(text) for text in choices[name]}
         result += [
             {"column": name, "value": cell, "rows": rows, "choices": list(choices[name])}
             for cell, rows in counter.most_common()
-            if cell.lower() not in MISSING and category_key(cell, table.has_decimal_comma) not in listed
+            if cell.lower() not in MISSING and card_key(cell, table.has_decimal_comma) not in listed
         ][:MAX_LISTED]
     return result

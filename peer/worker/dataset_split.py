@@ -27,7 +27,7 @@ from ..learning.multi_model_tasks.multi_target import select_target
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.table import Table
 from ..tabular.loader import read_rows, read_rows_and_table
-from ..tabular.rare_categories import merge_rare_categories
+from ..tabular.rare_categories import describe_rare_categories
 from ..tabular.train_test_split_keys import SplitColumns, choose_hashed_columns, format_split_advice, read_groups, read_split_columns
 
 KEY_BITS: Final = 48
@@ -105,7 +105,7 @@ def load_split(task: Task, settings: Mapping[str, Any], on_progress: ProgressCal
     if settings.get("test"):
         test = read_rows(task, settings["test"], {key: name for key, name in mapping.items() if key != WEIGHT_KEY}, **options)
     test = replace(test, weight=None)  # Scores are unweighted, so that they are comparable across tasks.
-    train = merge_rare_categories(task, train)
+    train = replace(train, notes=tuple(describe_rare_categories(task, train)))
     if settings.get("share_rare_columns"):
         train = replace(train, share_rare_columns=True)
     return DatasetSplit(

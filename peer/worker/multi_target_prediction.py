@@ -40,7 +40,8 @@ class MultiTargetPredictor:
             return RowPredictor(self._task, self._train).describe_form(models[min(models)])
         if job == "predict":
             served = [self._predictors[index].select(model, serving[index]) for index, model in models.items()]
-            return write_predictions(served[0], settings, served)
+            mapping = RowPredictor(self._task, self._train).add_time_zones(settings["map"])
+            return write_predictions(served[0], {**settings, "map": mapping}, served)
         if job in ("ask", "newest"):
             results = {name: run(index) for name, index in indices.items()}
             targets = [{"name": name, "now": result["now"], "alone": result.get("alone")} for name, result in results.items()]

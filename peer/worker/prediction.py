@@ -22,6 +22,7 @@ from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.encoders import HOURS, CategoryEncoder
 from ..tabular.io.output_format import write_table
 from ..tabular.loader import read_manual_row, read_to_predict
+from ..tabular.time_zones import add_time_zones
 from .file_prediction import predict_table
 from .serving import ModelServer, require_test_rows
 
@@ -61,6 +62,7 @@ class RowPredictor:
         self.server = server
         self._task, self._train, self._test = task, train, test
         self._local_rows = train.X if train is not None and len(train) else None
+        self._conventions = train.conventions if train is not None else None
         self._baseline = baseline
         self._model_inputs: tuple[Arrays, Arrays] = {}, {}
         self._federated: Model | None = None
@@ -88,11 +90,15 @@ class RowPredictor:
         if job == "newest":
             return result | self.predict_last_row(model, settings["source"], settings["map"], is_growing=settings["is_growing"])
         if job == "predict":
-            return write_predictions(model, settings)
+            return write_predictions(model, {**settings, "map": self.add_time_zones(settings["map"])})
         from ..learning.export.formats import serialize_model
 
-        Path(settings["out"]).write_bytes(serialize_model(model, settings["format"], model.describe()))
+        Path(settings["out"]).write_bytes(serialize_model(model, settings["format"], model.describe(), self._conventions))
         return result
+
+    def add_time_zones(self, mapping: Mapping[str, str]) -> dict[str, str]:
+        """Return a column mapping that converts times to the time zones of the training rows."""
+        return add_time_zones(mapping, self._conventions.time_zones if self._conventions is not None else {})
 
     def assess(self, statistics: Arrays, weights: Arrays | None, *, is_settled: bool) -> dict[str, Any] | None:
         """Summarize the shared model's scores for status output, or return None without labelled test rows."""
@@ -100,7 +106,7 @@ class RowPredictor:
 
     def predict_values(self, model: Model, values: Values) -> dict[str, Any]:
         """Predict one entered row with the served model and the local baseline. Raises DataError for an invalid value."""
-        X, notes = read_manual_row(self._task, values, model.words())
+        X, notes = read_manual_row(self._task, values, model.words(), self.add_time_zones({}))
         baseline = self._predict(self._baseline, X) if self._baseline is not None else None
         return {"now": self._predict(model, X), "alone": baseline, "notes": notes}
 
@@ -163,7 +169,9 @@ class RowPredictor:
 
 def write_predictions(model: Model, settings: Mapping[str, Any], per_target: Sequence[Model] = ()) -> dict[str, Any]:
     """Copy the file `settings["source"]` to `settings["out"]` with prediction columns appended, and return the job's result."""
-    header, rows, style, notes = predict_table(model, settings["source"], settings["map"], settings["out"], "file", per_target)
+    header, rows, style, notes = predict_table(
+        model, settings["source"], settings["map"], settings["out"], "file", per_target, with_probabilities=True
+    )
     count = write_table(settings["out"], header, rows, style)
     return {"variant": model.about.get("variant", "shared"), "rows": count, "notes": list(notes)}
 

@@ -142,3 +142,35 @@ def test_simulated_peers_support_categories() -> None:
     alone = GossipRegressor().fit(X, y)
     together = GossipRegressor(network=Network.local(4, partition="quantity"), verbose=False).fit(X, y)
     np.testing.assert_allclose(together.predict(X), alone.predict(X), atol=1e-3)
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_numbers_written_as_text_are_read_as_in_a_file():
+    import pandas as pd
+
+    values = np.random.default_rng(0).uniform(1, 20, 200).round(1)
+    X = pd.DataFrame({"crp": ["<1.0", ">20", "3.5*", *map(str, values[3:])]})
+    y = np.r_[1.0, 20.0, 3.5, values[3:]]
+    with pytest.warns(UserWarning, match="counts as the number at the limit"):
+        model = GossipRegressor(alpha=0.0, verbose=False).fit(X, y)
+    np.testing.assert_allclose(model.predict(X), y, atol=1e-6)
+    np.testing.assert_allclose(model.predict(pd.DataFrame({"crp": [4.0]})), [4.0], atol=1e-6)
+
+
+@pytest.mark.parametrize("month", [1, 7])
+def test_one_instant_has_one_prediction_in_every_time_zone(tmp_path, month):
+    import pandas as pd
+
+    from peer.learning.export.formats import load
+    from peer.worker.file_prediction import predict_table
+
+    times = pd.date_range("2026-01-05", periods=200, freq="h", tz="America/Denver")
+    model = GossipRegressor(verbose=False).fit(pd.DataFrame({"time": times}), np.cos(2 * np.pi * times.hour.to_numpy() / 24))
+    local = pd.Timestamp(f"2026-{month:02}-20 14:00", tz="America/Denver")
+    expected = model.predict(pd.DataFrame({"time": [local]}))[0]
+    assert model.predict(pd.DataFrame({"time": [local.tz_convert("Asia/Kolkata")]}))[0] == pytest.approx(expected)
+    model.export(tmp_path / "load.npz")
+    cells = [local.tz_convert("UTC").strftime("%Y-%m-%dT%H:%M:%SZ"), local.isoformat(), local.strftime("%Y-%m-%d %H:%M")]
+    (tmp_path / "new.csv").write_text("time\n" + "\n".join(cells))
+    rows = predict_table(load(tmp_path / "load.npz"), str(tmp_path / "new.csv"), {}, "-", None)[1]
+    assert [float(row[-1]) for row in rows] == pytest.approx([expected] * 3)

@@ -109,10 +109,11 @@ def export(task: str, target: Path, form: str | None, use: str | None, personali
     """
     from ...api_client import ControlError, Exit
     from ...home.atomic_files import write_atomic
-    from ...learning.export.formats import serialize_model
+    from ...learning.export.formats import list_encoded_inputs, serialize_model
     from ..tasks.custom_models import export_custom
     from .card_html import render_model_card
     from .loader import load_served_model, select_target_model
+    from .training_rows import load_conventions
 
     out = get_output()
     extension = target.suffix.removeprefix(".")
@@ -128,7 +129,7 @@ def export(task: str, target: Path, form: str | None, use: str | None, personali
         raise ControlError("The extensions .json and .html are reserved for the model card.", f"-o FILE.{form}", Exit.USAGE)
     stored = select_target_model(load_served_model(out.home, task, resolve_variant(use, personalized)), column)
     card = _build_model_card(stored, out.home)
-    content = serialize_model(stored.model, form, card)
+    content = serialize_model(stored.model, form, card, load_conventions(stored))
     readable_by_others = 0o666 & ~_read_umask()
     write_atomic(target, content, readable_by_others)
     write_atomic(card_path, (json.dumps(card, indent=2, ensure_ascii=False) + "\n").encode(), readable_by_others)
@@ -145,6 +146,10 @@ def export(task: str, target: Path, form: str | None, use: str | None, personali
             "" if card["variant"] == "shared" else " It is fitted to this device's rows, so it may reveal them to whoever receives it."
         )
         out.note(f"This is the {card['variant']} model.{warning}")
+        if encoded := list_encoded_inputs(stored.task, form):
+            out.note(
+                f"Outside Chinwag, the file takes the features of {', '.join(encoded)} that {card_path} lists, not the columns themselves."
+            )
         if form == "lightgbm" and (rule := card.get("decision_rule")):
             out.note(f"The file gives probabilities only. To keep the decision rule ({rule}), export to ONNX.")
 

@@ -154,7 +154,7 @@ def open_model_servers(home: Path, stored: StoredModel, serving: Mapping[str, An
     from ...worker.jobs import fit_local_model
     from ...worker.serving import ModelServer, get_target_serving
 
-    split, servers = _load_split(home, stored.task_id, stored.task, stored.table), []
+    split, servers = load_own_split(home, stored.task_id, stored.task, stored.table), []
     for model in stored.per_target or [stored.model]:
         index = [each.target.name for each in list_target_tasks(stored.task)].index(model.task.target.name)
         if (labelled := split.select_target(stored.task, index)).train:
@@ -164,7 +164,7 @@ def open_model_servers(home: Path, stored: StoredModel, serving: Mapping[str, An
     return servers
 
 
-def _load_split(home: Path, task_id: TaskId, task: Task, table: TaskTable) -> DatasetSplit:
+def load_own_split(home: Path, task_id: TaskId, task: Task, table: TaskTable) -> DatasetSplit:
     """Read and split the task's dataset as the daemon does."""
     import shlex
 
@@ -215,7 +215,7 @@ def load_stored_model(home: Path, name: str | None) -> StoredModel:
     if task.has_submodels:
         from ...learning.multi_model_tasks.submodel_selection import select_models
 
-        rows = _load_split(home, task_id, task, table).train if table.source else None
+        rows = load_own_split(home, task_id, task, table).train if table.source else None
         models = tuple(select_models(task, statistics, rows).values())
         return StoredModel(task_id, task, models[0], result, dict(table.map), saved, table, models if task.extra_targets else ())
     return StoredModel(task_id, task, fit(task, statistics, weights), result, dict(table.map), saved, table)

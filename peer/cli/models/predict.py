@@ -46,6 +46,7 @@ model_file_option = click.option(
     help="plain: comma-separated UTF-8. file: the separator, decimal mark and encoding of FILE. "
     "Spreadsheet formulas are escaped with --form file, and in OUT unless you pass --form plain.",
 )
+@click.option("--probabilities", is_flag=True, help="Also add the probability of each class, in columns named probability_CLASS.")
 @sheet_option
 @model_file_option
 @add_variant_options
@@ -62,18 +63,22 @@ def predict(
     personalized: bool,
     require_all: bool,
     timezone: str | None,
+    probabilities: bool,
 ) -> None:
-    """Write the rows of FILE with an added `prediction` column, and a `probability` column for classifiers.
+    """Write the rows of FILE with an added `prediction` column. A transformer adds its output columns instead.
 
-    A transformer adds its output columns instead.
+    A classifier also adds `probability`, which is that of the predicted class and so measures confidence, not risk. To rank rows by the
+    risk of one class, use --probabilities.
 
     Columns are matched by name, using the mapping from `data map`. FILE may be - for standard input.
 
-    Unknown categories count as "other", and invalid numbers and dates count as missing values. Both are reported.
+    Unknown categories get a neutral prediction, and invalid numbers and dates count as missing values. Both are reported.
     """
+    from ...api_client import ControlError, Exit
     from ...tabular.io.output_format import write_table
     from ...worker.file_prediction import predict_table
     from .loader import StoredModel, load_model, open_source
+    from .training_rows import build_input_mapping
 
     out = get_output()
     vertical = None if exported else find_vertical_task(out, name, must_be_unique=True)
@@ -82,10 +87,15 @@ def predict(
         return
     reject_vertical_options()
     loaded = load_model(out.home, name, exported, resolve_variant(use, personalized))
+    per_target = getattr(loaded, "per_target", ())
+    if probabilities and not any(model.task.is_classification for model in (loaded.model, *per_target)):
+        raise ControlError(f"A {loaded.task.model} model has no classes.", "leave out --probabilities", Exit.USAGE)
     with open_source(file, sheet) as source:
         is_default = click.get_current_context().get_parameter_source("form") is click.core.ParameterSource.DEFAULT
-        per_target = getattr(loaded, "per_target", ())
-        header, rows, style, notes = predict_table(loaded.model, source, loaded.mapping, target, None if is_default else form, per_target)
+        mapping = build_input_mapping(loaded, source)
+        header, rows, style, notes = predict_table(
+            loaded.model, source, mapping, target, None if is_default else form, per_target, with_probabilities=probabilities
+        )
         for note in notes:
             out.note(note)
         if target == "-" and out.is_json:
@@ -113,11 +123,13 @@ def evaluate(
 ) -> None:
     """Score the model on FILE, which must include the target column.
 
-    Each metric comes with a 95 % interval and the score of a trivial baseline. FILE should hold rows that were not used for training.
+    Each metric comes with a 95 % interval and the score of a trivial baseline. FILE should hold rows that were not used for training,
+    and a warning says how many of this device's training rows it has.
     """
     from ...api_client import ControlError, Exit
     from ...tabular.loader import read_rows
     from .loader import StoredModel, load_model, open_source, select_target_model
+    from .training_rows import build_input_mapping, count_training_rows
 
     out = get_output()
     loaded = load_model(out.home, name, exported, resolve_variant(use, personalized))
@@ -130,15 +142,22 @@ def evaluate(
             f"A {loaded.task.model} model predicts nothing, so there is nothing to score.", "chinwag predict FILE", Exit.USAGE
         )
     with open_source(file, sheet) as source:
-        rows = read_rows(loaded.task, source, loaded.mapping, allow_missing=True)
+        rows = read_rows(loaded.task, source, build_input_mapping(loaded, source), allow_missing=True)
+        n_trained = count_training_rows(out.home, loaded, rows, source) if loaded.task.has_target else 0
     for note in rows.notes:
         out.note(note)
     value = loaded.model.score(rows)
     result: dict[str, Any] = {"task": loaded.task.name, "metric": loaded.metric, "score": value, "rows": len(rows)}
     result["epoch"] = loaded.epoch
+    result["training_rows"] = n_trained
     lines = [
         f"{'R²' if loaded.metric == 'r2' else loaded.metric} {out.strong(format_score(value, loaded.metric))} on {plural(len(rows), 'row')}"
     ]
+    if n_trained:
+        lines.append(
+            f"Warning: {n_trained:,} of these rows were used for training, so the scores are too optimistic. "
+            "For scores on the held-out rows, run: chinwag compare"
+        )
     if loaded.task.is_classification:
         is_correct = loaded.model.predict(rows.X) == rows.y
         table = [["class", "rows", "right"]]

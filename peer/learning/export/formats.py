@@ -26,10 +26,12 @@ from protocol.task_drafts import draft_task
 from protocol.tasks import DEFAULT_COLLUDERS, Column, Settings, Target, Task, Thresholds
 from protocol.wire import WireError
 
+from ..encoded_dataset import InputConventions
 from ..errors import DataError
 from ..fitted_models import Classifier, Model, form_of
 from ..personalized_models import restore_correction
 from ..stats.sufficient_statistics import Floats
+from .category_values import Spellings
 from .onnx_tracer import SAMPLE_ROWS, OnnxGraph, gather_labels
 
 CARD: Final = "chinwag"
@@ -54,16 +56,36 @@ class MissingExtra(DataError):
         super().__init__(f"The format {extra} needs a library that is not installed.", f"pip install {extra}")
 
 
-def serialize_model(model: Model, form: str, card: Card) -> bytes:
+def serialize_model(model: Model, form: str, card: Card, conventions: InputConventions | None = None) -> bytes:
     """Serialize a model in the given format.
 
-    `card` is `model.describe()` plus any extra metadata. Raises MissingExtra if the format's library is not installed.
+    `card` is `model.describe()` plus any extra metadata, and `conventions` are those of the training rows. Raises MissingExtra if the
+    format's library is not installed.
     """
+    spellings = conventions.spellings if conventions is not None else {}
+    if conventions is not None and conventions.time_zones:
+        card = {**card, "time_zones": dict(conventions.time_zones)}
     if form == "lightgbm":
         from .lightgbm_text import write_lightgbm
 
-        return write_lightgbm(model)
+        return write_lightgbm(model, spellings)
+    if form == "skops":
+        return _write_skops(model, card, spellings)
     return FORMATS[form](model, card)
+
+
+def list_encoded_inputs(task: Task, form: str) -> list[str]:
+    """Return the source columns that another library cannot take as they are from a file in the given format.
+
+    The caller must supply their features instead. ONNX takes only numbers, and no library derives Chinwag's date features.
+    """
+    if form == "onnx":
+        derived = [column for column in task.columns if column.source is not None or column.is_category]
+    elif form in ("skops", "lightgbm"):
+        derived = [column for column in task.columns if column.part is not None]
+    else:
+        derived = []
+    return list(dict.fromkeys(column.origin for column in derived))
 
 
 def load(path: Path) -> Model:
@@ -215,14 +237,14 @@ def _read_onnx(path: Path) -> tuple[dict[str, Floats], str]:
     return _decode_embedded_arrays(base64.b64decode(metadata[ARRAYS])), metadata[CARD]
 
 
-def _write_skops(model: Model, card: Card) -> bytes:
+def _write_skops(model: Model, card: Card, spellings: Spellings | None = None) -> bytes:
     try:
         from skops.io import dumps
     except ImportError:
         raise MissingExtra("skops") from None
     from .to_sklearn import as_sklearn
 
-    file = io.BytesIO(dumps(as_sklearn(model)))
+    file = io.BytesIO(dumps(as_sklearn(model, spellings)))
     with zipfile.ZipFile(file, "a") as archive:
         archive.writestr(ARRAYS, _write_safetensors(model, card))
         archive.writestr(CARD, json.dumps(card, ensure_ascii=False))

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import re
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import numpy as np
@@ -18,6 +18,7 @@ from ..fitted_models import Classifier, Model
 from ..models.boosted import BoostedModel
 from ..trees.features import Feature, list_features
 from ..trees.forest import CODES, FEATURE, GAIN, LEFT_ROWS, LEFT_VALUE, MISSING_RIGHT, OUTPUT, RIGHT_ROWS, ROOT, SLOT, THRESHOLD
+from .category_values import Spellings, Value, list_category_values
 
 CATEGORICAL, MISSING_LEFT, MISSING_IS_NAN = 1, 2, 8
 """The flags of LightGBM's `decision_type`."""
@@ -26,7 +27,7 @@ ABSENT_CLASS_MARGIN: Final = -100.0
 """Margin of a class without training rows. The format has no infinity."""
 
 
-def write_lightgbm(model: Model) -> bytes:
+def write_lightgbm(model: Model, spellings: Spellings) -> bytes:
     """Serialize boosted trees. Raises DataError for any other model."""
     if isinstance(getattr(model, "shared", None), BoostedModel):
         raise DataError("This personalized model has a linear correction, which LightGBM cannot hold.", "--use shared, or --format onnx")
@@ -36,13 +37,14 @@ def write_lightgbm(model: Model) -> bytes:
     base = np.where(model.is_known, model.base, ABSENT_CLASS_MARGIN) if isinstance(model, Classifier) and outputs > 1 else model.base
     children = {int(row[SLOT]): k for k, row in enumerate(table)}
     roots = [[k for k, row in enumerate(table) if row[SLOT] == ROOT and row[OUTPUT] == output] for output in range(outputs)]
+    values = [list_category_values(feature.categories, spellings.get(feature.name, {})) for feature in features]
     sections = [_format_header(model, features)]
     for number in range(max(1, *map(len, roots))):  # LightGBM needs one tree per output in every round.
         for output, rows in enumerate(roots):
-            tree = _TreeWriter(table, children, features, 0.0 if number else float(base[output]))
+            tree = _TreeWriter(table, children, features, values, 0.0 if number else float(base[output]))
             tree.add_node(rows[number] if number < len(rows) else None, 0.0, 1)
             sections.append(f"Tree={number * outputs + output}\n{tree.format()}\n")
-    categories = json.dumps([feature.categories for feature in features if feature.categories])
+    categories = json.dumps([list(each) for each in values if each])
     return "\n".join([*sections, f"end of trees\n\npandas_categorical:{categories}\n"]).encode()
 
 
@@ -61,8 +63,19 @@ def _format_header(model: BoostedModel, features: Sequence[Feature]) -> str:
 class _TreeWriter:
     """Converts one decision tree of a boosted ensemble to LightGBM's text format, adding the constant `offset` to its predictions."""
 
-    def __init__(self, table: list[list[float]], children: dict[int, int], features: Sequence[Feature], offset: float) -> None:
-        self._table, self._children, self._features, self._offset = table, children, features, offset
+    def __init__(
+        self,
+        table: list[list[float]],
+        children: dict[int, int],
+        features: Sequence[Feature],
+        values: Sequence[Mapping[Value, int]],
+        offset: float,
+    ) -> None:
+        self._table = table
+        self._children = children
+        self._features = features
+        self._values = values
+        self._offset = offset
         self._fields: dict[str, list[Any]] = defaultdict(list, cat_boundaries=[0])
 
     def add_node(self, index: int | None, value: float, rows: int) -> int:
@@ -88,14 +101,16 @@ class _TreeWriter:
         if not feature.categories:
             self._append(threshold=row[THRESHOLD], decision_type=MISSING_IS_NAN + (0 if row[MISSING_RIGHT] else MISSING_LEFT))
             return 0, 1
-        # LightGBM sends unknown categories right, so that must be the side of the unlisted ones.
-        right, listed = sum(int(word) << 32 * k for k, word in enumerate(row[CODES:])), len(feature.categories)
-        is_unlisted_right = right >> listed & 1
-        left = (~right if is_unlisted_right else right) & (1 << listed) - 1
+        # LightGBM sends both missing and unknown categories right. That must be the side of the missing ones, if the task lists them.
+        right_codes = sum(int(word) << 32 * k for k, word in enumerate(row[CODES:]))
+        default_code = feature.categories.index("") if "" in feature.categories else len(feature.categories)
+        default_side = right_codes >> default_code & 1
+        codes = self._values[int(row[FEATURE])].values()
+        left_values = sum(1 << k for k, code in enumerate(codes) if right_codes >> code & 1 != default_side)
         self._append(threshold=len(self._fields["cat_boundaries"]) - 1, decision_type=MISSING_IS_NAN + CATEGORICAL)
-        self._fields["cat_threshold"] += [left >> shift & 0xFFFFFFFF for shift in range(0, listed, 32)]
+        self._fields["cat_threshold"] += [left_values >> shift & 0xFFFFFFFF for shift in range(0, len(codes), 32)]
         self._append(cat_boundaries=len(self._fields["cat_threshold"]))
-        return (0, 1) if is_unlisted_right else (1, 0)
+        return (0, 1) if default_side else (1, 0)
 
     def _append(self, **values: float) -> None:
         for name, value in values.items():

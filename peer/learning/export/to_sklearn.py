@@ -1,16 +1,15 @@
 """Conversion of a model to an equivalent fitted scikit-learn Pipeline that does not depend on Chinwag.
 
 Each model family supplies the final estimator (`Kind.as_sklearn`), and a SimpleImputer before it fills missing values. If the task
-encodes categorical columns, a OneHotEncoder comes first. The Pipeline then takes a data frame with the source columns by name, with
-categories spelled as on the task card. scikit-learn cannot parse dates, so date features must be supplied as numeric columns under their
-task card names.
+encodes categorical columns, a ColumnTransformer comes first, and the Pipeline takes a data frame with the source columns by name.
+scikit-learn cannot parse dates, so date features must be supplied as numeric columns under their task card names.
 
 Loading requires trusting one type from outside scikit-learn: `skops.io.load(file, trusted=["numpy.dtype"])`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import numpy as np
@@ -20,13 +19,14 @@ from protocol.tasks import Column
 from ..errors import DataError
 from ..fitted_models import Model
 from ..models import kind_of
-from ..stats.sufficient_statistics import get_clipping_bounds
+from ..stats.sufficient_statistics import Floats, get_clipping_bounds
+from .category_values import Spellings, Value, list_category_values
 
 UNLISTED_CATEGORY: Final = "a text that is not on the card"
 """Placeholder for all unlisted categories while the encoder is fitted."""
 
 
-def as_sklearn(model: Model) -> Any:
+def as_sklearn(model: Model, spellings: Spellings | None = None) -> Any:
     """Convert a model to a fitted Pipeline. Raises DataError if scikit-learn has no equivalent estimator."""
     if hasattr(model, "correction") or "decision_offsets" in model.about:
         raise DataError("scikit-learn cannot represent this model's local adjustments.", "--format safetensors, or --format onnx")
@@ -39,7 +39,7 @@ def as_sklearn(model: Model) -> Any:
     imputer = SimpleImputer().fit(model.fill[None])  # Fitting on a single row makes that row the imputed mean.
     if not hasattr(estimator, "steps"):
         estimator.n_features_in_ = len(model.fill)
-    steps = (_build_encoder(model.task.columns), imputer, _build_clipper(model), estimator)
+    steps = (_build_encoder(model, spellings or {}), imputer, _build_clipper(model), estimator)
     return make_pipeline(*(step for step in steps if step is not None))
 
 
@@ -57,34 +57,43 @@ def _build_clipper(model: Model) -> Any:
     return clipper
 
 
-def _build_encoder(columns: Sequence[Column]) -> Any:
+def _build_encoder(model: Model, spellings: Spellings) -> Any:
     """Build a ColumnTransformer from source columns to the task's features, or return None if no column is one-hot encoded."""
     from sklearn.compose import ColumnTransformer
+    from sklearn.frozen import FrozenEstimator
 
-    sources: dict[str, tuple[str, ...]] = {}
+    columns = model.task.columns
+    encoders: dict[str, Any] = {}
     k = 0
     while k < len(columns):
         categories = _block_categories(columns, k)
-        sources[columns[k].origin if categories else columns[k].name] = categories
-        k += max(len(categories), 1)
-    if not any(sources.values()):
-        return None
-    # Each listed category appears twice and the placeholder once, so the encoder maps all unlisted values to its last, infrequent
-    # column.
-    rows = np.full((2 * max(map(len, sources.values())) + 1, len(sources)), 0.0, dtype=object)
-    for k, categories in enumerate(sources.values()):
         if categories:
-            rows[:, k] = categories[0]
-            rows[: 2 * len(categories) + 1, k] = [*categories, *categories, UNLISTED_CATEGORY]
-    steps = [
-        (f"column {k}", _build_one_hot(categories) if categories else "passthrough", [k]) for k, categories in enumerate(sources.values())
-    ]
-    transformer = ColumnTransformer(steps).fit(rows)
-    transformer.feature_names_in_ = np.array(list(sources), dtype=object)  # Select columns by name and ignore any others.
-    for (name, step, _), source in zip(steps, sources, strict=True):
-        if step != "passthrough":
-            transformer.named_transformers_[name][0].feature_names_in_ = np.array([source], dtype=object)
+            values = list_category_values(categories, spellings.get(columns[k].origin, {}))
+            encoders[columns[k].origin] = _build_one_hot(values, _encode_categories(model, k, len(categories)))
+        else:
+            encoders[columns[k].name] = None
+        k += max(len(categories), 1)
+    if not any(encoders.values()):
+        return None
+
+    # The encoders are fitted already. They are frozen while the transformer learns its layout, and then take their places.
+    steps = [(f"column {k}", FrozenEstimator(step) if step else "passthrough", [k]) for k, step in enumerate(encoders.values())]
+    transformer = ColumnTransformer(steps).fit(np.zeros((1, len(steps)), dtype=object))
+    transformer.feature_names_in_ = np.array(list(encoders), dtype=object)  # Select columns by name and ignore any others.
+    for k, (source, step) in enumerate(encoders.items()):
+        if step is not None:
+            step[0].feature_names_in_ = np.array([source], dtype=object)
+            transformer.transformers[k] = transformer.transformers_[k] = (f"column {k}", step, [k])
     return transformer
+
+
+def _encode_categories(model: Model, start: int, n_categories: int) -> Floats:
+    """Return the features of each category whose indicators begin at column `start`, and in the last row those of an unknown category."""
+    features = np.eye(n_categories + 1)[:, 1:]
+    imputation = model.plan_imputation()
+    if imputation is not None and imputation.is_imputed[start]:
+        features[-1] = imputation.values[start : start + n_categories]
+    return features
 
 
 def _block_categories(columns: Sequence[Column], k: int) -> tuple[str, ...]:
@@ -98,14 +107,26 @@ def _block_categories(columns: Sequence[Column], k: int) -> tuple[str, ...]:
     return categories if [(c.source, c.texts, bool(c.is_other)) for c in columns[k : last + 1]] == expected else ()
 
 
-def _build_one_hot(categories: Sequence[str]) -> Any:
-    """Build a one-hot encoder that drops the first category and groups unlisted values. Missing values become the empty string."""
+def _build_one_hot(values: Mapping[Value, int], features: Floats) -> Any:
+    """Build a fitted pipeline that maps each of `values` to its row of `features`, and any other value to the last row."""
+    from sklearn.decomposition import TruncatedSVD
     from sklearn.impute import SimpleImputer
     from sklearn.pipeline import make_pipeline
     from sklearn.preprocessing import OneHotEncoder
 
-    known = np.array([*categories, UNLISTED_CATEGORY], dtype=object)
-    encoder = OneHotEncoder(
-        categories=[known], drop=[categories[0]], min_frequency=2, handle_unknown="infrequent_if_exist", sparse_output=False
-    )
-    return make_pipeline(SimpleImputer(strategy="constant", fill_value=""), encoder)
+    indices: dict[Value | None, int] = dict(values.items())
+    if "" in values:
+        indices[None] = values[""]
+    known = np.array([*indices, UNLISTED_CATEGORY], dtype=object)
+    imputer = SimpleImputer(strategy="constant", fill_value="").fit(known[:1, None])
+    # The encoder cannot be fitted on values of mixed types, but it can look them up, so it is fitted on their positions as text.
+    # Each appears twice and the last only once, which makes the last column the infrequent one that receives all other values.
+    positions = np.arange(len(known)).astype(str).astype(object)
+    encoder = OneHotEncoder(categories=[positions], min_frequency=2, handle_unknown="infrequent_if_exist", sparse_output=False)
+    encoder.fit(np.concatenate([positions, positions[:-1]])[:, None])
+    encoder.categories = encoder.categories_ = [known]
+    # TruncatedSVD serves as a plain matrix product, because skops would not load a custom function without the user trusting it.
+    product = TruncatedSVD(features.shape[1])
+    product.components_ = features[[*indices.values(), -1]].T
+    product.n_features_in_ = len(known)
+    return make_pipeline(imputer, encoder, product)

@@ -108,6 +108,14 @@ class MultinomialBayes(Kind):
 class Bits(Linear):
     """A linear classifier on binarized features: positive values become 1 and all others 0."""
 
+    needs_whole_categories = True
+
+    def compute_column_means(self) -> Floats:
+        coef = self.coef[self.is_known]
+        log_prior = self.intercept[self.is_known] + np.logaddexp(0.0, coef).sum(axis=1)
+        prior = np.exp(log_prior - log_prior.max())
+        return np.asarray(prior @ np.exp(-np.logaddexp(0.0, -coef)) / prior.sum())
+
     def decision(self, X: Floats) -> Floats:
         bits = np.where(self.filled(X) > 0.0, 1.0, 0.0)
         return np.where(self.is_known, bits @ self.coef.T + self.intercept, -np.inf)

@@ -24,7 +24,20 @@ from ..secagg.multi_step_algorithm import Algorithm, run_locally
 from ..stats.pooled_moments import counts_of, mean_row_count
 from ..stats.sufficient_statistics import MOMENTS, Floats
 from ..trees.features import list_features
-from ..trees.forest import FEATURE, GAIN, LEFT_VALUE, RIGHT_VALUE, ROOT, SLOT, Forest, check_table, concatenate_tables, count_fields
+from ..trees.forest import (
+    FEATURE,
+    GAIN,
+    LEFT_VALUE,
+    RIGHT_VALUE,
+    ROOT,
+    SLOT,
+    Forest,
+    check_table,
+    concatenate_tables,
+    count_fields,
+    route_to_larger_child,
+)
+from ..unknown_categories import is_other_learned
 from .base import CohortInfo, Kind, Shapes, TrainedParts
 
 if TYPE_CHECKING:
@@ -115,8 +128,18 @@ def _add_local_trees(model: M, rows: Rows) -> M:
 
     settings = FINE_TUNING._replace(class_weight=model.task.setting("class_weight", None))
     [added] = run_locally([boost(model.task, rows, settings, compute_margins(model, rows.X))])
+    _route_unknown_categories(model.task, added.splits, model.fill, model.about.get("rows"))
     splits = concatenate_tables(model.splits, added.splits)
     return replace(model, splits=splits, about=model.about | _describe_trees(splits))
+
+
+def _route_unknown_categories(task: Task, splits: Floats, means: Floats, n_rows: float | None) -> None:
+    """Send unknown categories to the larger child of each split, in the columns where few training rows had one."""
+    if task.epsilon is not None:  # Private trees have neither column means nor row counts.
+        return
+    for index, feature in enumerate(list_features(task)):
+        if feature.categories and not is_other_learned(feature, means, n_rows):
+            route_to_larger_child(splits, index, len(feature.categories))
 
 
 def _repeat_rows(rows: Rows) -> Rows:
@@ -184,6 +207,7 @@ class BoostedTrees(Kind):
     def fit(self, task: Task, statistics: Arrays, weights: Arrays | None, about: dict[str, Any]) -> BoostedModel:
         mean_row_count(statistics)
         means, splits = statistics[MOMENTS][1, :-1], np.array(statistics["splits"][: int(statistics["length"])])
+        _route_unknown_categories(task, splits, means, about.get("rows"))
         if not task.is_classification:
             return BoostedRegressor(task, means, about | _describe_trees(splits), statistics["base"], splits)
         is_known = counts_of(statistics) > 0.0

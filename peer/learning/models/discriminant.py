@@ -83,6 +83,8 @@ class Quadratic(Classifier):
     holds the log determinants of the class covariances and `log_prior` (K,) the log priors.
     """
 
+    needs_whole_categories = True
+
     mean: Floats
     whiten: Floats
     log_volume: Floats

@@ -73,6 +73,15 @@ def concatenate_tables(first: Floats, second: Floats) -> Floats:
     return table
 
 
+def route_to_larger_child(table: Floats, feature: int, code: int) -> None:
+    """Change the splits on a categorical feature in place, so that the category `code` follows the majority of the training rows."""
+    rows = np.flatnonzero(table[:, FEATURE] == feature)
+    column = CODES + code // 32
+    bit = 1 << code % 32
+    words = table[rows, column].astype(np.int64)
+    table[rows, column] = np.where(table[rows, RIGHT_ROWS] > table[rows, LEFT_ROWS], words | bit, words & ~bit)
+
+
 def check_table(table: Floats, features: Sequence[Feature], outputs: int) -> int:
     """Validate an array of decision tree splits and return the depth of its deepest tree. Raises ValueError if it is malformed."""
     if table.ndim != 2 or table.shape[1] != count_fields(features):

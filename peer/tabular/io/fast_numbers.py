@@ -15,6 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ...learning.stats.sufficient_statistics import Floats
+from .conversion_to_csv import format_value
 
 NUMBERS: Final = msgspec.json.Decoder(list[float])
 """The JSON decoder is several times faster than float() and rejects leading zeros, empty cells and digit separators."""
@@ -111,6 +112,26 @@ class LazyCells(Sequence[str]):
         return None if (values := self._parsed[mark]) is None else values.copy()
 
 
+class NumberCells(Sequence[str]):
+    """A column of floats, with NaN for missing values, that behaves like their cells in a file but is parsed without any text."""
+
+    def __init__(self, values: Floats) -> None:
+        self.values = values
+
+    @overload
+    def __getitem__(self, at: int) -> str: ...
+    @overload
+    def __getitem__(self, at: slice) -> NumberCells: ...
+    def __getitem__(self, at: int | slice) -> str | NumberCells:
+        return NumberCells(self.values[at]) if isinstance(at, slice) else format_value(float(self.values[at]))
+
+    def __len__(self) -> int:
+        return len(self.values)
+
+    def __iter__(self) -> Iterator[str]:
+        return map(format_value, self.values.tolist())
+
+
 def mark_empty_cells(cells: Sequence[str]) -> NDArray[np.bool_]:
     """Return a mask of a column's empty cells."""
     return cells.mark_empty() if isinstance(cells, LazyCells) else np.array([not cell for cell in cells], dtype=np.bool_)
@@ -123,6 +144,8 @@ def count_cells(cells: Sequence[str]) -> Counter[str]:
 
 def parse_plain_numbers(cells: Sequence[str], mark: str) -> Floats | None:
     """Parse cells in bulk, or return None unless all are plain numbers or empty. `mark` is the decimal separator, if any."""
+    if isinstance(cells, NumberCells):
+        return cells.values.copy()
     return cells.parse(mark) if isinstance(cells, LazyCells) else _parse_lines("\n".join([*cells, ""]), len(cells), mark)
 
 

@@ -19,6 +19,7 @@ from .file_concatenation import concatenate_files
 from .file_validation import detect_encoding, source_label, validate_file
 from .growing_file_reader import has_unterminated_line, last_line_end
 from .header_detection import RARE_SEPARATORS, SEPARATORS, Header, Sample, detect_header, detect_separator
+from .memory_source import MemorySource
 from .non_data_row_filter import INCOMPLETE, RowPattern
 from .reshaping import carry_baseline, pivot_table
 from .sklearn_datasets import get_column_names
@@ -42,12 +43,15 @@ MARKUP: Final = re.compile(r"<(!doctype|html|head|body|table|meta|\?xml)", re.IG
 T = TypeVar("T")
 
 
-def read_table(source: str, *, is_growing: bool = False) -> Table:
+def read_table(source: str, *, is_growing: bool = False, only_column: str | None = None) -> Table:
     """Open a source and detect its encoding, delimiter and header.
 
     If `is_growing` is True, the file is still being written and data after its last newline is ignored. Raises DataError unless the
-    source has a header and at least two columns.
+    source has a header and at least two columns. A caller that needs just one column names it in `only_column`, and the source may then
+    consist of one column.
     """
+    if isinstance(source, MemorySource):
+        return source.open()
     if source.startswith("sklearn:"):
         return Table(source, get_column_names(source), (), False, None)
     base, options = split_options(source)
@@ -55,7 +59,7 @@ def read_table(source: str, *, is_growing: bool = False) -> Table:
         files = list_files(split_sheet_source(base)[0])
     except (OSError, ValueError, RuntimeError) as error:
         raise DataError(f"{base} cannot be read: {describe_os_error(error)}.") from None
-    read = partial(_read_file, declared=options.get("header"))
+    read = partial(_read_file, declared=options.get("header"), only_column=only_column)
     table = read(base, is_growing) if files is None else concatenate_files(base, files, read, is_growing=is_growing)
     if "pivot" in options:
         table = pivot_table(table, split_names(options["pivot"]))
@@ -83,7 +87,7 @@ def process_table(source: str, use: Callable[[Table], T], *, is_growing: bool = 
 # Dialect and header detection.
 
 
-def _read_file(source: str, is_growing: bool, declared: str | None) -> Table:
+def _read_file(source: str, is_growing: bool, declared: str | None, only_column: str | None) -> Table:
     """Open one data file as a table.
 
     `declared` optionally overrides header detection with a line number, "none" or a list of column names.
@@ -98,6 +102,10 @@ def _read_file(source: str, is_growing: bool, declared: str | None) -> Table:
     samples = _sample_file(source, dialect)
     if converted is not None and converted.has_schema and len(samples[0].rows[0]) > 1:
         sample, header, pattern = samples[0], Header(tuple(samples[0].rows[0]), 1), None
+    elif only_column is not None and _has_one_column(samples, only_column):
+        sample = _choose_one_column_sample(name, samples)
+        header = Header((sample.rows[0][0],), 1)
+        pattern = None
     else:
         sample, header, pattern = _find_layout(name, samples, declared, starts_at_header=line is not None)
     check_column_count(name, len(header.names))
@@ -130,6 +138,22 @@ def _sample_file(source: str, dialect: Dialect) -> list[Sample]:
         if sample.separator != " ":
             check_column_count(name, min(map(len, sample.rows)))
     return samples
+
+
+def _has_one_column(samples: Sequence[Sample], name: str) -> bool:
+    """Return True if a file's first line is the given column name, or if no delimiter splits its lines."""
+    if any(len(sample.rows[0]) == 1 and sample.rows[0][0].casefold() == name.casefold() for sample in samples):
+        return True
+    return detect_separator(samples) is None
+
+
+def _choose_one_column_sample(name: str, samples: Sequence[Sample]) -> Sample:
+    """Return the sample of a delimiter that splits no line. If commas split some, they are decimal commas."""
+    unsplit = {sample.separator: sample for sample in samples if all(len(cells) == 1 for cells in sample.rows)}
+    for separator in ",;\t":
+        if separator in unsplit:
+            return unsplit[separator]
+    raise DataError(f"{name} has one column name, but some of its lines have several values.", "add the other names to its header")
 
 
 def _find_layout(

@@ -13,6 +13,7 @@ from ...learning.errors import DataError
 from ...learning.stats.sufficient_statistics import Floats
 from .file_validation import source_label
 from .growing_file_reader import ProgressCallback
+from .label_text import remove_controls
 from .non_data_row_filter import IrregularLines
 from .number_formats import ColumnFormat, unwrap_cell
 from .sklearn_datasets import iter_rows
@@ -105,7 +106,8 @@ def capitalize_first(text: str) -> str:
 
 def make_names_unique(cells: Sequence[str]) -> tuple[tuple[str, ...], list[str]]:
     """Normalize column names and number the empty and repeated ones. Return the names and notes for the user."""
-    written = [unicodedata.normalize("NFC", " ".join(unwrap_cell(cell).splitlines())) or f"column {k}" for k, cell in enumerate(cells, 1)]
+    one_line = (" ".join(unwrap_cell(cell).splitlines()) for cell in cells)
+    written = [remove_controls(unicodedata.normalize("NFC", name)) or f"column {k}" for k, name in enumerate(one_line, 1)]
     taken, counts = set(written), Counter[str]()
     names, notes = [], []
     for name in written:

@@ -120,7 +120,7 @@ def _split_blocks(
             lines.push_back(text)
             for at, cells in _parse_records(lines, dialect.separator, at):  # noqa: B020 - The next chunk continues from the last record.
                 if rows is None:
-                    batch += [(at, cells)] if any(cells) else []
+                    batch += _fit_record(source, at, cells, width)
                 elif at != dialect.until:
                     batch += rows.feed(at, cells, is_unterminated=at >= end and lines.is_unterminated)
                 if at >= end:
@@ -129,6 +129,18 @@ def _split_blocks(
                 yield Block([line for line, _ in batch], tuple(zip(*(cells for _, cells in batch), strict=True)))
     if rows is not None:
         rows.finish()
+
+
+def _fit_record(source: str, line: int, cells: list[str], width: int) -> list[Record]:
+    """Return a record of a source in which every line is data, or no record for a blank line.
+
+    In a table of one column, a blank line is a missing value.
+    """
+    if not any(cells) and width > 1:
+        return []
+    if len(cells) != width:
+        raise DataError(f"Line {line} of {source_label(source)} has {len(cells)} values instead of {width}.", "correct the line")
+    return [(line, cells)]
 
 
 def split_plain_columns(text: str, separator: str, width: int) -> tuple[LazyCells, ...] | None:

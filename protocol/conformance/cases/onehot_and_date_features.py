@@ -152,9 +152,9 @@ def spelling_variants(t: Trial) -> None:
     check_encoding(t, [two_words], wards(*["Day Clinic", "day clinic", "DAY  CLINIC.", "Dayclinic"] * 6), [(1,), (1,), (1,), (0,)] * 6)
 
 
-@case("7.1.10", "a category with four rows counts as unlisted", profile=OWNER, level=Level.SHOULD)
+@case("7.1.10", "a listed category with four rows counts as itself", profile=OWNER, level=Level.SHOULD)
 def rare_category(t: Trial) -> None:
-    check_encoding(t, [ICU, OTHER], wards(*["ICU"] * 4, *["Surgery"] * 5), [(0, 1)] * 4 + [(0, 0)] * 5)
+    check_encoding(t, [ICU, OTHER], wards(*["ICU"] * 4, *["Surgery"] * 5), [(1, 0)] * 4 + [(0, 0)] * 5)
 
 
 TIMESTAMPS: Final = ("2024-02-29 06:30", "1999-12-31 23:15", "2000-04-01 07:30", "2023-07-03 00:00", "2025-10-15 12:45")

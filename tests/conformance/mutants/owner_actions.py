@@ -73,7 +73,9 @@ ROWS = (
 
 DERIVED_COLUMNS = (
     Mutant("ignores-other-category-flag", MAKING, "(key in texts) != bool(c.is_other)", "key in texts", ("7.1.10",)),
-    Mutant("keeps-rare-categories", "peer/worker/dataset_split.py", "train = merge_rare_categories(task, train)", "pass", ("7.1.10",)),
+    Mutant(
+        "merges-rare-categories", MAKING, "self._resolve_category(cell, rows) for", 'cell.lower() if rows > 4 else "?" for', ("7.1.10",)
+    ),
     Mutant("weeks-begin-on-sunday", MAKING, "(np.floor(days) + 3) % 7", "(np.floor(days) + 4) % 7", ("7.1.11",)),
     Mutant("missing-time-is-midnight", MAKING, "form.has_clock if name in HOURS", "True if name in HOURS", ("7.1.11",)),
 )

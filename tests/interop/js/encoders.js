@@ -1,8 +1,5 @@
 // Feature encoders for categorical and date columns (SPEC 7.1.9 to 7.1.11).
 
-/** A category that occurs in fewer rows could identify a person. */
-const MIN_ROWS = 5;
-
 /** Convert full-width characters to ASCII, so that equivalent categories compare equal. */
 const toHalfWidth = (text) => text.replace(/[\uff01-\uff5e]/g, (character) => String.fromCharCode(character.charCodeAt(0) - 0xfee0));
 const normalizeCategory = (text) => toHalfWidth(text).toLowerCase().split(/\s+/).filter(Boolean).join(" ").replace(/\.$/, "");
@@ -14,9 +11,8 @@ export function createEncoder({ source, texts, is_other: isOther = false, part }
     return (row) => encodeDatePart(part, row[source] ?? "", hasTimes);
   }
   const cell = (row) => normalizeCategory(row[source] ?? "");
-  const counts = new Map(texts.map((text) => [normalizeCategory(text), 0]));
-  for (const text of rows.map(cell)) if (counts.has(text)) counts.set(text, counts.get(text) + 1);
-  return (row) => Number(counts.get(cell(row)) >= MIN_ROWS !== isOther);
+  const listed = new Set(texts.map(normalizeCategory));
+  return (row) => Number(listed.has(cell(row)) !== isOther);
 }
 
 const WEEKDAYS = ["sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"];

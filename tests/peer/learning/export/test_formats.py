@@ -145,8 +145,7 @@ def test_sklearn_pipeline_accepts_raw_categories(made: Model, make_file: Callabl
         if column.part is not None:
             frame[column.name] = X[:, k]
     pipeline = loads(serialize_model(made, "skops", made.describe()), trusted=["numpy.dtype"])
-    with pytest.warns(UserWarning, match="unknown categories"):
-        found = pipeline.predict(frame)
+    found = pipeline.predict(frame)
     assert found == pytest.approx(made.predict(X))
 
 

@@ -1,0 +1,88 @@
+"""What the commands that apply a model need to know about this device's own training rows."""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+
+import numpy as np
+from numpy.typing import NDArray
+
+from protocol.tasks import Task
+
+from ...api_client import ControlError
+from ...home.config import ConfigError
+from ...learning.encoded_dataset import InputConventions, Rows
+from ...learning.errors import DataError
+from ...learning.stats.sufficient_statistics import get_clipping_bounds
+from ...tabular.io.table import read_table
+from ...tabular.loader import read_rows
+from ...tabular.time_zones import add_time_zones, parse_offsets
+from .loader import ExportedModel, StoredModel, load_own_split, load_stored_model
+
+CHANCE_DEVIATIONS = 3.0
+"""Standard deviations by which the matching rows must exceed those expected by chance. In a table of few categories, most rows match."""
+
+
+def load_conventions(stored: StoredModel) -> InputConventions | None:
+    """Return how the device's data file writes its categories and times, or None if it has no such columns or cannot be read."""
+    if not stored.table.source or all(column.source is None for column in stored.task.columns):
+        return None
+    try:
+        return read_rows(stored.task, stored.table.source, stored.mapping, allow_missing=True).conventions
+    except DataError:
+        return None
+
+
+def build_input_mapping(loaded: StoredModel | ExportedModel, source: str) -> dict[str, str]:
+    """Return the column mapping for new rows in `source`, which converts their times to the time zones of the training rows."""
+    if isinstance(loaded, ExportedModel):
+        return add_time_zones(loaded.mapping, loaded.model.about.get("time_zones", {}))
+    has_dates = any(column.part is not None for column in loaded.task.columns)
+    conventions = load_conventions(loaded) if has_dates and _may_have_offsets(source) else None
+    return add_time_zones(loaded.mapping, conventions.time_zones if conventions is not None else {})
+
+
+def _may_have_offsets(source: str) -> bool:
+    """Return False if the first rows of a source state no UTC offset, which saves reading the training rows."""
+    try:
+        block = next(read_table(source).blocks())
+    except (DataError, StopIteration):
+        return True
+    return any(not np.isnan(parse_offsets(cells[:1000])).all() for cells in block.columns)
+
+
+def count_training_rows(home: Path, loaded: StoredModel | ExportedModel, rows: Rows, source: str) -> int:
+    """Return how many of the labelled `rows` from `source` this device trained the model on, or 0 if chance explains the matches."""
+    try:
+        if isinstance(loaded, ExportedModel) and "id" not in loaded.model.about:
+            return 0
+        stored = load_stored_model(home, loaded.model.about["id"] if isinstance(loaded, ExportedModel) else loaded.task_id.hex())
+        split = load_own_split(home, stored.task_id, stored.task, stored.table)
+        targets = [target.name for target in (stored.task.target, *(stored.task.extra_targets or ()))]
+        train = split.select_target(stored.task, targets.index(loaded.task.target.name)).train
+    except (ControlError, ConfigError, DataError, ValueError):  # The model does not come from this device's rows.
+        return 0
+    if source == stored.table.source:
+        return len(train)
+    if train.X.shape[1] != rows.X.shape[1] or not len(train):
+        return 0
+
+    keys = np.concatenate([_build_keys(loaded.task, each) for each in (train, rows)])
+    indices = np.unique(keys, axis=0, return_inverse=True)[1].ravel()
+    n_copies = np.bincount(indices[: len(train)], minlength=len(keys))
+    n_matches = int(np.count_nonzero(n_copies[indices[len(train) :]]))
+    # A new row matches by chance about as often as a training row matches another.
+    n_expected = len(rows) * float(np.mean(n_copies[indices[: len(train)]] > 1))
+    return n_matches if n_matches > n_expected + CHANCE_DEVIATIONS * math.sqrt(n_expected) else 0
+
+
+def _build_keys(task: Task, rows: Rows) -> NDArray[np.float32]:
+    """Return the rows as training clips them, in single precision so that a file that was saved again still matches."""
+    bounds = get_clipping_bounds(task)
+    target = task.target
+    X = rows.X if bounds is None else np.clip(rows.X, *bounds)
+    y = rows.y if target.low is None else np.clip(rows.y, target.low, target.high)
+    with np.errstate(over="ignore"):
+        keys = np.column_stack([X, y]).astype(np.float32)
+    return np.where(np.isnan(keys), np.float32(np.inf), keys)

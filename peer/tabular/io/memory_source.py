@@ -1,0 +1,38 @@
+"""Tables that are held in memory, such as data frames. They pass through the same column inference as files."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from .growing_file_reader import ProgressCallback
+from .non_data_row_filter import IrregularLines
+from .text_table import Table
+from .tokenizer import Block
+
+
+class MemorySource(str):
+    """A data source whose cells are in memory. As a string, it is the name that messages use for it."""
+
+    columns: Mapping[str, Sequence[str]]
+
+    def __new__(cls, name: str, columns: Mapping[str, Sequence[str]]) -> MemorySource:
+        source = super().__new__(cls, name)
+        source.columns = columns
+        return source
+
+    def open(self) -> Table:
+        """Return the table of these cells."""
+        return Table(self, tuple(self.columns), (), False, None, derived=_MemoryRows(self))
+
+
+@dataclass(frozen=True, slots=True)
+class _MemoryRows:
+    source: MemorySource
+
+    def blocks(self, on_progress: ProgressCallback | None, irregular: IrregularLines) -> Iterator[Block]:
+        columns = tuple(self.source.columns.values())
+        yield Block(range(1, len(columns[0]) + 1), columns)
+
+    def describe_line(self, line: int) -> str:
+        return f"row {line} of {self.source}"
