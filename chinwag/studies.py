@@ -66,11 +66,11 @@ class Study:
         Parameters
         ----------
         frames : iterable of data frames or paths
-            The rows of each of at least three devices.
+            The rows of each of at least three devices, or of two with `updates="per-site"`.
         random_state : int, optional
             The seed of the noise. Seeded noise protects nothing.
         **terms
-            `columns`, `min_cell`, `questions`, `colluders`, `exact_times`, `epsilon`, `categories`, `ranges` and `unit`, as in
+            `columns`, `min_cell`, `questions`, `colluders`, `exact_times`, `epsilon`, `categories`, `ranges`, `unit` and `updates`, as in
             `chinwag study new`.
         """
         sites = [] if hasattr(frames, "columns") else list(frames)

@@ -18,11 +18,13 @@ import numpy as np
 
 from protocol.studies.queries import MAX_LABEL_CHARS, MAX_LEVELS, StudyColumn, Variable
 
+from ..core.studies.replanning import apply_discovery
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from ..tabular.class_label_mapping import category_key
 from ..tabular.column_profile import category_sort_key
 from .dataset_snapshots import clean_label
 from .date_columns import convert_dates_to_years
+from .local_suppression import LocalSuppressor
 from .local_table import Frame, Ints
 from .query_results import OTHER, Answer, build_answer
 from .query_text import format_constant
@@ -49,6 +51,9 @@ def discover_levels(frame: Frame, suppressor: Suppressor) -> Algorithm[Answer]:
     spellings: dict[Leaf, str] = {}
     for name in names:
         for label, count in Counter(local[name]).most_common():
+            # Of two sites, each names only the categories that are frequent in its own rows.
+            if isinstance(suppressor, LocalSuppressor) and count < suppressor.min_cell:
+                break
             leaf = name, _hash_label(label)
             rows[leaf] += count
             spellings.setdefault(leaf, label)
@@ -60,7 +65,8 @@ def discover_levels(frame: Frame, suppressor: Suppressor) -> Algorithm[Answer]:
             found.setdefault(name, []).append(label)
     columns = [replace(c, levels=tuple(sorted(found[n], key=category_sort_key))) if n in found else c for n, c in frame.schema.items()]
     columns = yield from _mark_other_values(replace(frame, schema={column.name: column for column in columns}), suppressor)
-    return tabulate_schema(columns, f"Categories with at least {suppressor.min_cell} rows over all devices")
+    scope = "at one site" if isinstance(suppressor, LocalSuppressor) else "over all devices"
+    return tabulate_schema(columns, f"Categories with at least {suppressor.min_cell} rows {scope}")
 
 
 def _mark_other_values(frame: Frame, suppressor: Suppressor) -> Algorithm[list[StudyColumn]]:
@@ -70,7 +76,7 @@ def _mark_other_values(frame: Frame, suppressor: Suppressor) -> Algorithm[list[S
     """
     columns, listed = dict(frame.schema), [column for column in frame.schema.values() if column.levels]
     counts = [((frame.encode(Variable(c.name)) < 0) & ~np.isnan(frame.values[c.name])).sum() for c in listed]
-    has_some, has_many = (yield from suppressor.test_any(counts)), (yield from suppressor.test_threshold(counts))
+    has_some, has_many = (yield from suppressor.test_any(counts)), (yield from suppressor.test_tails(counts))
     for column, some, many in zip(listed, has_some, has_many, strict=True):
         is_measurement = column.is_numeric and many and len(column.levels or ()) == 1
         columns[column.name] = replace(column, levels=None) if is_measurement else replace(column, has_other=bool(some))
@@ -85,13 +91,7 @@ def tabulate_schema(columns: Sequence[StudyColumn], method: str) -> Answer:
 
 def read_schema(columns: Sequence[StudyColumn], answer: Answer) -> list[StudyColumn]:
     """Return the column definitions with their categories and numeric ranges filled in from `answer`, the result of a schema query."""
-    schema = {column.name: column for column in columns}
-    for name, column in schema.items():
-        if rows := [row for row in answer.table if row[0] == name]:
-            levels = tuple(str(row[1]) for row in rows if row[1] not in ("", OTHER))
-            low, high = (None if bound is None else float(bound) for bound in rows[0][2:])
-            schema[name] = replace(column, levels=levels or None, has_other=rows[-1][1] == OTHER, low=low, high=high)
-    return list(schema.values())
+    return apply_discovery(columns, answer.table)
 
 
 def _count_labels(frame: Frame, name: str) -> dict[str, int] | None:

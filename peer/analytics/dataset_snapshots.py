@@ -18,7 +18,7 @@ from ..learning.errors import DataError
 from ..learning.measurement_units import convert_values, lookup_unit
 from ..tabular.class_label_mapping import canonicalize_label, category_key
 from ..tabular.clipping import describe_heavy_clipping
-from ..tabular.column_mapping import suggest
+from ..tabular.column_mapping import ABSENT, suggest
 from ..tabular.column_types import CATEGORICAL_TYPES, DATE, NUMERIC_TYPES
 from ..tabular.dataset_profile import profile_source
 from ..tabular.io.file_validation import source_label
@@ -90,6 +90,13 @@ def _read_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> 
     known = [word for pair in mapping.items() for word in ("--map", "=".join(pair))]
     command = shlex.join(["chinwag", "study", "accept", card.name, "--data", table.source, *known, "--map"])
     places = _locate_columns([column.name for column in columns.values()], table, mapping, command)
+    absent = [column for column in card.columns if column.name not in places]
+    columns = {key: column for key, column in columns.items() if column not in absent}
+    if card.person and card.person not in places:
+        raise DataError(f"The study protects the rows of each {card.person}, so that column cannot be missing.")
+    if all(key == PERSON for key in columns):
+        raise DataError("Every column of the study is declared missing.", "check that this is the right file")
+    mapping = {key: value for key, value in mapping.items() if key not in [column.name for column in absent]}
     used = [table.names[place] for place in places.values()]
     table = infer_column_formats(table, mapping, command=command, is_private=card.epsilon is not None, used=used)
     if card.epsilon is not None:
@@ -110,6 +117,12 @@ def _read_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> 
                 values[key] = convert_values(values[key], given, wanted)
                 notes.append(f"{key} was converted from {given.name} to {wanted.name}.")
     labels.pop(PERSON, None)
+    rows = len(next(iter(values.values())))
+    for column in absent:
+        values[column.name] = np.full(rows, np.nan)
+        if not column.is_numeric:
+            labels[column.name] = []
+        notes.append(f"{column.name} counts as missing in all {rows:,} rows of this device.")
     return Frame({column.name: column for column in card.columns}, values, labels), notes + _list_undeclared(card, labels, command)
 
 
@@ -138,14 +151,17 @@ def _scan_table(
 
 
 def _locate_columns(names: Sequence[str], table: Table, mapping: Mapping[str, str], command: str) -> dict[str, int]:
+    """Return the index in the table of each named column, except those that `mapping` declares absent. Raises DataError."""
     if unknown := [key for key in mapping if not any(key == name or key.startswith(f"{name}:") for name in names)]:
         raise DataError(describe_unknown_column(unknown[0], names), "write --map STUDY_COLUMN=FILE_COLUMN")
-    local = {name: mapping.get(name, name) for name in names}
-    if missing := [name for name in names if local[name] not in table.names]:
+    is_absent = {name: mapping.get(name) == ABSENT and ABSENT not in table.names for name in names}
+    local = {name: mapping.get(name) or name for name in names if not is_absent[name]}
+    if missing := [name for name in local if local[name] not in table.names]:
         similar = suggest(missing, [name for name in table.names if name not in local.values()])
-        pairs = " --map ".join(shlex.quote(f"{name}={similar.get(name, 'COLUMN')}") for name in missing)
-        raise DataError(f"{source_label(table.source)} has no column {', '.join(missing)}.", f"{command} {pairs}")
-    return {name: table.names.index(local[name]) for name in names}
+        pairs = " --map ".join(shlex.quote(f"{name}={similar.get(name, ABSENT)}") for name in missing)
+        problem = f"{source_label(table.source)} has no column {', '.join(missing)}."
+        raise DataError(f"{problem} Name the file's column for it, or NA if this site does not record it.", f"{command} {pairs}")
+    return {name: table.names.index(local[name]) for name in local}
 
 
 def _list_undeclared(card: StudyCard, labels: Mapping[str, Sequence[str]], command: str) -> list[str]:

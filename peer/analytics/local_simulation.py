@@ -15,18 +15,20 @@ from protocol.studies.study_definition import MAX_DEVICES, Question, StudyCard
 from ..learning.secagg.multi_step_algorithm import Algorithm, run_locally
 from ..privacy.mechanism import GaussianMechanism
 from .category_discovery import read_schema
+from .local_suppression import create_suppressor, explain_local_rule
 from .local_table import Frame
 from .query_builder import build_discovery, build_question
 from .query_execution import answer_question
 from .query_results import Answer, StudyError
 from .request_schemas import QuestionRequest
-from .suppression import Suppressor
 
 
 class LocalStudy:
     """An in-process simulation of federated analytics, with one table per device. `spent` is the used fraction of the privacy budget."""
 
     def __init__(self, card: StudyCard, frames: Sequence[Frame], random_bytes: Callable[[int], bytes] = os.urandom) -> None:
+        if len(frames) == 2 and card.colluders == 1 and card.update_policy == "batched" and card.epsilon is None:
+            raise StudyError(f'A study needs 3 to {MAX_DEVICES} devices, not 2. Two sites can work together with updates="per-site".')
         if not card.quorum <= len(frames) <= MAX_DEVICES:
             raise StudyError(f"A study needs {card.quorum} to {MAX_DEVICES} devices, not {len(frames)}.")
         self.card, self.frames, self.spent = card, frames, 0.0
@@ -54,8 +56,9 @@ class LocalStudy:
         return self._answers[key]
 
     def _run_member(self, question: Question, role: int, secret: bytes) -> Algorithm[Answer]:
-        devices, suppressor = len(self.frames), Suppressor(self.card.min_cell, role, secret, self._random_bytes)
-        algorithm = answer_question(self.card, question, self.frames[role], devices, suppressor)
+        devices = len(self.frames)
+        suppressor = create_suppressor(devices, self.card.min_cell, role, secret, self._random_bytes)
+        algorithm = explain_local_rule(answer_question(self.card, question, self.frames[role], devices, suppressor), suppressor)
         try:
             step = next(algorithm)
             while True:

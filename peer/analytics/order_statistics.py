@@ -73,7 +73,7 @@ def find_ranges(samples: Sequence[Floats], moments: Moments, suppressor: Suppres
         grids = np.linspace(low[active], high[active], RANGE_POINTS, axis=1)
         below = [np.searchsorted(samples[k], grid) for k, grid in zip(active.tolist(), grids, strict=True)]
         above = [len(samples[k]) - np.searchsorted(samples[k], grid, "right") for k, grid in zip(active.tolist(), grids, strict=True)]
-        passes = yield from suppressor.test_threshold([below, above])
+        passes = yield from suppressor.test_tails([below, above])
         first = np.clip((~passes[0]).sum(axis=1) - 1, 0, RANGE_POINTS - 2)
         last = np.clip(passes[1].sum(axis=1), first + 1, RANGE_POINTS - 1)
         low[active], high[active] = grids[range(len(active)), first], grids[range(len(active)), last]
@@ -141,4 +141,4 @@ def merge_bins(counts: Ints, suppressor: Suppressor) -> Algorithm[list[list[int]
     for row in passes:
         large = {node for node, is_large in zip(nodes, row, strict=True) if is_large}
         edges.append(sorted(b for a, b in large if b - a == 1 or not {(a, (a + b) // 2), ((a + b) // 2, b)} & large)[:-1])
-    return edges
+    return (yield from suppressor.merge_small_bins(counts, edges))

@@ -52,10 +52,13 @@ def build_card(options: StudyOptions, columns: Sequence[StudyColumn], network: b
         raise StudyError(describe_unknown_column(unknown[0], names))
     if options.ranges and options.epsilon is None:
         raise StudyError("Ranges apply only with --epsilon. An exact study does not clip values.")
+    updates = None if options.updates == "batched" else options.updates
+    if updates is not None and options.epsilon is not None:
+        raise StudyError(f"--updates {updates} does not apply with --epsilon, whose noise already lets sites join, leave and sit out.")
     with convert_wire_errors("study"):
         declared = tuple(_declare_column(column, options) for column in columns)
         terms = options.min_cell, options.questions, options.colluders, options.exact_times, options.epsilon, options.unit
-        return StudyCard(network, analyst, nonce, options.name, options.about, declared, *terms)
+        return StudyCard(network, analyst, nonce, options.name, options.about, declared, *terms, updates=updates)
 
 
 def _declare_column(column: StudyColumn, options: StudyOptions) -> StudyColumn:

@@ -24,6 +24,7 @@ class StudyOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     exact_times: bool = False
     epsilon: float | None = None
     unit: str | None = None
+    updates: Literal["batched", "per-site", "immediate"] | None = None
 
 
 class QuestionRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

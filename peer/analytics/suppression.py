@@ -88,6 +88,15 @@ class Suppressor:
         verdict = yield from sum_counts((total != slots).all(axis=1) & (self.role == 2))
         return verdict.astype(bool).reshape(counts.shape)
 
+    def test_tails(self, local: ArrayLike) -> Algorithm[Mask]:
+        """Run the threshold test for a search that needs a larger count to pass whenever a smaller one does."""
+        return (yield from self.test_threshold(local))
+
+    def merge_small_bins(self, counts: Ints, edges: list[list[int]]) -> Algorithm[list[list[int]]]:
+        """Return the inner bin edges of each histogram in `counts` that may be released. Pooled bins only grow by merging."""
+        yield from ()
+        return edges
+
     def release_counts(self, blocks: Sequence[Ints]) -> Algorithm[list[Ints]]:
         """Return each array of counts in `blocks` summed over all devices, with small counts suppressed for privacy.
 

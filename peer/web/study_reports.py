@@ -22,6 +22,7 @@ from ..core.events import Seconds
 from ..core.studies.analyst import Wait
 from ..core.studies.coordinator import Studies
 from ..privacy.accounting import epsilon_to_rho, rho_to_epsilon
+from .study_provenance import add_provenance
 
 PATIENCE_S: Final = 5.0
 """Seconds without progress after which a question names the devices that it waits for."""
@@ -98,7 +99,9 @@ class StudyReporter:
             "disclosure": self.disclosure,
             "form": self.form.to_dict(),
             "held_forms": [self._build_question_form(number).to_dict() for number in self._list_held()],
-            "optional_warning": None if card.epsilon else OPTIONAL_WARNING,
+            "updates": card.update_policy,
+            "notes": [],
+            "optional_warning": None if card.epsilon or card.is_per_site else OPTIONAL_WARNING,
             "devices": self._list_devices(),
             "asked": log.asked,
             "questions": card.questions,
@@ -113,6 +116,7 @@ class StudyReporter:
         }
 
     def describe_question(self, number: int, *, with_answer: bool = True) -> dict[str, Any]:
+        number = self.log.follow_replacements(number)
         entry, attempt = self.log.entries[number], self.member.state.attempt
         answer, error = self.get_answer(number) if with_answer else None, entry.error
         if with_answer and entry.answer and answer is None:
@@ -120,7 +124,7 @@ class StudyReporter:
         state = "refused" if error else "answered" if entry.answer else "running" if attempt and attempt.number == number else "waiting"
         why, command = self._explain_wait(number) if not entry.is_finished else (None, None)
         fields = {"at": entry.at, "state": state, "why": why, "next": command, "error": error, "devices": self._list_names(entry.members)}
-        return describe_answer(self.log.questions[number], answer) | fields
+        return add_provenance(describe_answer(self.log.questions[number], answer) | fields, self.log, number, self._list_names)
 
     def _list_names(self, peers: Iterable[bytes]) -> list[str]:
         return sorted(self._context.view.name(PeerId(peer)) for peer in peers)
@@ -163,6 +167,8 @@ class StudyReporter:
             return (None, f"chinwag study log {study}") if is_included else ("Waiting for the analyst to start or refresh the study.", None)
         if len(self.analyst.enrolled) < log.card.quorum:
             return self._format_wait(Wait("quorum"))
+        if log.record.version is None and log.card.is_per_site:
+            return "Start once enough sites have accepted. A refresh adds later ones.", f"chinwag study start {study}"
         if log.record.version is None:
             return "Start once every site has accepted. Adding one later may need its owner's approval.", f"chinwag study start {study}"
         if not log.card.epsilon and tuple(self.analyst.enrolled) != log.cohort:
@@ -185,9 +191,10 @@ class StudyReporter:
             why, command = self._explain_release()
         else:
             return None, None
-        may_skip = self.log.is_discovery(number) or (wait is not None and self.member.ledger.may_omit(self.log.id, wait.peers))
+        may_skip = self.log.is_discovery(number) or (wait is not None and self.member.may_omit(wait.peers))
         if why and wait is not None and wait.cause != "quorum" and may_skip and not self.log.questions[number].is_partial:
-            why += " With --partial, it goes on without waiting, if that exposes nobody."
+            condition = "" if self.log.card.is_per_site else ", if that exposes nobody"
+            why += f" With --partial, it goes on without waiting{condition}."
         return why, command
 
     def _explain_release(self) -> Advice:
@@ -219,4 +226,5 @@ def describe_answer(question: Question, answer: Answer | None) -> dict[str, Any]
         "has_plot": is_drawable(answer.plot),
     }
     fields = {"number": question.number, "text": format_query(question.query), "share": question.share, "state": "answered", "devices": []}
-    return fields | dict.fromkeys(("at", "why", "next", "error")) | {"answer": msgspec.to_builtins(answer), "display": display}
+    fields["absent"] = []
+    return fields | dict.fromkeys(("at", "why", "next", "error", "snapshot")) | {"answer": msgspec.to_builtins(answer), "display": display}

@@ -27,10 +27,10 @@ from protocol.tensors import Arrays
 from protocol.wire import decode
 
 from ..analytics.dataset_snapshots import decode_frame, encode_frame, infer_columns, read_frame
+from ..analytics.local_suppression import create_suppressor, explain_local_rule
 from ..analytics.local_table import Frame
 from ..analytics.query_execution import answer_question
 from ..analytics.query_results import StudyError
-from ..analytics.suppression import Suppressor
 from ..home.atomic_files import make_private_folder, write_atomic
 from ..home.datasets import DatasetRegistry
 from ..learning.errors import DataError, describe_os_error
@@ -93,9 +93,10 @@ def run_question(card: StudyCard, rows: Frame, settings: Mapping[str, Any], rand
     Return the JSON answer or an error message.
     """
     question = decode(Question, settings["question"])
-    suppressor = Suppressor(card.min_cell, settings["role"], settings["key"], random_bytes)
+    suppressor = create_suppressor(settings["devices"], card.min_cell, settings["role"], settings["key"], random_bytes)
+    algorithm = answer_question(card, question, rows, settings["devices"], suppressor)
     try:
-        answer = msgspec.json.encode((yield from answer_question(card, question, rows, settings["devices"], suppressor)))
+        answer = msgspec.json.encode((yield from explain_local_rule(algorithm, suppressor)))
     except StudyError as error:
         return {}, {"error": str(error)}
     return {}, {"answer": answer} if len(answer) <= MAX_ANSWER_BYTES else {"error": "The answer is too large. Use fewer groups or bins."}

@@ -62,6 +62,9 @@ class StudyCard(Structure):
 
     @property
     def quorum(self) -> int:
+        """The number of devices that must answer together. Per-site owners accept that two do, unless the card expects collusion."""
+        if self.is_per_site and self.colluders == 1:
+            return 2
         return self.colluders + 2
 
 

@@ -44,7 +44,8 @@ class SimulatedStudy:
         self.world, self.analyst, self._random = world, world.devices[0], Random(world.queue.now)
         identity, columns = self.analyst.identity, [StudyColumn(name, True) for name in COLUMNS]
         # Declared levels spare every start the search for categories.
-        options = StudyOptions(name="study", categories={name: ["0", "0.5", "1"] for name in COLUMNS}, **terms)
+        terms.setdefault("categories", {name: ["0", "0.5", "1"] for name in COLUMNS})
+        options = StudyOptions(name="study", **terms)
         self.card = build_card(options, columns, identity.network, identity.peer, self._random.randbytes(16))
         signed = sign_card(STUDY, self.card.encode(), identity.key)
         self.id = TaskId(card_id(signed))

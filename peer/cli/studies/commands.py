@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from pathlib import Path
 from typing import Any
 
 import click
 
+from ..consent.short_form import format_request
 from ..datasets.options import ColumnValueParam, resolve_storable_source, select_sheet, sheet_option
 from ..output import CommandOutput, align_columns, format_time, get_output, plural
 from ..root_command import Group
@@ -20,7 +22,7 @@ DECISIONS = {"offered": "has not accepted", "accepted": "accepted", "optional": 
 name_argument = click.argument("name", required=False)
 data_option = click.option("--data", "source", metavar="FILE", help="Data file or dataset name (default: the one given to init).")
 yes_option = click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
-partial_option = click.option("--partial", is_flag=True, help="Go on without offline devices and unapproved changes, where that is safe.")
+partial_option = click.option("--partial", is_flag=True, help="Go on without absent sites and unapproved changes, if the policy allows it.")
 
 
 @click.group(cls=Group, short_help="Create, accept and manage studies.")
@@ -37,27 +39,46 @@ def study() -> None:
 @click.option("--min-cell", type=click.IntRange(3, 30), default=5, show_default=True, help="Suppress cells with fewer rows.")
 @click.option("--questions", type=click.IntRange(1, 5000), default=500, show_default=True, help="Maximum number of questions.")
 @click.option("--colluders", type=click.IntRange(1, 30), default=1, show_default=True, help="Colluding devices to tolerate.")
+@click.option(
+    "--updates",
+    type=click.Choice(["batched", "per-site", "immediate"]),
+    help="per-site reveals each site's totals, and lets sites join, leave and sit out freely (default: as given to init, or batched).",
+)
 @click.option("--exact-times", is_flag=True, help="Allow survival curves that reveal each event time.")
 @click.option("--epsilon", type=click.FloatRange(0.1, 100), help="Make all answers together differentially private.")
 @click.option("--category", "categories", type=ColumnValueParam("COLUMN=A,B"), multiple=True, help="Declare a column's values.")
 @click.option("--range", "ranges", type=ColumnValueParam("COLUMN=LOW:HIGH"), multiple=True, help="With --epsilon, declare a range.")
-@click.option("--unit", metavar="COLUMN", help="With --epsilon, protect all rows of the person that this column identifies.")
+@click.option("--person-column", metavar="COLUMN", help="With --epsilon, protect all rows of the person that this column identifies.")
+@click.option("--unit", hidden=True)
 @click.option("--no-contribute", is_flag=True, help="Use the file only for the column types, and contribute no rows.")
 @yes_option
 def new(
     source: str | None, sheet: str | None, columns: tuple[str, ...], categories: Pairs, ranges: Pairs, no_contribute: bool, is_sure: bool,
-    **terms: Any,
+    updates: str | None, person_column: str | None, **terms: Any,
 ) -> None:  # fmt: skip
     """Create the study NAME, offer it to every device, and contribute this device's rows."""
     from ...api_client import READ_TIMEOUT_S, Control, ControlError
+    from ...home.config import Home
+    from ...home.default_updates import ENVIRONMENT_VARIABLE, load_default_updates
     from ..tasks.display import require_consent
 
     out = get_output()
     terms["columns"] = [name for text in columns for name in _split_list(text)]
     terms["categories"] = {name: [v for key, text in categories if key == name for v in _split_list(text)] for name, _ in categories}
     terms["ranges"] = {name: _parse_range(text) for name, text in ranges}
-    control, body = Control.of(out.home), {"terms": terms, "source": _resolve_source(out, source, sheet)}
-    out.print_info(*format_terms(out, control.post("/studies", body | {"dry_run": True}, READ_TIMEOUT_S)))
+    terms["unit"] = person_column or terms["unit"]
+    if updates is not None:
+        terms["updates"] = updates
+    control = Control.of(out.home)
+    body: dict[str, Any] = {"terms": terms, "source": _resolve_source(out, source, sheet)}
+    if updates is None and os.environ.get(ENVIRONMENT_VARIABLE):
+        # The daemon applies its own default, but it does not see this command's environment.
+        body["default_updates"] = load_default_updates(Home(out.home))
+    proposal = control.post("/studies", body | {"dry_run": True}, READ_TIMEOUT_S)
+    out.print_info(*format_columns(proposal))
+    for warning in proposal.get("notes", ()):
+        out.note(f"warning: {warning}")
+    out.print_info("", *_format_request(out, proposal, body["source"], is_own=True))
     require_consent(out, is_sure, "Create this study?" if no_contribute else "Create this study and contribute your rows?")
     client = connect(out, control.post("/studies", body, READ_TIMEOUT_S)["id"])
     try:
@@ -107,7 +128,9 @@ def start(name: str | None, partial: bool, timeout_s: float | None, is_sure: boo
     undecided = [
         device["name"] for device in summary["devices"] if device["decision"] == "offered" and device["name"] != summary["analyst"]
     ]
-    if undecided and summary["epsilon"] is None:
+    if undecided and summary.get("updates", "batched") != "batched":
+        out.note(f"Not accepted yet on {', '.join(undecided)}. Run chinwag study refresh to include them later.")
+    elif undecided and summary["epsilon"] is None:
         out.note(f"Not accepted yet on {', '.join(undecided)}. Adding a device later may need its owner to waive differencing protection.")
         require_consent(out, is_sure or not out.is_terminal, "Start anyway?")
     _form_cohort(out, summary["id"], partial, timeout_s, "Started")
@@ -173,7 +196,7 @@ def log(name: str | None, number: int | None, answers: bool, outputs: tuple[Path
         lines += [f"     {line}" for line in (entry["error"], entry["why"], *table) if line]
     out.print_result({"questions": entries}, *(lines or ["No questions have been asked."]))
     if entries and not answers:
-        out.next(shlex.join(["chinwag", "study", "log", client.get()["name"], str(len(entries))]), "to see one answer")
+        out.next(shlex.join(["chinwag", "study", "log", client.get()["name"], str(entries[-1]["number"])]), "to see one answer")
 
 
 @study.command(short_help="Approve or decline held questions.")
@@ -187,9 +210,15 @@ def review(name: str | None, numbers: tuple[int, ...], decline: bool, is_sure: b
 
     out = get_output()
     client = connect(out, name)
-    chosen, verb = numbers or client.get()["held"], "Decline" if decline else "Approve"
+    summary = client.get()
+    forms = dict(zip(summary["held"], summary.get("held_forms", ()), strict=False))
+    chosen = numbers or summary["held"]
+    verb = "Decline" if decline else "Approve"
     for number in chosen:
-        out.print_info(f"{number:>3}  {client.get(f'/questions/{number}')['text']}")
+        if number in forms and not decline:
+            out.print_info(*format_request(out, {"form": forms[number]}), "")
+        else:
+            out.print_info(f"{number:>3}  {client.get(f'/questions/{number}')['text']}")
     require_consent(out, is_sure or not chosen, f"{verb} {plural(len(chosen), 'question')}?")
     entries = [client.post(f"/questions/{number}/review", {"approve": not decline}) for number in chosen]
     out.print_result({"questions": entries}, f"{verb}d {plural(len(chosen), 'question')}." if chosen else "No question awaits your review.")
@@ -235,6 +264,13 @@ def _form_cohort(out: CommandOutput, name: str | None, partial: bool, timeout_s:
     out.print_result(summary, f"{verb} {summary['name']} with {', '.join(entry['devices'])}" + (f": {rows:,} rows." if rows else "."))
     out.print_info(*format_columns(summary), format_budget(summary))
     out.next(summary["next"])
+
+
+def _format_request(out: CommandOutput, study: dict[str, Any], source: str | None, *, is_own: bool = False) -> list[str]:
+    """Return the lines that an owner reads before agreeing to a study. A daemon of release 0.3.0 sends only the long terms."""
+    if "form" not in study:
+        return format_terms(out, study)
+    return format_request(out, study, dataset=Path(source).name if source else None, is_own=is_own)
 
 
 def _print_acceptance(out: CommandOutput, result: dict[str, Any], verb: str) -> None:

@@ -172,7 +172,7 @@ class Analyst:
             return False
         if self._log.card.epsilon:
             return is_partial or state != "held"
-        return is_partial and (is_discovery or self._member.ledger.may_omit(self._log.id, [peer]))
+        return is_partial and (is_discovery or self._member.may_omit([peer]))
 
     def _join_names(self, peers: Iterable[bytes]) -> str:
         return ", ".join(self._context.view.name(PeerId(peer)) for peer in peers)

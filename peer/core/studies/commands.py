@@ -17,6 +17,7 @@ from ..egress import NO_TERMS
 from ..events import Action, Notify, Persist, Seconds, merge_persists
 from ..persisted_records import KeepGrant
 from .member import Member
+from .replanning import replan_question
 from .stored_state import Enrolment
 
 
@@ -30,7 +31,7 @@ def accept(member: Member, now: Seconds, enrolment: Enrolment, is_optional: bool
     shown: dict[str, Any] = {"name": card.name, "about": card.about, "leaves": " ".join(disclosure), "ends": None}
     shown["columns"] = [{"name": column.name} for column in card.columns]
     grant = SignedGrant.signed(log.id, shown, NO_TERMS, now, context.membership.identity.key, lambda peer: context.view.name(PeerId(peer)))
-    is_optional = (is_optional and not card.epsilon) or log.record.decision == "optional"
+    is_optional = (is_optional and not card.epsilon and not card.is_per_site) or log.record.decision == "optional"
     log.record.decision, log.record.enrolment, log.record.grant_name = "optional" if is_optional else "accepted", enrolment, grant.name
     actions = [Persist((KeepGrant(log.id, grant),)), *member.reset_dataset(now), *member.advance()]
     return merge_persists(actions + (member.ledger.approve_in_advance(log.id, now, is_eager=True) if is_optional else []))
@@ -48,8 +49,11 @@ def review(member: Member, now: Seconds, number: int, is_approved: bool) -> list
     return member.log.persist_entry(number) + (member.interrupt("the owner declined the question", now) if is_stopped else [])
 
 
-def ask(member: Member, now: Seconds, question: Question) -> list[Action]:
-    """Sign and queue a statistical query for a study's participants, unless an identical one is already queued or answered."""
+def ask(member: Member, now: Seconds, question: Question, snapshot: int | None = None) -> list[Action]:
+    """Sign and queue a statistical query for a study's participants, unless an identical one is already queued or answered.
+
+    `snapshot` is the number of the discovery for which the question was planned, by default the latest one.
+    """
     _require_analyst(member)
     log, actions = member.log, list[Action]()
     if (number := find_repeat(member, question)) is None:
@@ -64,7 +68,7 @@ def ask(member: Member, now: Seconds, question: Question) -> list[Action]:
             raise CommandRefused("the question is too large; ask about fewer columns") from None
         if question.query.kind == "discover" and member.discovery is not None:
             actions += cancel(member, now, member.discovery)
-        actions += log.append(signed, now)
+        actions += log.append(signed, now, snapshot or log.snapshot)
     return [*actions, Notify("study.asked", {"study": log.card.name, "number": number})]
 
 
@@ -75,12 +79,40 @@ def find_repeat(member: Member, question: Question) -> int | None:
         earlier = log.questions[number]
         if (earlier.query, earlier.share) != (question.query, question.share):
             continue
+        if earlier.columns != question.columns and not log.is_discovery(number):
+            continue
         if not entry.is_finished and earlier.is_partial == question.is_partial:
             return number
         is_current = entry.answer is not None and entry.version == log.record.version and not log.is_discovery(number)
-        if is_current and (question.is_partial or not earlier.is_partial):
+        # Under per-site, a repeat is how the analyst gets a returning site into an answer.
+        is_complete = not entry.absent if log.card.is_per_site else question.is_partial or not earlier.is_partial
+        if is_current and is_complete:
             return number
     return None
+
+
+def replan_outdated(member: Member, now: Seconds) -> list[Action]:
+    """Ask each waiting question again whose categories have changed since it was planned, and end the original."""
+    log = member.log
+    snapshot = log.snapshot
+    actions: list[Action] = []
+    for number in sorted(log.unfinished):
+        entry = log.entries[number]
+        if log.is_discovery(number) or entry.snapshot == snapshot:
+            continue
+        question = replan_question(log, number)
+        if question == log.questions[number]:
+            entry.snapshot = snapshot
+            continue
+        actions += log.finish(number, None, "A refresh changed the categories of this question before it ran, so it must be asked again.")
+        try:
+            actions += ask(member, now, question)
+        except CommandRefused:
+            continue
+        entry.replaced_by = find_repeat(member, question)
+        entry.error = f"A refresh changed the categories of this question, so it was asked again as question {entry.replaced_by}."
+        actions += log.persist_entry(number)
+    return merge_persists(actions)
 
 
 def cancel(member: Member, now: Seconds, number: int) -> list[Action]:

@@ -19,7 +19,7 @@ from ..overlay.connection_table import Link
 from ..persisted_records import Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
 from .analyst import Analyst
-from .commands import COMMANDS, CommandRefused
+from .commands import COMMANDS, CommandRefused, replan_outdated
 from .member import Member
 from .stored_state import NAMESPACE, TAKING_PART, StudyLog, StudyRecord
 
@@ -225,6 +225,7 @@ class Studies(Extension):
         """Advance the question queue of a study that this device created, and send each peer the state, questions and answers it lacks."""
         log, actions = member.log, list[Action]()
         while True:
+            actions += replan_outdated(member, now) if log.unfinished else []
             actions += member.advance() + analyst.on_report(self.context.me, member.make_report()) + analyst.advance(now)
             if (state := analyst.make_state()) == member.state or log.record.is_closed:
                 break

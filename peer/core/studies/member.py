@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from protocol.secagg.differencing_protection import Terms
@@ -39,7 +40,7 @@ class Member:
         self._reads = 0
         self._view: str | None = None
         card = log.card
-        self._terms = Terms(log.id, card.name, card.quorum, card.quorum, DEFAULT_MIN_ROWS, updates=card.update_policy, noun="study")
+        self._terms = Terms(log.id, card.name, card.colluders + 2, card.quorum, DEFAULT_MIN_ROWS, updates=card.update_policy, noun="study")
 
     @property
     def ledger(self) -> LedgerCoordinator:
@@ -209,6 +210,10 @@ class Member:
         self.ledger.abort(self.log.id)  # The ledger then offers a repeat of this version to every retry.
         return permit.view, actions
 
+    def may_omit(self, peers: Iterable[bytes]) -> bool:
+        """Return True if a question may go on without `peers`, which lets members work out those devices' totals."""
+        return self.log.card.is_per_site or self.ledger.may_omit(self.log.id, peers)
+
     def _may_join(self, attempt: Attempt) -> bool:
         log, members = self.log, set(attempt.members)
         if self.context.me not in members:
@@ -220,6 +225,4 @@ class Member:
         if log.is_discovery(attempt.number):
             permit = self.ledger.scopes[log.id].find_valid_permit(attempt.basis)
             return permit is not None and set(permit.members) == members
-        return (
-            attempt.basis == log.record.version and members <= set(log.cohort) and self.ledger.may_omit(log.id, set(log.cohort) - members)
-        )
+        return attempt.basis == log.record.version and members <= set(log.cohort) and self.may_omit(set(log.cohort) - members)

@@ -91,7 +91,7 @@ class QuerySession:
                 if "answer" in facts and log.is_discovery(self.attempt.number) and log.analyst == self._context.me:
                     log.record.version = self.id
                     actions += log.persist()
-                actions += log.finish(self.attempt.number, facts.get("answer"), facts.get("error"), self.attempt.members)
+                actions += log.finish(self.attempt.number, facts.get("answer"), facts.get("error"), self.attempt.members, is_computed=True)
                 return merge_persists(actions)
         return []
 

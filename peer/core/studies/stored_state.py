@@ -69,7 +69,12 @@ class Checkpoint(msgspec.Struct, frozen=True):
 
 
 class LogEntry(msgspec.Struct):
-    """One statistical query in a study's log, with whether this device's owner approved it and its JSON answer or error."""
+    """One statistical query in a study's log, with whether this device's owner approved it and its JSON answer or error.
+
+    `snapshot` is the number of the discovery whose rows the answer used. While the question waits, it is the one for which the analyst
+    planned it. `absent` lists the members of that snapshot that did not answer. `replaced_by` is the number under which the analyst
+    asked the question again, after a refresh had changed its categories.
+    """
 
     signed: bytes
     at: float
@@ -79,6 +84,9 @@ class LogEntry(msgspec.Struct):
     members: tuple[bytes, ...] = ()
     version: bytes | None = None
     checkpoint: Checkpoint = Checkpoint()
+    snapshot: int | None = None
+    absent: tuple[bytes, ...] = ()
+    replaced_by: int | None = None
 
     @property
     def is_finished(self) -> bool:
@@ -109,6 +117,20 @@ class StudyLog:
         """The ids of the devices whose data the study currently queries, or () if they are unknown to this device."""
         return self.record.versions.get(self.record.version or b"", ())
 
+    @property
+    def snapshot(self) -> int | None:
+        """The number of the latest answered discovery, which fixed the current cohort, rows and categories."""
+        for number in reversed(self.entries):
+            if self.is_discovery(number) and self.entries[number].answer is not None:
+                return number
+        return None
+
+    def follow_replacements(self, number: int) -> int:
+        """Return the number of the question that stands for the question `number`, which may have been asked again."""
+        while (replacement := self.entries[number].replaced_by) is not None:
+            number = replacement
+        return number
+
     def is_discovery(self, number: int) -> bool:
         return number in self.questions and self.questions[number].query.kind == "discover"
 
@@ -128,12 +150,21 @@ class StudyLog:
         entry.checkpoint = checkpoint
         return [action for action in self.persist_entry(number) if isinstance(action, Persist)]
 
-    def append(self, signed: bytes, now: float) -> list[Action]:
-        self._index(LogEntry(signed, now))
+    def append(self, signed: bytes, now: float, snapshot: int | None = None) -> list[Action]:
+        self._index(LogEntry(signed, now, snapshot=snapshot))
         return self.persist_entry(len(self.entries))
 
-    def finish(self, number: int, answer: bytes | None, error: str | None, members: tuple[bytes, ...] = ()) -> list[Action]:
+    def finish(
+        self, number: int, answer: bytes | None, error: str | None, members: tuple[bytes, ...] = (), *, is_computed: bool = False
+    ) -> list[Action]:
+        """Store the outcome of a question. The snapshot is known only if the outcome `is_computed` on this device."""
         entry = self.entries[number]
+        entry.snapshot = None
+        if is_computed and self.is_discovery(number):
+            entry.snapshot = number
+        elif is_computed:
+            entry.snapshot = self.snapshot
+            entry.absent = tuple(peer for peer in self.cohort if peer not in members)
         entry.answer, entry.error, entry.members, entry.version = answer, error, members, self.record.version
         entry.checkpoint = Checkpoint()
         self.unfinished.discard(number)

@@ -9,18 +9,21 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import STUDY, Question
+from protocol.tasks import PER_SITE
 from protocol.wire import decode
 
 from ...analytics.consent_text import OPTIONAL_WARNING, list_disclosures
 from ...analytics.display import format_csv
 from ...analytics.plots import is_drawable, render_svg
 from ...analytics.query_results import Answer, StudyError
+from ...analytics.request_schemas import StudyOptions
 from ...api_client import ControlError, Exit, match_tasks
 from ...consent.short_forms import build_study_form
 from ...core.events import ExtensionCommand, Seconds
@@ -34,6 +37,7 @@ from ..routing import ApiRoute, json_route, parse_query, read_json_body, submit_
 from ..static import HEADERS
 from ..study_reports import StudyReporter, describe_answer, describe_columns
 from . import study_schemas as schemas
+from .default_updates import read_default_updates
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -83,6 +87,8 @@ async def _require_quorum(study: StudyReporter) -> None:
     while (accepted := len(study.analyst.enrolled)) < quorum:
         if time.monotonic() >= deadline:
             message = f"The study needs at least {quorum} devices with data, but has {accepted}. Start it once every site has accepted."
+            if accepted == 2 and quorum == 3 and not study.log.card.epsilon:
+                message += " A study for two sites needs --updates per-site."
             raise ControlError(message, f"on another device: chinwag study accept {study.reference} --data FILE", Exit.REFUSED)
         await asyncio.sleep(POLL_S)
 
@@ -108,7 +114,7 @@ class StudyApi:
         from ...analytics.query_builder import build_card, convert_wire_errors
 
         params, identity = await read_json_body(request, schemas.NewStudy), self._daemon.identity
-        terms = params.terms
+        terms, notes = self._apply_default_policy(params.terms, params.default_updates)
         if "/" in terms.name or any(m.log.card.name == terms.name and not m.log.record.is_closed for m in self._studies.members.values()):
             raise ControlError("The name is in use by an open study or contains a slash.", "choose another name", Exit.USAGE)
         settings = {"source": self._choose_source(params.source), "columns": terms.columns, "person": terms.unit}
@@ -119,6 +125,7 @@ class StudyApi:
         if not params.dry_run:
             await submit_command(self._daemon, ExtensionCommand(Studies.name, "create", {"card": signed}))
         fields = {"id": card_id(signed).hex(), "name": card.name, "about": card.about, "columns": describe_columns(card.columns)}
+        fields |= {"updates": card.update_policy, "notes": notes}
         analyst = self._studies.context.view.name(identity.peer)
         disclosure = list_disclosures(card, analyst)
         return fields | {"disclosure": disclosure, "form": build_study_form(card, analyst, disclosure).to_dict()}
@@ -134,7 +141,7 @@ class StudyApi:
         )
         enrolment = Enrolment(source, mapping, report["origin"], report["label"], params.review, report["dataset"])
         self._daemon.datasets.remember_mapping(source, params.map | mapping, [column.name for column in log.card.columns])
-        disclosure = study.disclosure + [OPTIONAL_WARNING] * (params.optional and not log.card.epsilon)
+        disclosure = study.disclosure + [OPTIONAL_WARNING] * (params.optional and not log.card.epsilon and not log.card.is_per_site)
         await self._submit(study, "accept", enrolment=enrolment, is_optional=params.optional, disclosure=disclosure)
         problem = study.member.find_budget_problem(study.member.get_unspent())
         notes = [f"The dataset's budget does not cover the whole study. {problem} To raise it: {problem.next}"] if problem else []
@@ -175,23 +182,25 @@ class StudyApi:
         log = study.log
         if log.record.version is None:
             raise ControlError("The study has not started yet.", f"chinwag study start {study.reference}", Exit.REFUSED)
+        snapshot = log.snapshot
         earlier = [log.questions[number].query for number, entry in log.entries.items() if entry.error is None]
         with _convert_study_errors():
             question = await asyncio.to_thread(build_question, log.id, log.card, study.get_schema(), params.question, earlier)
             if params.dry_run:
                 return describe_answer(question, await asyncio.to_thread(predict_error, log.card, question, len(log.cohort)))
-        return await self._queue(study, question)
+        return await self._queue(study, question, snapshot)
 
     async def list_questions(self, request: Request) -> Mapping[str, Any]:
         """List all statistical queries of a study, without their results."""
         study = self._find_study(request)
-        return {"questions": [study.describe_question(number, with_answer=False) for number in study.log.entries]}
+        numbers = [number for number, entry in study.log.entries.items() if entry.replaced_by is None]
+        return {"questions": [study.describe_question(number, with_answer=False) for number in numbers]}
 
     async def get_question(self, request: Request) -> Mapping[str, Any]:
         """Return a study's statistical query with its result, waiting up to `wait_s` seconds for it to finish."""
         deadline, (study, number) = time.monotonic() + parse_query(request, schemas.AnswerWait).wait_s, self._find_question(request)
         while time.monotonic() < deadline:
-            if number not in study.log.unfinished:
+            if study.log.follow_replacements(number) not in study.log.unfinished:
                 break
             await asyncio.sleep(POLL_S)
         return study.describe_question(number)
@@ -252,7 +261,7 @@ class StudyApi:
         study, text = self._find_study(request), request.path_params["number"][:16]
         if not text.isdecimal() or int(text) not in study.log.entries:
             raise RequestRefused(404, f"There is no question {text!r}.", f"chinwag study log {study.reference}", Exit.USAGE)
-        return study, int(text)
+        return study, study.log.follow_replacements(int(text))
 
     def _find_answer(self, request: Request) -> Answer:
         study, number = self._find_question(request)
@@ -265,6 +274,18 @@ class StudyApi:
             return self._daemon.datasets.registry.resolve(chosen)
         raise ControlError("This device has no data file yet.", "add --data FILE, or choose a file under My data", Exit.SCHEMA)
 
+    def _apply_default_policy(self, terms: StudyOptions, default: str | None) -> tuple[StudyOptions, list[str]]:
+        """Return the terms of a new study with the owner's default update policy, and warnings about members that cannot take part."""
+        members = self._daemon.status()["members"]
+        outdated = sorted(member["name"] for member in members if member.get("capabilities") and PER_SITE not in member["capabilities"])
+        policy: str | None = terms.updates
+        if policy is None and terms.epsilon is None:
+            policy = default or read_default_updates(self._daemon)
+            if outdated and policy not in (None, "batched"):
+                return terms, [f"The study uses --updates batched, because {', '.join(outdated)} must be updated for {policy}."]
+        notes = [f"Too old to take part: {', '.join(outdated)}."] if outdated and policy not in (None, "batched") else []
+        return msgspec.structs.replace(terms, updates=policy), notes
+
     def _complete_mapping(self, study: StudyReporter, source: str, given: Mapping[str, str]) -> dict[str, str]:
         """Return the owner's mapping for a study, completed with the entries that the dataset has saved."""
         wanted = [
@@ -276,7 +297,7 @@ class StudyApi:
     async def _submit(self, study: StudyReporter, verb: str, **arguments: Any) -> None:
         await submit_command(self._daemon, ExtensionCommand(Studies.name, verb, {"study": study.log.id, **arguments}))
 
-    async def _queue(self, study: StudyReporter, question: Question) -> Mapping[str, Any]:
+    async def _queue(self, study: StudyReporter, question: Question, snapshot: int | None = None) -> Mapping[str, Any]:
         log = study.log
         if (number := find_repeat(study.member, question)) is not None:
             return study.describe_question(number)
@@ -284,5 +305,5 @@ class StudyApi:
         if question.share and question.share > left + 1e-9:
             message = f"The question needs {question.share:.1%} of the study's privacy budget, but only {left:.1%} is left."
             raise ControlError(message, "lower --spend, or create a new study", Exit.REFUSED)
-        await self._submit(study, "ask", question=question)
+        await self._submit(study, "ask", question=question, snapshot=snapshot)
         return study.describe_question(max(number for number, asked in log.questions.items() if asked.query == question.query))

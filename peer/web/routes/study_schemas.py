@@ -24,6 +24,8 @@ class NewStudy(RequestModel, frozen=True):
     terms: StudyOptions
     source: str | None = None
     dry_run: bool = False
+    default_updates: Literal["batched", "per-site", "immediate"] | None = None
+    """The caller's default policy, which replaces the daemon's if `terms` names none."""
 
 
 class StudyAcceptance(RequestModel, frozen=True):
@@ -74,12 +76,21 @@ class StudyColumnSummary(ResponseModel, frozen=True):
     high: float | None
 
 
+class StudySnapshot(ResponseModel, frozen=True):
+    """The start or refresh whose rows an answer used: its `number` in the log, and when it was requested."""
+
+    number: int
+    at: float
+
+
 class StudyProposal(ResponseModel, frozen=True):
     """An analytics study's name, purpose and columns, with the consent text (`disclosure`) that owners read before joining."""
 
     id: str
     name: str
     about: str
+    updates: Literal["batched", "per-site", "immediate"]
+    notes: list[str]
     columns: list[StudyColumnSummary]
     disclosure: list[str]
     form: ShortForm
@@ -125,7 +136,6 @@ class StudyAccepted(StudySummary, frozen=True):
     """The response to joining an analytics study: its state, the number of local rows and any warnings about the data file."""
 
     rows: int
-    notes: list[str]
 
 
 class StudyList(ResponseModel, frozen=True):
@@ -161,6 +171,9 @@ class StudyQuestion(ResponseModel, frozen=True):
     next: str | None
     error: str | None
     devices: list[str]
+    absent: list[str]
+    """The sites of the cohort that a partial question went on without."""
+    snapshot: StudySnapshot | None
     share: float | None
     answer: StudyAnswerTable | None
     display: AnswerDisplay | None

@@ -1,0 +1,43 @@
+"""The sites and the snapshot of their rows that the answer to a study's question rests on."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+from ..core.studies.stored_state import StudyLog
+
+MAX_NAMED: Final = 12
+"""Number of sites that a footnote names. The `devices` of the question list all of them."""
+
+
+def add_provenance(
+    question: dict[str, Any], log: StudyLog, number: int, list_names: Callable[[Iterable[bytes]], list[str]]
+) -> dict[str, Any]:
+    """Return the description of a question with its absent sites and its snapshot, and with a footnote that states them."""
+    entry = log.entries[number]
+    absent = list_names(entry.absent)
+    snapshot = None
+    if entry.answer is not None and entry.snapshot is not None:
+        snapshot = {"number": entry.snapshot, "at": log.entries[entry.snapshot].at}
+    described = question | {"absent": absent, "snapshot": snapshot}
+    if question["display"] is None or not question["devices"]:
+        return described
+
+    sentences = [f"Sites: {_join(question['devices'])}."]
+    if absent:
+        sentences.append(f"Not included: {_join(absent)}.")
+    if entry.snapshot is not None:
+        day = time.strftime("%Y-%m-%d %H:%M", time.localtime(log.entries[entry.snapshot].at))
+        sentences.append(
+            f"The rows are those of the {'start' if entry.snapshot == 1 else 'refresh'} of {day} (log entry {entry.snapshot})."
+        )
+    described["display"] = question["display"] | {"footnotes": [*question["display"]["footnotes"], " ".join(sentences)]}
+    return described
+
+
+def _join(names: list[str]) -> str:
+    if len(names) <= MAX_NAMED:
+        return ", ".join(names)
+    return f"{', '.join(names[:MAX_NAMED])} and {len(names) - MAX_NAMED} more"

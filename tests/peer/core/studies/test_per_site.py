@@ -1,0 +1,84 @@
+"""Tests of per-site studies, and of questions that a refresh overtakes, between real cores on the simulated network."""
+
+import numpy as np
+
+from peer.analytics.category_discovery import read_schema
+from peer.analytics.query_builder import build_question
+from peer.analytics.request_schemas import QuestionRequest
+from peer.core.studies.coordinator import Studies
+from peer.learning.encoded_dataset import Rows
+from peer.web.study_reports import StudyReporter
+from scenarios.sim.secagg_test_network import Consortium
+from scenarios.sim.studies import SimulatedStudy
+from tests.peer.core.studies.test_coordinator import MEAN, assert_pooled_mean, start_study
+
+
+def describe(study, number):
+    analyst = study.analyst
+    return StudyReporter(analyst.node.extensions.get(Studies), study.id, analyst.now()).describe_question(number)
+
+
+def list_approval_requests(world):
+    return [number for _, number, kind, _ in world.events if kind == "approval.requested"]
+
+
+def test_two_sites_get_the_pooled_answer():
+    world, study = start_study(2, updates="per-site")
+    answer = study.wait(study.ask(**MEAN))
+    assert_pooled_mean(answer, world.devices)
+    assert "applies to each site's own rows" in answer.notes[-1]
+
+
+def test_absent_site_is_left_out_only_on_request_and_is_named():
+    world, study = start_study(4, updates="per-site")
+    world.devices[3].power_off(is_silent=False)
+    waiting = study.ask(**MEAN)
+    assert study.wait(waiting, 3.0) is None
+    assert describe(study, waiting)["why"].endswith("With --partial, it goes on without waiting.")
+    study.command(study.analyst, "cancel", number=waiting)
+
+    partial = study.ask(**MEAN, partial=True)
+    assert_pooled_mean(study.wait(partial), world.devices[:3])
+    described = describe(study, partial)
+    assert (described["devices"], described["absent"], described["snapshot"]["number"]) == (["a", "b", "c"], ["d"], 1)
+    assert described["display"]["footnotes"][-1].startswith("Sites: a, b, c. Not included: d. The rows are those of the start")
+
+    world.wake(world.devices[3])
+    world.run(7.0)
+    assert_pooled_mean(study.wait(study.ask(**MEAN, partial=True)), world.devices)
+
+
+def test_sites_join_and_leave_without_any_approval():
+    world, study = start_study(4, accepted=slice(3), updates="per-site")
+    study.accept(world.devices[3:])
+    assert study.wait(study.start()).devices == 4
+    study.command(world.devices[1], "leave")
+    world.run(1.0)
+    assert study.wait(study.start()).devices == 3
+    assert_pooled_mean(study.wait(study.ask(**MEAN)), [world.devices[k] for k in (0, 2, 3)])
+    assert list_approval_requests(world) == []
+
+
+def test_refresh_goes_on_without_an_offline_site_on_request():
+    world, study = start_study(3, updates="per-site")
+    world.devices[2].power_off(is_silent=False)
+    assert study.wait(study.start(), 3.0) is None
+    assert study.wait(study.start(is_partial=True)).devices == 2
+    assert_pooled_mean(study.wait(study.ask(**MEAN)), world.devices[:2])
+
+
+def test_question_asked_during_a_refresh_uses_the_new_categories():
+    world = Consortium(4)
+    for device in world.devices:
+        world.set_rows(device, Rows(np.column_stack([np.full(len(device.rows), device.number / 4), device.rows.X[:, 1]]), device.rows.y))
+    study = SimulatedStudy(world, updates="per-site", categories={"v": ["0"], "y": ["0"]})
+    study.accept(world.devices[:3])
+    schema = read_schema(study.card.columns, study.wait(study.start()))
+    study.accept(world.devices[3:])
+    question = build_question(study.id, study.card, schema, QuestionRequest(kind="count", columns=["u"]), ())
+    refresh = study.start()
+    study.command(study.analyst, "ask", question=question)
+    world.run(15.0)
+    described = describe(study, refresh + 1)
+    assert [row[0] for row in described["answer"]["table"]] == ["0", "0.25", "0.5", "0.75"]
+    assert (described["answer"]["missing"], described["snapshot"]["number"]) == ({}, refresh)
