@@ -34,7 +34,10 @@ def accept(member: Member, now: Seconds, enrolment: Enrolment, is_optional: bool
     is_optional = (is_optional and not card.epsilon and not card.is_per_site) or log.record.decision == "optional"
     log.record.decision, log.record.enrolment, log.record.grant_name = "optional" if is_optional else "accepted", enrolment, grant.name
     actions = [Persist((KeepGrant(log.id, grant),)), *member.reset_dataset(now), *member.advance()]
-    return merge_persists(actions + (member.ledger.approve_in_advance(log.id, now, is_eager=True) if is_optional else []))
+    # Answers without a site, or by site, reveal its totals. Other owners must have the chance to object to that before the first one.
+    if is_optional or card.is_per_site:
+        actions += member.ledger.approve_in_advance(log.id, now, is_eager=True)
+    return merge_persists(actions)
 
 
 def leave(member: Member, now: Seconds) -> list[Action]:

@@ -144,6 +144,8 @@ class Member:
         # A permit despite a cause omits a newcomer or keeps older rows, which the analyst must have asked for.
         if permit is not None and number is not None and self.ledger.scopes[log.id].decision.cause and not log.questions[number].is_partial:
             permit = None
+        if permit is not None and not self._suits_policy(permit):
+            permit = None
         return StudyReport(
             log.id,
             log.record.decision,
@@ -214,6 +216,10 @@ class Member:
         """Return True if a question may go on without `peers`, which lets members work out those devices' totals."""
         return self.log.card.is_per_site or self.ledger.may_omit(self.log.id, peers)
 
+    def _suits_policy(self, permit: Permit) -> bool:
+        """Return False if a per-site study would take in rows that are still protected, since its answers reveal each site's totals."""
+        return not self.log.card.is_per_site or permit.role == "waived"
+
     def _may_join(self, attempt: Attempt) -> bool:
         log, members = self.log, set(attempt.members)
         if self.context.me not in members:
@@ -224,5 +230,5 @@ class Member:
             return True
         if log.is_discovery(attempt.number):
             permit = self.ledger.scopes[log.id].find_valid_permit(attempt.basis)
-            return permit is not None and set(permit.members) == members
+            return permit is not None and self._suits_policy(permit) and set(permit.members) == members
         return attempt.basis == log.record.version and members <= set(log.cohort) and self.may_omit(set(log.cohort) - members)

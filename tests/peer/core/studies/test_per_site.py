@@ -77,6 +77,7 @@ def test_question_asked_during_a_refresh_uses_the_new_categories():
     study.accept(world.devices[3:])
     question = build_question(study.id, study.card, schema, QuestionRequest(kind="count", columns=["u"]), ())
     refresh = study.start()
+    world.queue.run(world.queue.now + 5, lambda: study.get_member(study.analyst).is_running)
     study.command(study.analyst, "ask", question=question)
     world.run(15.0)
     described = describe(study, refresh + 1)
