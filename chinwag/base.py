@@ -400,7 +400,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
     def _build_task_rows(self, card: Task, X: Any, y: Any, weight: Floats | None) -> Rows:
         """Encode X and y as training rows for the federated task `card`. Raises ValueError if the column names do not match the task's."""
         if weight is not None and not accepts_sample_weights(card):
-            raise ValueError("sample_weight is for a fit without a network, or for a task of boosted trees without epsilon")
+            raise ValueError(f"the task {card.name} takes no sample_weight: it has epsilon, several targets or the format of Chinwag 0.2.0")
         names = list(map(str, getattr(self, "feature_names_in_", ())))
         check_task_columns(card, names, is_ordered=self._reader is None)
         return inmemory.build_rows(X, self._encode_task_target(card, y), weight, is_categorical=self._is_categorical())

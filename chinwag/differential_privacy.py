@@ -25,17 +25,15 @@ from .caller_warnings import warn_caller
 
 
 def check_epsilon(estimator: Any) -> None:
-    """Raise ValueError if the estimator's `epsilon` is invalid, or if another of its parameters would break differential privacy."""
+    """Raise ValueError if the estimator's `epsilon` or `ranges` is invalid. `check_parameters` compares them with the other parameters."""
     if (epsilon := estimator.epsilon) is None:
         if estimator.ranges is not None:
             raise ValueError("ranges applies only together with epsilon")
         return
     if not (isinstance(epsilon, Real) and MIN_EPSILON <= float(epsilon) <= MAX_EPSILON):
         raise ValueError(f"epsilon is a number from {MIN_EPSILON:g} to {MAX_EPSILON:g}, not {epsilon!r}")
-    if estimator._has_custom_estimator() or estimator._name() not in PRIVATE_MODELS:
+    if estimator._has_custom_estimator():
         raise ValueError(f"{estimator._name()} has no differentially private variant; choose one of {', '.join(PRIVATE_MODELS)}")
-    if estimator.personalize or estimator.clusters or getattr(estimator, "class_weights", None) == "balanced":
-        raise ValueError('epsilon rules out personalize, clusters and class_weights="balanced", which use the rows without noise')
 
 
 def add_epsilon(task: Task, epsilon: float, ranges: Any) -> Task:

@@ -10,7 +10,7 @@ Importing this module registers the resolver for task names with the estimators.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from statistics import fmean
 from typing import Any, Final, Literal
@@ -21,17 +21,21 @@ from chinwag import base
 from chinwag.backend_interface import NetworkUnavailable, NetworkWarning, ProgressCallback, StoppingCriteria, TrainedAdapter, TrainingResult
 from chinwag.estimators import GossipClassifier, GossipClusterer, GossipRegressor, GossipTransformer
 from peer.core.privacy_budgets import DEFAULT_CAP
+from peer.drafting.options import TaskOptions, UpdatePolicy
+from peer.drafting.rules import apply_rules
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import kind_of
 from peer.learning.training.model_adapters import Adapter, LocalGossipTrainer
 from protocol.secagg.cohort import MAX_COHORT_SIZE
-from protocol.tasks import Task, Thresholds
+from protocol.task_drafts import replace_task
+from protocol.tasks import UPDATE_POLICIES, Task, Thresholds
 from protocol.tree_settings import ALTERNATIVES
 from scenarios.datasets import concatenate_rows
 from scenarios.partition import MIN_ROWS_PER_PEER, partition_rows
 from scenarios.sim.inputs_and_results import PeerPlan, World
 from scenarios.sim.simulator import Simulation
 
+from .caller_warnings import warn_caller
 from .daemon_backend import DEFAULT_WEIGHT_EXCHANGES, TaskNetwork
 from .differential_privacy import translate_failure
 from .site_simulation import SiteSplits
@@ -58,7 +62,14 @@ class Network:
 
     @staticmethod
     def local(
-        peers: int = 8, *, partition: Partition = "iid", alpha: float = 0.1, seed: int = 0, site: str | None = None, holdout: float = 0.2
+        peers: int = 8,
+        *,
+        partition: Partition = "iid",
+        alpha: float = 0.1,
+        seed: int = 0,
+        site: str | None = None,
+        holdout: float = 0.2,
+        updates: UpdatePolicy | None = None,
     ) -> LocalNetwork:
         """Simulate peers in this process and partition the rows passed to `fit` across them (see `scenarios/partition.py`).
 
@@ -66,10 +77,15 @@ class Network:
 
         If `site` names a column of the data frame, each of its values becomes one peer instead. Every site holds out the fraction
         `holdout` of its rows, and the estimator's `site_scores_` reports its scores on them.
+
+        With `updates` ("per-site", "batched" or "immediate"), the peers use secure aggregation under that update policy. Otherwise they
+        use it only where the model or another parameter needs it.
         """
+        if updates not in (None, *UPDATE_POLICIES):
+            raise ValueError(f"updates is None or one of {', '.join(UPDATE_POLICIES)}, not {updates!r}")
         if site is not None:
-            return SiteNetwork(peers, partition, alpha, seed, site, holdout)
-        return LocalNetwork(peers, partition, alpha, seed)
+            return SiteNetwork(peers, partition, alpha, seed, site, holdout, updates=updates)
+        return LocalNetwork(peers, partition, alpha, seed, updates=updates)
 
     @staticmethod
     def task(name: str, home: str | Path | None = None) -> TaskNetwork:
@@ -94,6 +110,7 @@ class LocalNetwork:
     partition: Partition
     alpha: float
     seed: int
+    updates: UpdatePolicy | None = field(default=None, kw_only=True)
 
     def card(self) -> Task | None:
         return None
@@ -114,9 +131,23 @@ class LocalNetwork:
         """Return the partition of `rows` that goes to the first simulated peer, which represents the user's own device."""
         return self._partition_rows(rows)[0]
 
+    def _apply_update_policy(self, task: Task, peers: int) -> Task:
+        """Return the task with secure aggregation under the network's update policy, if it has one. Raises ValueError."""
+        if self.updates is None:
+            return task
+        options = replace(TaskOptions.from_task(task), privacy="sums", updates=self.updates)
+        resolved = apply_rules(options, {"updates": "updates", "secure": "updates", "epsilon": "epsilon"})
+        for warning in resolved.warnings:
+            warn_caller(warning, UserWarning)
+        if peers < task.quorum:
+            raise ValueError(f"updates needs secure aggregation, and therefore {task.quorum} peers or more, not {peers}")
+        thresholds = replace(task.thresholds, min_peers=max(task.thresholds.min_peers, task.quorum))
+        return replace_task(task, privacy="sums", updates=resolved.options.updates, thresholds=thresholds)
+
     def _simulate(
         self, task: Task, plans: tuple[PeerPlan, ...], rows: Rows, criteria: StoppingCriteria, on_progress: ProgressCallback
     ) -> TrainingResult:
+        task = self._apply_update_policy(task, len(plans))
         if task.has_submodels and not (required := task.thresholds.min_peers) <= len(plans) <= MAX_COHORT_SIZE:
             raise ValueError(
                 f"these {'clusters' if task.clusters else 'targets'} need {required} to {MAX_COHORT_SIZE} peers, not {len(plans)}"
@@ -151,6 +182,8 @@ class LocalNetwork:
         score: Callable[[Adapter], float],
     ) -> TrainedAdapter:
         """Train a user-supplied model in synchronous gossip rounds, with the real weight encoding but no loss or delay."""
+        if self.updates is not None:
+            raise ValueError("updates needs a built-in model")
         parts = self._partition_rows(rows)
         trainer = LocalGossipTrainer([make() for _ in parts], parts, self.seed)
         history: list[dict[str, Any]] = []
@@ -200,6 +233,19 @@ class SiteNetwork(LocalNetwork):
 
     def _partition_rows(self, rows: Rows) -> list[Rows]:
         raise ValueError(f"site={self.site!r} needs fit with a built-in model and a data frame that has this column")
+
+
+def _restore_network(network: LocalNetwork, state: list[Any]) -> None:
+    """Unpickle a simulated network. Version 0.3.0 stored no `updates`, which comes before the fields of a subclass."""
+    names = [each.name for each in fields(network)]
+    if len(state) < len(names):
+        state.insert(names.index("updates"), None)
+    for name, value in zip(names, state, strict=True):
+        object.__setattr__(network, name, value)
+
+
+for _network in (LocalNetwork, SiteNetwork):
+    _network.__setstate__ = _restore_network  # type: ignore[union-attr]  # `dataclass` would overwrite a method of this name.
 
 
 class _FitSimulation(Simulation):

@@ -3,14 +3,25 @@
 from __future__ import annotations
 
 from difflib import get_close_matches
-from typing import Any
+from typing import Any, Final
 
+from peer.drafting.options import TaskOptions, parse_clusters
+from peer.drafting.rules import apply_rules
 from protocol.model_registry import KINDS, ModelKind
 from protocol.tasks import Task
 
+from .caller_warnings import warn_caller
 from .differential_privacy import check_epsilon
 from .multi_model_task_builder import check_clusters, find_target_task
 from .task_from_arrays import parse_settings
+
+PARAMETER_NAMES: Final = {
+    "epsilon": "epsilon",
+    "clusters": "clusters",
+    "personalize": "personalize",
+    "class_weight": 'class_weights="balanced"',
+}
+"""The estimators' names for the features that the rules on task options refer to."""
 
 
 def get_model_kind(name: str, does: str) -> ModelKind:
@@ -34,8 +45,18 @@ def check_parameters(estimator: Any, kind: ModelKind) -> None:
         raise ValueError(f'personalize is True, False or "best", not {estimator.personalize!r}')
     check_clusters(estimator.clusters, None)
     check_epsilon(estimator)
-    if (estimator.personalize or estimator.clusters) and (estimator._has_custom_estimator() or not kind.has_target):
+    is_custom = estimator._has_custom_estimator()
+    if is_custom and (estimator.personalize or estimator.clusters):
         raise ValueError(f"{'personalize' if estimator.personalize else 'clusters'} needs a built-in classifier or regressor")
+    options = TaskOptions(
+        model=None if is_custom else estimator._name(),
+        epsilon=estimator.epsilon,
+        clusters=parse_clusters(None if estimator.clusters is None else str(estimator.clusters)),
+        is_personalized=bool(estimator.personalize),
+        balances_predictions=getattr(estimator, "class_weights", None) == "balanced",
+    )
+    for warning in apply_rules(options, PARAMETER_NAMES).warnings:
+        warn_caller(warning, UserWarning)
 
 
 def check_task_parameters(estimator: Any, card: Task) -> None:

@@ -13,6 +13,7 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from peer.drafting.options import normalize_settings
 from peer.learning.encoded_dataset import MAX_VALUE, Rows
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.class_label_mapping import class_key
@@ -194,4 +195,4 @@ def parse_settings(settings: Mapping[str, Any] | None) -> Settings | None:
     values: dict[str, Any] = {name: value.item() if isinstance(value, np.generic) else value for name, value in settings.items()}
     if "hidden" in values:
         values["hidden"] = tuple(np.atleast_1d(values["hidden"]).tolist())  # A single layer may be given as an integer.
-    return Settings(**values)
+    return Settings(**normalize_settings(values))

@@ -13,7 +13,7 @@ from typing import Final
 FILLED: Final = ", and filled with everybody's mean"
 """Default ending of the sentence that tells users how missing values are handled."""
 
-TREE_SETTINGS: Final = ("size", "seed", "learning_rate", "depth", "bins", "min_leaf", "column_fraction", "patience")
+TREE_SETTINGS: Final = ("size", "seed", "learning_rate", "depth", "bins", "min_leaf", "column_fraction", "patience", "auto_bins")
 TREE_GAPS: Final = ", and each split learns where they go"
 
 

@@ -15,6 +15,9 @@ if TYPE_CHECKING:
 SUBMODELS: Final = "submodels"
 """The capability to train and serve submodels."""
 
+SUBMODEL_OPTIONS: Final = "submodel-options"
+"""The capability to share the scores of a task with submodels, and to extend a task with several targets by proposals."""
+
 MAX_CLUSTERS: Final = 8
 MAX_TARGETS: Final = 16
 
@@ -40,8 +43,8 @@ def list_target_tasks(task: Task) -> tuple[Task, ...]:
     """Return one task definition per prediction target of `task`, each describing a single model shared by all devices."""
     if not task.has_submodels:
         return (task,)
-    needs = tuple(name for name in task.needs or () if name != SUBMODELS) or None
-    first = replace(task, needs=needs, clusters=None, prunes_clusters=None, extra_targets=None, optional_columns=None)
+    needs = tuple(name for name in task.needs or () if name not in (SUBMODELS, SUBMODEL_OPTIONS)) or None
+    first = replace(task, needs=needs, is_evaluated=None, clusters=None, prunes_clusters=None, extra_targets=None, optional_columns=None)
     return first, *(_replace_target(first, target) for target in task.extra_targets or ())
 
 
@@ -90,8 +93,11 @@ def check_submodels(task: Task) -> None:
     if not task.has_submodels:
         return
     feature = "clusters" if task.clusters else "several targets" if task.extra_targets else "optional columns"
-    if task.epsilon is not None or task.is_evaluated or task.protocol == "robust":
-        raise OutOfBounds(f"{feature} cannot be combined with differential privacy, shared scores or the robust protocol")
+    if task.epsilon is not None or task.protocol == "robust":
+        raise OutOfBounds(f"{feature} cannot be combined with differential privacy or the robust protocol")
+    is_extended = task.is_evaluated or (task.extra_targets and task.is_extensible)
+    if is_extended and SUBMODEL_OPTIONS not in (task.needs or ()):
+        raise OutOfBounds(f"a task with {feature} and shared scores or proposals must require {SUBMODEL_OPTIONS}")
     if SUBMODELS not in (task.needs or ()):
         raise OutOfBounds(f"a task with {feature} must require {SUBMODELS}")
     if task.has_private_sums and not task.uses_ledger:
@@ -110,7 +116,5 @@ def _check_targets(task: Task) -> None:
     targets = [each.target for each in list_target_tasks(task)]
     if len({target.name for target in targets}) < len(targets):
         raise OutOfBounds("a target is named twice")
-    if task.is_extensible:
-        raise OutOfBounds("participants cannot add classes or categories to a task with several targets")
     if (outputs := sum(len(target.classes) or 1 for target in targets)) > MAX_OUTPUTS:
         raise OutOfBounds(f"{outputs:,} classes in all targets; {MAX_OUTPUTS} is the maximum")

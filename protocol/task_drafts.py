@@ -11,9 +11,10 @@ from dataclasses import replace
 from typing import Any
 
 from .model_registry import KINDS
-from .multi_model_tasks import SUBMODELS
+from .multi_model_tasks import SUBMODEL_OPTIONS, SUBMODELS
 from .stored_statistics import STORED_STATISTICS
 from .tasks import ABILITIES, DERIVED_COLUMNS, DIFFERENTIAL_PRIVACY, LEDGER, MIN_VERSION, Column, Target, Task, Thresholds
+from .tree_settings import AUTO_BINS
 
 NO_TARGET = Target("", ())
 
@@ -23,12 +24,18 @@ def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
 
     The order is that of `ABILITIES`. It is part of the card's bytes, and therefore of the task's id.
     """
+    has_submodels = any(fields.get(name) for name in ("clusters", "extra_targets", "optional_columns"))
+    has_extensible_targets = fields.get("extra_targets") and fields.get("is_extensible")
+    settings = fields.get("settings") or {}
+    has_auto_bins = settings.get("auto_bins") if isinstance(settings, Mapping) else settings.auto_bins
     is_required = {
         DERIVED_COLUMNS: any(column.source is not None for column in fields["columns"]),
         LEDGER: fields.get("updates") is not None,
         DIFFERENTIAL_PRIVACY: fields.get("epsilon") is not None,
         MIN_VERSION: fields.get("min_version") is not None,
-        SUBMODELS: any(fields.get(name) for name in ("clusters", "extra_targets", "optional_columns")),
+        SUBMODELS: has_submodels,
+        SUBMODEL_OPTIONS: has_submodels and (fields.get("is_evaluated") or has_extensible_targets),
+        AUTO_BINS: has_auto_bins,
         STORED_STATISTICS: bool(fields.get("stores_statistics")),
     }
     return tuple(name for name in ABILITIES if is_required[name]) or None

@@ -122,3 +122,4 @@ class Settings(Structure):
     column_fraction: float | None = optional(Float(low=0.0, high=1.0))
     patience: int | None = optional(UInt(0, 2**16))
     class_weight: str | None = optional(Choice(("balanced",)))
+    auto_bins: bool | None = optional(Bool())

@@ -13,7 +13,7 @@ from dataclasses import fields, replace
 from typing import Final
 
 from .model_registry import KINDS
-from .tasks import Column, Task, is_at_least_as_strict
+from .tasks import Column, Target, Task, is_at_least_as_strict
 
 MAX_PREFIX_BYTES: Final = 56
 """Bytes of the source column's name that leave room in a feature name for a category of 64 bytes and a counter."""
@@ -38,8 +38,16 @@ def list_categories(task: Task) -> dict[str, tuple[str, ...]]:
     return {column.origin: column.texts or () for column in task.columns if column.is_other}
 
 
+def list_extra_classes(task: Task) -> dict[str, tuple[str, ...]]:
+    """Return the classes of each further target that has any."""
+    return {target.name: target.classes for target in task.extra_targets or () if target.classes}
+
+
 def extend_task(task: Task, classes: Iterable[str], categories: Mapping[str, Iterable[str]]) -> Task:
-    """Return the task with additional classes and categories. Raises WireError if it would exceed a limit."""
+    """Return the task with additional classes and categories. Raises WireError if it would exceed a limit.
+
+    `classes` extends the first target. The classes of any further target are given under its name in `categories`.
+    """
     names = {task.target.name, *(column.name for column in task.columns), *(column.origin for column in task.columns)}
     columns: list[Column] = []
     for column in task.columns:
@@ -49,10 +57,19 @@ def extend_task(task: Task, classes: Iterable[str], categories: Mapping[str, Ite
             columns.append(Column(_name_feature(column.origin, text, names), False, source=column.source, texts=(text,)))
             names.add(columns[-1].name)
         columns.append(replace(column, texts=(*known, *added)) if added else column)
-    target = task.target
-    if added := _select_new(target.classes, classes):
-        target = replace(target, classes=tuple(sorted((*target.classes, *added), key=_order_label)))
-    return replace(task, columns=tuple(columns), target=target)
+    extra_targets = []
+    for target in task.extra_targets or ():
+        if target.classes:
+            target = _extend_target(target, filter(None, categories.get(target.name, ())))
+        extra_targets.append(target)
+    return replace(task, columns=tuple(columns), target=_extend_target(task.target, classes), extra_targets=tuple(extra_targets) or None)
+
+
+def _extend_target(target: Target, classes: Iterable[str]) -> Target:
+    added = _select_new(target.classes, classes)
+    if not added:
+        return target
+    return replace(target, classes=tuple(sorted((*target.classes, *added), key=_order_label)))
 
 
 def _select_new(known: Sequence[str], proposed: Iterable[str]) -> list[str]:

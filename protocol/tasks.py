@@ -16,7 +16,7 @@ from .forward_compat import decode_known
 from .identity import PeerId
 from .messages import DIGEST
 from .model_registry import KINDS, MODELS
-from .multi_model_tasks import MAX_CLUSTERS, MAX_TARGETS, SUBMODELS, check_submodels
+from .multi_model_tasks import MAX_CLUSTERS, MAX_TARGETS, SUBMODEL_OPTIONS, SUBMODELS, check_submodels
 from .signed_envelopes import open_card
 from .stored_statistics import STORED_STATISTICS, check_stored_statistics
 from .task_fields import DATE_PARTS as DATE_PARTS
@@ -28,7 +28,7 @@ from .task_fields import Settings as Settings
 from .task_fields import Target as Target
 from .task_fields import Thresholds as Thresholds
 from .training_protocol_registry import ROUNDS
-from .tree_settings import check_tree_task
+from .tree_settings import AUTO_BINS, check_tree_task
 from .versions import parse_version
 from .wire import Bool, Bytes, Choice, Float, Many, Nested, OutOfBounds, Structure, Text, UInt, build, optional, wire
 
@@ -67,7 +67,16 @@ MAX_EXPECTED: Final = 64
 MIN_VERSION: Final = "min-version"
 """The capability to honour a task's `min_version`."""
 
-ABILITIES: Final[tuple[str, ...]] = (DERIVED_COLUMNS, LEDGER, DIFFERENTIAL_PRIVACY, MIN_VERSION, SUBMODELS, STORED_STATISTICS)
+ABILITIES: Final[tuple[str, ...]] = (
+    DERIVED_COLUMNS,
+    LEDGER,
+    DIFFERENTIAL_PRIVACY,
+    MIN_VERSION,
+    SUBMODELS,
+    STORED_STATISTICS,
+    SUBMODEL_OPTIONS,
+    AUTO_BINS,
+)
 """Optional capabilities that a task can require.
 
 A new field that changes the meaning of other fields must come with one, so that older peers do not participate.

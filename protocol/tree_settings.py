@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from .model_registry import KINDS
 from .wire import OutOfBounds
 
 if TYPE_CHECKING:
     from .tasks import Task
+
+AUTO_BINS: Final = "auto-bins"
+"""The capability to choose the number of histogram bins during training."""
 
 MAX_DEPTH: Final = 16
 
@@ -72,8 +74,14 @@ def count_max_splits(task: Task) -> int:
 
 
 def accepts_sample_weights(task: Task) -> bool:
-    """Return True if devices may weight their training rows. Differential privacy rules this out, since it bounds each row's influence."""
-    return KINDS[task.model].is_boosted and task.epsilon is None and not task.extra_targets
+    """Return True if devices may weight their training rows.
+
+    Differential privacy rules this out, because it bounds each row's influence. So does secure aggregation in the format of version
+    0.2.0, whose fixed-point precision assumes a weight of 1.
+    """
+    if task.has_private_sums and not task.uses_ledger:
+        return False
+    return task.epsilon is None and not task.extra_targets
 
 
 def check_tree_task(task: Task) -> None:
@@ -88,5 +96,14 @@ def check_tree_task(task: Task) -> None:
     if zero := [name for name in ("learning_rate", "column_fraction") if task.setting(name, 1.0) == 0.0]:
         raise OutOfBounds(f"{zero[0]} must be greater than 0")
     ignored = [name for name in ("bins", "min_leaf", "column_fraction", "patience", "class_weight") if task.setting(name, None) is not None]
+    if task.setting("auto_bins", False):
+        _check_auto_bins(task)
     if task.epsilon is not None and ignored:
         raise OutOfBounds(f"differentially private trees have random splits and no setting {ignored[0]}")
+
+
+def _check_auto_bins(task: Task) -> None:
+    if task.epsilon is not None or task.setting("bins", None) is not None:
+        raise OutOfBounds("automatic bins rule out a fixed number of bins and differential privacy")
+    if AUTO_BINS not in (task.needs or ()):
+        raise OutOfBounds(f"a task with automatic bins must require {AUTO_BINS}")

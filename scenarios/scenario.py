@@ -213,8 +213,8 @@ def partition_dataset(cell: Cell, seed: int) -> Split:
         if data.partition == "sites" and not site:
             raise ScenarioError('[data] partition = "sites" needs a site column.', 'add site = "COLUMN" to [data]')
         dataset = load_dataset(data.source, data.target, protocol.model, protocol.alpha, data.test, data.rows, seed, cell.folder, site)
-        if protocol.size is not None:
-            dataset = replace(dataset, task=replace(dataset.task, settings=Settings(size=protocol.size)))
+        if settings := protocol.to_options().settings:
+            dataset = replace(dataset, task=replace_task(dataset.task, settings=Settings(**settings)))
         if data.partition in ("files", "sites"):
             shares: list[Rows | None] = list(dataset.batches)
             if peers.count not in (None, len(shares)):

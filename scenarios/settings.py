@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, get_args
 import msgspec
 from msgspec import Meta
 
+from peer.drafting.options import NO_CLUSTERS, Clusters, DraftError, TaskOptions, UpdatePolicy, normalize_settings
+from peer.drafting.rules import apply_rules
 from peer.home.toml import Table
 from protocol.model_registry import KINDS, MODELS
-from protocol.tasks import PRIVATE_MODELS
 
 from .sim.inputs_and_results import ATTACK_KINDS
 
@@ -105,6 +106,16 @@ class Attack(Table, frozen=True):
     share: Annotated[Share, Meta(description="fraction of peers that are Byzantine")] = 0.1
 
 
+SETTING_NAMES: Final = {
+    "open": 'privacy = "open" (instead of privacy = "sums")',
+    "secure": 'privacy = "sums"',
+    "robust": 'rounds = "robust"',
+    "auto_bins": 'bins = "auto"',
+    **{name: name for name in ("epsilon", "updates", "min_rows", "clusters")},
+}
+"""The names in `[protocol]` of the features that the rules on task options refer to."""
+
+
 class Protocol(Table, frozen=True):
     """The `[protocol]` table, which selects the model, the privacy mode, the contribution thresholds and the exchange period."""
 
@@ -123,8 +134,11 @@ class Protocol(Table, frozen=True):
     size: Annotated[
         Annotated[int, Meta(ge=1, le=2**16)] | None, Meta(description="the model's size, as in `task new --size`; its default if not set")
     ] = None
+    bins: Annotated[
+        Annotated[int, Meta(ge=2, le=255)] | Literal["auto"] | None, Meta(description="histogram bins of boosted trees; 32 if not set")
+    ] = None
     privacy: Annotated[Literal["open", "sums"], Meta(description="open: gossip averaging; sums: secure aggregation")] = "open"
-    updates: Annotated[Literal["batched", "immediate"], Meta(description="update policy of secure aggregation")] = "batched"
+    updates: Annotated[UpdatePolicy, Meta(description="update policy of secure aggregation")] = "batched"
     rounds: Annotated[Literal["gossip", "robust"], Meta(description="round protocol of an open task")] = "gossip"
     absent: Annotated[
         Literal["auto", "kept", "forgotten"], Meta(description="an offline peer's rows in an open task; auto keeps them under [churn]")
@@ -135,22 +149,31 @@ class Protocol(Table, frozen=True):
     ] = None
 
     def __post_init__(self) -> None:
-        if self.rounds == "robust" and (self.privacy == "sums" or not KINDS[self.model].is_trained):
-            raise ValueError("robust rounds need an open task and a gradient-trained model, such as logistic")
+        try:
+            warnings = apply_rules(self.to_options(), SETTING_NAMES).warnings
+        except DraftError as error:
+            warnings = (str(error),)
+        if warnings:  # A setting without effect would make the results misleading.
+            raise ValueError(warnings[0].removesuffix("."))
         if self.absent != "auto" and self.privacy != "open":
             raise ValueError('absent applies only to privacy = "open"')
-        if self.clusters > 1 and not KINDS[self.model].has_target:
-            raise ValueError("clusters need a predictive model")
-        if self.epsilon is not None and (self.privacy, self.updates, self.min_rows) != ("sums", "batched", 1):
-            raise ValueError('epsilon needs privacy = "sums", updates = "batched" and min_rows = 1')
-        if self.epsilon is not None and self.model not in PRIVATE_MODELS:
-            raise ValueError(f"{self.model} has no differentially private variant; choose one of {', '.join(PRIVATE_MODELS)}")
-        if self.privacy == "sums" and not KINDS[self.model].is_summed:
-            raise ValueError(f"{self.model} does not support secure aggregation")
-        if self.privacy != "sums" and KINDS[self.model].is_boosted:
-            raise ValueError(f'{self.model} needs privacy = "sums"')
-        if self.size is not None and "size" not in KINDS[self.model].settings:
-            raise ValueError(f"{self.model} has no size")
+        for name in ("size", "bins"):
+            if getattr(self, name) is not None and name not in KINDS[self.model].settings:
+                raise ValueError(f"{self.model} has no {name}")
+
+    def to_options(self) -> TaskOptions:
+        """Return the settings that are options of a task."""
+        settings = {name: getattr(self, name) for name in ("size", "bins") if getattr(self, name) is not None}
+        return TaskOptions(
+            model=self.model,
+            settings=normalize_settings(settings),
+            is_robust=self.rounds == "robust",
+            privacy=self.privacy,
+            updates=self.updates if self.privacy == "sums" else None,
+            epsilon=self.epsilon,
+            min_rows=self.min_rows,
+            clusters=Clusters(self.clusters, is_pruned=True) if self.clusters > 1 else NO_CLUSTERS,
+        )
 
 
 class Stop(Table, frozen=True):

@@ -41,7 +41,7 @@ def reject_ineffective_settings(cells: Sequence[Cell]) -> None:
             raise SettingError(("[fault]",), None, f"[[fault]] {fault.kind} at {fault.at_s:g} s: the run is over after {longest:g} s.")
         if fault.kind == "approve" and all(cell.protocol.privacy == "open" for cell in cells):
             raise SettingError(("[fault]",), None, '[[fault]] approve has no effect without privacy = "sums".')
-    if all(cell.protocol.privacy == "open" and cell.protocol.updates == "immediate" for cell in cells):
+    if all(cell.protocol.privacy == "open" and cell.protocol.updates != "batched" for cell in cells):
         raise SettingError(("protocol",), "updates", '[protocol] updates has no effect without privacy = "sums".')
     for cell in cells:
         _check_growth(cell)

@@ -17,12 +17,14 @@ from protocol.messages import (
     Renew,
     Witness,
 )
+from protocol.multi_model_tasks import SUBMODEL_OPTIONS
 from protocol.peer_records import RECORD
 from protocol.revocations import REVOCATION
 from protocol.secagg.fixed_cohort_sessions import STEPS
 from protocol.secagg.groups import GROUPS
 from protocol.secagg.session import SUMS
 from protocol.tasks import PER_SITE, TASK
+from protocol.tree_settings import AUTO_BINS
 
 from . import events as ev
 from .audit_witnesses import AuditWitnesses
@@ -228,5 +230,16 @@ class ConnectionManager:
     def _build_hello(self) -> Hello:
         capabilities = (LATER_CARDS, INVITER) if self._membership.identity.may_invite else (LATER_CARDS,)
         revocations, tasks = self._membership.revocations.digest(), self._table.digest()
-        advertised = (*capabilities, WITNESS, SUMS, GROUPS, PLANS, STEPS, PER_SITE, *self.extension_capabilities)
+        advertised = (
+            *capabilities,
+            WITNESS,
+            SUMS,
+            GROUPS,
+            PLANS,
+            STEPS,
+            PER_SITE,
+            SUBMODEL_OPTIONS,
+            AUTO_BINS,
+            *self.extension_capabilities,
+        )
         return Hello(versions=(VERSION,), agent=self._agent, capabilities=advertised, revocations=revocations, tasks=tasks)

@@ -15,6 +15,9 @@ from .task_request import NewTarget, NewTask
 
 UpdatePolicy = Literal["immediate", "per-site", "batched"]
 
+REAL_SETTINGS: Final = ("gamma", "learning_rate", "column_fraction")
+"""The hyperparameters that are real numbers. The wire format encodes each in one way, so it rejects an integer."""
+
 
 class DraftError(ValueError):
     """Raised if a task cannot be built from the given options. The message is a complete sentence for the author."""
@@ -38,6 +41,9 @@ NO_CLUSTERS: Final = Clusters()
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskOptions:
     """The choices of a task's author. None means that the author made no choice, so that a default or an implied value applies."""
+
+    is_interactive: bool = False
+    """True if the author reviews the task at a prompt or on the page. Newer defaults then apply, which would change a script's results."""
 
     # The model.
     model: str | None = None
@@ -81,6 +87,7 @@ class TaskOptions:
     # The author's own use of the task. These do not enter the card, but not every task supports them.
     has_sample_weights: bool = False
     is_split_by_time: bool = False
+    is_reshaped: bool = False
     is_personalized: bool = False
     balances_predictions: bool = False
 
@@ -115,6 +122,21 @@ class TaskOptions:
             min_rows=self.min_rows or (thresholds.min_rows if has_min_rows else None),
             max_rows=self.max_rows or thresholds.max_rows,
         )
+
+
+def normalize_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert hyperparameters as a user writes them to the fields of `protocol.tasks.Settings`.
+
+    `bins="auto"` becomes `auto_bins`, and an integer is accepted wherever a real number is.
+    """
+    fields = dict(settings)
+    if fields.get("bins") == "auto":
+        del fields["bins"]
+        fields["auto_bins"] = True
+    for name in REAL_SETTINGS:
+        if type(fields.get(name)) is int:
+            fields[name] = float(fields[name])
+    return fields
 
 
 def parse_clusters(text: str | None) -> Clusters:

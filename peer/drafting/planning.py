@@ -9,17 +9,22 @@ from typing import Final
 from msgspec.structs import replace
 
 from protocol.model_registry import KINDS
+from protocol.multi_model_tasks import SUBMODELS
 from protocol.secagg.cohort import MAX_COHORT_SIZE
 from protocol.stored_statistics import MAX_CONTRIBUTORS, STORED_STATISTICS, may_store_statistics
-from protocol.tasks import DEFAULT_COLLUDERS, MAX_EXPECTED, PER_SITE
+from protocol.tasks import DEFAULT_COLLUDERS, DERIVED_COLUMNS, DIFFERENTIAL_PRIVACY, LEDGER, MAX_EXPECTED, MIN_VERSION, PER_SITE
+from protocol.tree_settings import AUTO_BINS
 from protocol.versions import parse_version
 
 from ..core.tasks.consent_text import join_names
 from .network_view import EarlierTask, Member, NetworkView
 from .options import TaskOptions
-from .task_request import NewTask
+from .task_request import NewSettings, NewTask
 
 DEFAULT_UPDATES: Final = "batched"
+
+UNADVERTISED_ABILITIES: Final = (DERIVED_COLUMNS, LEDGER, DIFFERENTIAL_PRIVACY, MIN_VERSION, SUBMODELS)
+"""The capabilities of version 0.3.0. `Member.is_current` stands for them, because that version does not advertise them all."""
 
 DEFAULT_OPEN_PEERS: Final = 2
 """Default minimum number of devices in an open task."""
@@ -121,8 +126,10 @@ def _plan_open_task(request: NewTask, min_peers: int | None, propose: bool | Non
     if _can_store_statistics(request, members):
         request = replace(request, stores_statistics=True)
 
-    if request.has_submodels and older:
-        return TaskPlan(request, (_warn_of_old_members(older),))
+    able = _list_able_members(request, members)
+    too_old = [member for member in members if member not in able or (request.has_submodels and member in older)]
+    if too_old:
+        return TaskPlan(request, (_warn_of_old_members(too_old),))
     needs_newer_peers = request.is_extensible is not None or any(column.source for column in request.columns)
     oldest = [member for member in members if not member.is_capable]
     if needs_newer_peers and oldest:
@@ -146,12 +153,13 @@ def _plan_secure_task(
     if older and not needs_policy:
         return _plan_task_without_policy(request, options.min_peers, members)
 
-    able = [member for member in members if member.is_current]
-    updates, warnings = _choose_updates(options.updates, network.default_updates, able)
-    if updates == PER_SITE:
-        able = [member for member in able if PER_SITE in member.capabilities]
+    current = [member for member in members if member.is_current]
+    updates, warnings = _choose_updates(options.updates, network.default_updates, current)
     thresholds = replace(request.thresholds, min_peers=options.min_peers or _count_required_devices(request))
     request = replace(request, updates=updates, is_extensible=propose is not False, thresholds=thresholds)
+    if options.is_interactive:
+        request = _propose_auto_bins(request, current)
+    able = _list_able_members(request, current)
     if options.expected is not None:
         request = replace(request, expected=tuple(sorted({network.id, *options.expected})))
     elif options.min_peers is None:
@@ -162,6 +170,24 @@ def _plan_secure_task(
     warnings += _warn_of_missing_members(request, members, able)
     warnings += _warn_of_earlier_cohorts(request, network)
     return TaskPlan(request, tuple(warnings))
+
+
+def _list_able_members(request: NewTask, members: Sequence[Member]) -> list[Member]:
+    """Return the members that advertise all the capabilities of a task that were added after version 0.3.0."""
+    required = set(request.needs).difference(UNADVERTISED_ABILITIES)
+    if request.updates == PER_SITE:
+        required.add(PER_SITE)
+    return [member for member in members if required <= set(member.capabilities)]
+
+
+def _propose_auto_bins(request: NewTask, members: Sequence[Member]) -> NewTask:
+    """Let boosted trees choose their number of bins, unless the author has chosen it or a member could then not take part."""
+    settings = request.settings or NewSettings()
+    if not KINDS[request.model].is_boosted or request.epsilon is not None or settings.bins is not None:
+        return request
+    if settings.auto_bins is not None or not all(AUTO_BINS in member.capabilities for member in members):
+        return request
+    return replace(request, settings=replace(settings, auto_bins=True))
 
 
 def _choose_updates(chosen: str | None, default: str | None, members: Sequence[Member]) -> tuple[str, list[str]]:

@@ -11,7 +11,7 @@ import msgspec
 from protocol.model_registry import KINDS
 from protocol.stored_statistics import may_store_statistics
 from protocol.task_drafts import replace_task
-from protocol.task_revisions import extend_task, list_categories
+from protocol.task_revisions import extend_task, list_categories, list_extra_classes
 from protocol.tasks import Task
 from protocol.wire import OutOfBounds
 
@@ -81,7 +81,7 @@ class Revision(RequestModel, frozen=True):
     def _check(self, task: Task, now: int) -> None:
         if unknown := set(self.drop) - {column.origin for column in task.columns}:
             raise OutOfBounds(f"it has no column {min(unknown)[:128]!r}")
-        if unknown := self.categories.keys() - list_categories(task).keys():
+        if unknown := self.categories.keys() - list_categories(task).keys() - list_extra_classes(task).keys():
             raise OutOfBounds(f"it has no categorical column {min(unknown)[:128]!r}")
         if (self.ends or task.ends or now + 1) <= now:
             raise OutOfBounds("it would be over before it begins")

@@ -78,6 +78,8 @@ FEATURES: Final[Mapping[str, Feature]] = {
     "targets": Feature("several targets", "a second --target", lambda options: options.extra_targets),
     "optional_columns": Feature("optional columns", "--optional-columns", lambda options: options.optional_columns),
     "balance_classes": Feature("balanced training", "--balance-classes", lambda options: options.settings.get("class_weight")),
+    "auto_bins": Feature("automatic bins", "--bins auto", lambda options: options.settings.get("auto_bins")),
+    "reshape": Feature("a reshaped table", "--pivot or --carry", lambda options: options.is_reshaped),
     "sample_weights": Feature("sample weights", "--sample-weight", lambda options: options.has_sample_weights),
     "split_time": Feature("a split by time", "--split-time", lambda options: options.is_split_by_time),
     "personalize": Feature("personalization", "--use", lambda options: options.is_personalized),
@@ -92,7 +94,7 @@ _FEATURES_OF_OPTION: Final = {"privacy": ("open", "secure"), "has_gaps": ("gaps"
 
 _SECURE_ONLY: Final = "it applies only to secure aggregation"
 _NOT_NOISED: Final = "it uses this device's rows without noise, so the model served here is not differentially private"
-_NEEDS_TARGET: Final = "it needs a classifier or a regressor"
+_NEEDS_TARGET: Final = "that needs a built-in classifier or regressor"
 
 
 def _has_target(model: str) -> bool:
@@ -121,23 +123,28 @@ CONFLICTS: Final = (
     Conflict("epsilon", "optional_columns", "one budget covers one model"),
     Conflict("epsilon", "sample_weights", "the noise assumes that every row has the same influence"),
     Conflict("epsilon", "split_time", "one row could move others across the split, so pass the latest rows as a test file"),
+    Conflict("epsilon", "reshape", "one row of the file could change several rows of the table"),
     Conflict("epsilon", "balance_classes", "the class weights would be computed without noise"),
     Conflict("epsilon", "personalize", _NOT_NOISED, is_refused=False),
     Conflict("epsilon", "class_weight", _NOT_NOISED, is_refused=False),
     Conflict("robust", "clusters", "submodels are not trained by exchanging weights"),
     Conflict("robust", "targets", "submodels are not trained by exchanging weights"),
     Conflict("robust", "optional_columns", "submodels are not trained by exchanging weights"),
-    Conflict("evaluate", "clusters", "scores are shared only for a single model"),
-    Conflict("evaluate", "targets", "scores are shared only for a single model"),
-    Conflict("evaluate", "optional_columns", "scores are shared only for a single model"),
-    Conflict("propose", "targets", "proposals extend only the first target"),
+    Conflict("epsilon", "auto_bins", "private trees have random splits and no bins"),
+    Conflict("evaluate", "targets", "only the scores of the first target are shared", is_refused=False),
     Conflict("sample_weights", "targets", "weights apply to a single target"),
 )
 
 REQUIREMENTS: Final = (
     Requirement("open", lambda model: not KINDS[model].is_boosted, f"a device's own histograms would reveal its rows. {ALTERNATIVES}"),
-    Requirement("epsilon", lambda model: model in PRIVATE_MODELS, f"choose one of {', '.join(PRIVATE_MODELS)}"),
-    Requirement("secure", lambda model: KINDS[model].is_summed, "it is not computed from sums over rows"),
+    Requirement(
+        "epsilon",
+        lambda model: model in PRIVATE_MODELS,
+        f"it has no differentially private variant; choose one of {', '.join(PRIVATE_MODELS)}",
+    ),
+    Requirement(
+        "secure", lambda model: KINDS[model].is_summed, "it does not support secure aggregation, because it is not a sum over rows"
+    ),
     Requirement("robust", lambda model: KINDS[model].is_trained, "they compare trained weights, so choose a model such as logistic"),
     Requirement("evaluate", _has_target, _NEEDS_TARGET),
     Requirement("clusters", _has_target, _NEEDS_TARGET),
@@ -147,7 +154,7 @@ REQUIREMENTS: Final = (
     Requirement("optional_columns", lambda model: KINDS[model].has_gaps, "it does not support missing values"),
     Requirement("gaps", lambda model: KINDS[model].has_gaps, "it does not support missing values"),
     Requirement("balance_classes", lambda model: "class_weight" in KINDS[model].settings, "it applies only to boosted-classifier"),
-    Requirement("sample_weights", lambda model: KINDS[model].is_boosted, "they apply only to boosted trees"),
+    Requirement("auto_bins", lambda model: KINDS[model].is_boosted, "they apply only to boosted trees"),
 )
 
 

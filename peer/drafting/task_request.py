@@ -83,6 +83,7 @@ class NewSettings(RequestModel, frozen=True):
     column_fraction: float | None = None
     patience: int | None = None
     class_weight: str | None = None
+    auto_bins: bool | None = None
 
 
 class NewTask(RequestModel, frozen=True):
@@ -118,6 +119,11 @@ class NewTask(RequestModel, frozen=True):
         """True if the task trains several models: one per cluster of devices, per target or per set of available columns."""
         return bool(self.clusters or self.extra_targets or self.optional_columns)
 
+    @property
+    def needs(self) -> tuple[str, ...]:
+        """The capabilities that a peer needs to take part."""
+        return derive_needs(msgspec.structs.asdict(self)) or ()
+
     def to_json(self) -> dict[str, Any]:
         """Return the request as JSON values. Unset fields are omitted, because an older daemon rejects those that it does not know."""
         fields: dict[str, Any] = _normalize(msgspec.to_builtins(self))
@@ -136,8 +142,7 @@ class NewTask(RequestModel, frozen=True):
             fields["expected"] = tuple(sorted(set(map(bytes.fromhex, self.expected))))
         if parse_version(self.min_version) > parse_version(__version__):
             raise WireError(f"Task.min_version: this device itself runs {__version__}")
-        needs = derive_needs(fields | {"columns": self.columns})
-        return Task(**fields, needs=needs, network=network, author=author, created=created)
+        return Task(**fields, needs=self.needs or None, network=network, author=author, created=created)
 
 
 def _normalize(value: Any) -> Any:

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from protocol.task_drafts import NO_TARGET, draft_task
-from protocol.task_revisions import accepts_classes, extend_task, list_categories
+from protocol.task_revisions import accepts_classes, extend_task, list_categories, list_extra_classes
 from protocol.tasks import Column, Task
 from protocol.wire import WireError
 
@@ -50,19 +50,37 @@ def find_proposal(task: Task, source: str, mapping: Mapping[str, str], *, is_for
     Raises DataError if the file would not fit the task even with these additions.
     """
     target = task.target.name
-    known = (list_categories(task) if task.is_extensible else {}) | ({target: task.target.classes} if accepts_classes(task) else {})
+    known = list_categories(task) if task.is_extensible else {}
+    targets = list_extra_classes(task) if task.is_extensible else {}
+    if accepts_classes(task):
+        targets[target] = task.target.classes
+    added = {}
+    for name, classes in targets.items():
+        labels = _count_labels(task, source, mapping, name, classes)
+        added[name] = _list_unknown(labels, classes, min_rows=1)
+        if added[name] and not is_forced and _are_doubtful(added[name], labels, classes):
+            return Proposal(doubtful=added[name])
     counts = _count_values(task, source, mapping, known) if known else {}
-    labels = {label: rows for label, rows in counts.pop(target, {}).items() if label}
-    classes = _list_unknown(labels, task.target.classes, min_rows=1)
-    if classes and not is_forced and _are_doubtful(classes, labels, task.target.classes):
-        return Proposal(doubtful=classes)
-    proposal = Proposal(classes, {name: new for name in counts if (new := _list_unknown(counts[name], known[name], MIN_CATEGORY_ROWS))})
+    added |= {name: _list_unknown(counts[name], known[name], MIN_CATEGORY_ROWS) for name in counts}
+    # The classes of further targets are proposed like categories, under the target's name.
+    proposal = Proposal(added.pop(target, []), {name: values for name, values in added.items() if values})
     if proposal.classes or proposal.categories:
         try:
             read_rows(extend_task(task, proposal.classes, proposal.categories), source, mapping)
         except WireError as error:
             raise DataError(f"{task.name} has no room for this device's categories ({error}).") from None
     return proposal
+
+
+def _count_labels(task: Task, source: str, mapping: Mapping[str, str], target: str, classes: Sequence[str]) -> dict[str, int]:
+    """Count the rows per label of one target. In a task with several targets, a file need not have them all."""
+    try:
+        counts = _count_values(task, source, mapping, {target: classes})[target]
+    except DataError:
+        if not task.extra_targets:
+            raise
+        return {}
+    return {label: rows for label, rows in counts.items() if label}
 
 
 def _count_values(task: Task, source: str, mapping: Mapping[str, str], known: Mapping[str, Sequence[str]]) -> dict[str, dict[str, int]]:

@@ -58,7 +58,7 @@ from ..tabular.preview import inspect_source, preview
 from ..tabular.unmatched_values import list_unmatched_values
 from .dataset_registration import identify_budget, predict_budget
 from .dataset_split import DatasetSplit
-from .multi_model_status import score_submodels
+from .multi_model_status import evaluate_submodels, score_submodels
 from .multi_target_prediction import MultiTargetPredictor
 from .prediction import MODEL_JOBS, RowPredictor
 from .serving import ModelServer
@@ -143,7 +143,10 @@ class TaskDataset:
     def _score(self, settings: Mapping[str, Any], arrays: Arrays) -> JobOutput:
         if self.task.has_submodels:
             statistics, is_explained = select_prefixed("statistics/", arrays), bool(settings.get("is_explained"))
-            return {}, score_submodels(self.task, statistics, self.train, self.test, is_explained=is_explained)
+            scores = score_submodels(self.task, statistics, self.train, self.test, is_explained=is_explained)
+            if not settings.get("is_evaluated") or not self.is_held_out:
+                return {}, scores
+            return evaluate_submodels(self.task, statistics, self.train, self.test), scores
         model = fit(self.task, select_prefixed("statistics/", arrays), select_prefixed("weights/", arrays) or None)
         facts: dict[str, Any] = {"now": model.score(self.test), "detail": compute_error_metrics(model, self.test)}
         if settings.get("is_explained"):

@@ -12,6 +12,7 @@ from protocol.tasks import Task
 from protocol.tensors import Arrays
 
 from ..learning.encoded_dataset import Rows
+from ..learning.evaluation import compute_evaluation
 from ..learning.fitted_models import Model
 from ..learning.model_diagnostics import compute_error_metrics, compute_importance
 from ..learning.multi_model_tasks.missing_features import find_observed_columns, list_sources
@@ -45,6 +46,19 @@ def score_submodels(task: Task, statistics: Arrays, train: Rows, test: Rows, *, 
         facts["detail"] = compute_error_metrics(models[0], labelled)
         facts |= {"importance": compute_importance(models[0], labelled)} if is_explained else {}
     return facts
+
+
+def evaluate_submodels(task: Task, statistics: Arrays, train: Rows, test: Rows) -> dict[str, Any]:
+    """Return the evaluation statistics of the model that this device serves for the first target, to be summed over all devices.
+
+    The result is empty if that target has no labelled test rows, or no joint model, whose absence means that too few devices have labels
+    to hide this one's scores.
+    """
+    labelled = select_target(task, test)
+    overall = group_submodels(task, statistics)[0]
+    if not labelled or overall[0].parts is None:
+        return {}
+    return dict(compute_evaluation(task, select_models(task, statistics, train)[0], labelled))
 
 
 def _describe_cluster(task: Task, cluster: str | None, overall: list[Submodel], clusters: list[list[Submodel]]) -> list[str]:

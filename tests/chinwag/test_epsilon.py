@@ -66,8 +66,7 @@ def test_epsilon_never_falls_back_to_an_exact_task_or_a_local_fit(monkeypatch):
         ({"epsilon": 0}, "from 0.1 to 100"),
         ({"epsilon": None, "ranges": (0, 1)}, "only together"),
         ({"model": "bernoulli-nb"}, "no differentially private variant"),
-        ({"personalize": True}, "without noise"),
-        ({"class_weights": "balanced"}, "without noise"),
+        ({"clusters": "auto"}, "epsilon cannot be combined with clusters"),
         ({"ranges": {"sex": (0, 1)}}, "numeric columns are age"),
         ({"ranges": 5}, "pair of numbers"),
         ({"network": Network.local(2)}, "needs 3 to"),
@@ -76,3 +75,9 @@ def test_epsilon_never_falls_back_to_an_exact_task_or_a_local_fit(monkeypatch):
 def test_unusable_parameters_are_refused(parameters, message):
     with pytest.raises(ValueError, match=message):
         GossipClassifier(**{"epsilon": 1} | parameters).fit(X, y)
+
+
+@pytest.mark.parametrize("parameters", [{"personalize": True}, {"class_weights": "balanced"}])
+def test_local_adjustments_warn_that_they_are_not_private(parameters):
+    with pytest.warns(UserWarning, match="not differentially private"):
+        GossipClassifier(epsilon=10, **parameters).fit(X, y)

@@ -22,7 +22,7 @@ from ...core.tasks.consent_text import join_names
 from ...core.tasks.summary import describe
 from ...drafting.builder import Draft, build_task
 from ...drafting.network_view import NetworkView
-from ...drafting.options import DraftError, TaskOptions, parse_clusters
+from ...drafting.options import DraftError, TaskOptions, normalize_settings, parse_clusters
 from ...drafting.private_schema import UndeclaredValues
 from ...drafting.rules import FLAGS, apply_rules
 from ...drafting.task_request import NewTarget, NewTask
@@ -56,7 +56,7 @@ class CardDraft:
 def draft_card(out: CommandOutput, control: Control, name: str, source: str, chosen: Mapping[str, Any]) -> CardDraft:
     """Build and validate a task definition from the command options in `chosen` and the columns of the data file `source`."""
     with _convert_draft_errors(out):
-        options = _read_options(chosen)
+        options = replace(_read_options(chosen), is_interactive=out.is_terminal and not chosen["is_sure"])
         apply_rules(options, FLAGS)  # Report contradictions before a large file is read.
     table = infer_schema(out, source, chosen)
     if options.model is None:
@@ -75,7 +75,7 @@ def draft_card(out: CommandOutput, control: Control, name: str, source: str, cho
         if len(table.fields.target.classes) == 1:
             infer_schema(out, source, chosen, min_classes=2)  # Its error says how to add a second class.
         raise
-    if out.is_terminal and not chosen["is_sure"] and _ask_to_wait(out, draft.task, options, network):
+    if options.is_interactive and _ask_to_wait(out, draft.task, options, network):
         options = replace(options, expected=tuple(member.id for member in network.members if member.is_current))
         draft = _build(out, schema, table, options, network)
 
@@ -132,7 +132,7 @@ def _read_options(chosen: Mapping[str, Any]) -> TaskOptions:
     return TaskOptions(
         model=chosen["model"],
         alpha=chosen["alpha"],
-        settings=_read_settings(chosen),
+        settings=normalize_settings(_read_settings(chosen)),
         is_robust=chosen["protocol"] == "robust",
         is_evaluated=chosen["is_evaluated"],
         encoding=chosen["encoding"],
@@ -157,6 +157,7 @@ def _read_options(chosen: Mapping[str, Any]) -> TaskOptions:
         optional_columns=chosen["optional_columns"],
         has_sample_weights=bool(evaluation.get("sample_weight")),
         is_split_by_time=bool(evaluation.get("split_time")),
+        is_reshaped=any(f"#{option}=" in (chosen["sheet"] or "") for option in ("pivot", "carry")),
         is_personalized=evaluation.get("use", "shared") != "shared",
         balances_predictions=evaluation.get("class_weight") == "balanced",
     )

@@ -12,7 +12,7 @@ import click
 
 from ...privacy.accounting import MAX_EPSILON, MIN_EPSILON
 from ..datasets.options import ColumnValueParam, column_type_option, value_map_option
-from .parameter_types import EndDateParam, HiddenLayersParam, ModelParam, PrivacyParam
+from .parameter_types import BinsParam, EndDateParam, HiddenLayersParam, ModelParam, PrivacyParam
 
 Decorator = Callable[[Any], Any]
 
@@ -50,7 +50,11 @@ COLUMN_OPTIONS: Final = (
     click.option(
         "--category", "texts", type=ColumnValueParam("COLUMN=A,B"), multiple=True, help="Additional categories that your file lacks."
     ),
-    click.option("--propose/--no-propose", default=None, help="Let participants add their own classes and categories (default: yes)."),
+    click.option(
+        "--propose/--no-propose",
+        default=None,
+        help="Let participants add their own classes and categories (default: yes, with one target).",
+    ),
     click.option(
         "--parts",
         type=ColumnValueParam("COLUMN=PARTS"),
@@ -82,7 +86,12 @@ TREE_OPTIONS: Final = (
     click.option("--rounds", type=POSITIVE, help="Maximum number of boosting rounds."),
     click.option("--learning-rate", type=FRACTION, help="Shrinkage of each tree (default: 0.2)."),
     click.option("--depth", type=click.IntRange(1, 16), help="Maximum depth, up to 16 (default: 8)."),
-    click.option("--bins", type=click.IntRange(2, 255), help="Histogram bins per numeric column, up to 255 (default: 32)."),
+    click.option(
+        "--bins",
+        type=BinsParam(),
+        metavar="N|auto",
+        help="Histogram bins per numeric column, up to 255. auto chooses them in training (default: 32; at a prompt, auto).",
+    ),
     click.option("--min-leaf", type=POSITIVE, help="Minimum rows per leaf, over all devices (default: 20)."),
     click.option("--column-fraction", type=FRACTION, help="Fraction of the columns tried on each level (default: about 0.25)."),
     click.option("--patience", type=click.IntRange(0), help="Stop after this many rounds without gain; 0 never (default: 15)."),

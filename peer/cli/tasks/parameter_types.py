@@ -59,6 +59,20 @@ class PrivacyParam(click.Choice):  # type: ignore[type-arg]
         return "sums" if value == "secure" else str(value)
 
 
+class BinsParam(click.IntRange):
+    """A click parameter type for a number of histogram bins, or "auto"."""
+
+    def __init__(self) -> None:
+        super().__init__(2, 255)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if value == "auto":
+            return value
+        if not str(value).isdecimal():
+            self.fail(f"{value!r} is neither a number nor auto", param, ctx)
+        return super().convert(value, param, ctx)
+
+
 class EndDateParam(click.ParamType):  # type: ignore[type-arg]
     """A click parameter type that converts an ISO date to the Unix time at which that day ends locally."""
 

@@ -320,6 +320,9 @@ class Participation:
             self._withdraw()
             return [notice]
         rows = int(self.facts["train_rows"])
+        if "drift" in self.parts:
+            # Gossip weights each device's model by its rows, which count with their sample weights.
+            rows = max(round(float(event.arrays["rows"])), 1)
         records = [record for part in self.parts.values() for record in part.on_data_loaded(event.arrays, rows, now)]
         return [Persist(tuple(records)), notice] if records else [notice]
 

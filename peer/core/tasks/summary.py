@@ -6,7 +6,7 @@ from dataclasses import dataclass, fields
 from typing import Any, Final
 
 from protocol.model_registry import KINDS
-from protocol.task_revisions import accepts_classes, list_categories
+from protocol.task_revisions import accepts_classes, list_categories, list_extra_classes
 from protocol.tasks import DEFAULT_MAX_ROWS, Column, Task, UnsupportedTask, open_task, settings_of
 from protocol.tensors import BadManifest
 from protocol.wire import OutOfBounds, WireError
@@ -147,7 +147,7 @@ def describe(task_id: bytes, task: Task) -> dict[str, Any]:
         **({"cluster": task.cluster} if task.cluster else {}),
         **({"extra_targets": [target.name for target in task.extra_targets]} if task.extra_targets else {}),
         "is_extensible": bool(task.is_extensible),
-        "accepts_proposals": accepts_classes(task) or bool(task.is_extensible and list_categories(task)),
+        "accepts_proposals": accepts_classes(task) or bool(task.is_extensible and (list_categories(task) or list_extra_classes(task))),
         "original_id": (task.amends or task_id).hex(),
         "expected": [peer.hex() for peer in task.expected or ()],
         "leaves": " ".join(disclosure := list_disclosures(task)),

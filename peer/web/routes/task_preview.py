@@ -46,7 +46,8 @@ class PlanRequest(RequestModel, frozen=True):
     """A request to complete a draft task definition with privacy defaults.
 
     `expected` holds the ids of the members to wait for. `clusters` takes the values of --clusters, and `extra_targets` names further
-    columns of the default data file to predict. `noise` turns on differential privacy.
+    columns of the default data file to predict. `noise` turns on differential privacy. `is_interactive` applies the defaults
+    for an author who reviews the result, such as automatic bins.
     """
 
     card: NewTask
@@ -58,6 +59,7 @@ class PlanRequest(RequestModel, frozen=True):
     extra_targets: Annotated[tuple[str, ...], msgspec.Meta(max_length=MAX_TARGETS - 1)] = ()
     optional_columns: bool = False
     noise: NoiseRequest | None = None
+    is_interactive: bool = False
 
 
 class Recommendation(ResponseModel, frozen=True):
@@ -120,6 +122,7 @@ def routes(daemon: Daemon) -> list[Route]:
 async def _build_draft(daemon: Daemon, params: PlanRequest, status: Mapping[str, Any]) -> Draft:
     """Build a task from the options in the request and the defaults of this device. Raises DraftError or ConfigError."""
     options = TaskOptions(
+        is_interactive=params.is_interactive,
         privacy=params.privacy,
         updates=params.updates,
         min_peers=params.min_peers,

@@ -40,11 +40,11 @@ VALID: Final[Mapping[str, Fields]] = {
 INVALID: Final[Mapping[str, Fields]] = {
     "clusters that omits `submodels`": {"clusters": 2, "needs": None},
     "`prunes_clusters` but no `clusters`": {"prunes_clusters": True},
-    "clusters and shared scores": {"clusters": 2, "is_evaluated": True},
+    "clusters and shared scores that omits `submodel-options`": {"clusters": 2, "is_evaluated": True},
     "clusters but no target": {"clusters": 2, "model": "pca", "target": {**TARGET, "name": ""}},
     "fewer devices than a quorum for each cluster": {**SECURE, "clusters": 3},
     "the same target twice": {"extra_targets": [TARGET, TARGET]},
-    "several targets that is extensible": {"extra_targets": [TARGET], "is_extensible": True},
+    "several targets that is extensible and omits `submodel-options`": {"extra_targets": [TARGET], "is_extensible": True},
     "too many classes in all targets": {
         "extra_targets": [{"name": f"z{k}", "classes": list(map(str, range(MAX_OUTPUTS // 4)))} for k in range(4)]
     },

@@ -17,7 +17,7 @@ from peer.learning.secagg.table_cell_hashes import Cells
 from peer.tabular.dataset_profile import derive_card_fields, profile_source
 from peer.tabular.new_task_request import propose_card
 from peer.worker.dataset_split import load_split
-from protocol.task_drafts import draft_task
+from protocol.task_drafts import draft_private_task, draft_task
 from protocol.tasks import Column, Settings, Target
 
 TASK = draft_task((Column("x", True),), Target("y", ("no", "yes")), "boosted-classifier", settings=Settings(size=1))
@@ -57,8 +57,8 @@ def test_unusable_weight_columns_are_refused(write_file):
         open_table(source=source)
     with pytest.raises(DataError, match="no weight column"):
         open_table(source=source, sample_weight="v")
-    with pytest.raises(DataError, match="need boosted trees"):
-        open_table(draft_task(TASK.columns, TASK.target, "lda"), source=source)
+    with pytest.raises(DataError, match="cannot be used in a task with --epsilon"):
+        open_table(draft_private_task(TASK, 3.0), source=source)
 
 
 def test_weights_do_not_change_the_row_count():
