@@ -18,7 +18,7 @@ from protocol.tensors import Arrays, Manifest, TensorSpec
 
 from . import evaluation
 from .encoded_dataset import MAX_VALUE, Rows
-from .models import kind_of
+from .models import get_composite, kind_of
 from .models.base import CohortInfo, Shapes
 from .secagg.multi_step_algorithm import run_locally
 from .stats.standardization import compute_column_moments
@@ -92,9 +92,7 @@ def compute_statistics(task: Task, rows: Rows, given: Arrays | None = None) -> d
         statistics[MOMENTS] = compute_column_moments(task, rows)
     statistics["rows"] = np.array(float(weight.sum()))
     if task.has_submodels:
-        from .multi_model_tasks.gossip_training import compute_inputs
-
-        return statistics | compute_inputs(task, rows, statistics)
+        return statistics | get_composite(task).compute_inputs(task, rows, statistics)
     for start in range(0, len(rows), BLOCK_ROWS):
         block = slice(start, start + BLOCK_ROWS)
         kind.add(task, statistics, augment_rows(task, rows.X[block], statistics), rows.y[block], weight[block])

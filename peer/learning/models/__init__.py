@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import cache
 from importlib import import_module
 from typing import Final
 
@@ -15,7 +16,7 @@ from ..fitted_models import Bayes, Classifier, Linear, Model, Regression, Transf
 from ..learners.layers import Learner
 from ..stats.sufficient_statistics import estimate_peer_count, pooled_rows
 from .base import Kind
-from .multi_model import get_composite
+from .composite import CompositeKind
 
 
 def _load_kind(learned_by: str) -> Kind:
@@ -29,6 +30,19 @@ KINDS: Final[Mapping[str, Kind]] = {name: _load_kind(kind.learned_by) for name, 
 """Model families by name. They are imported eagerly because the core must not read files while it handles an event."""
 
 LEARNERS: Final[Mapping[str, Learner]] = {name: kind.learner for name, kind in KINDS.items() if kind.learner is not None}
+
+
+@cache
+def _load_composite(is_secure: bool) -> CompositeKind:
+    """Instantiate a family of tasks with submodels. They are built from the ordinary families, so they load after this registry."""
+    kind = _load_kind("multi_model:SecureComposite" if is_secure else "multi_model:GossipComposite")
+    assert isinstance(kind, CompositeKind)
+    return kind
+
+
+def get_composite(task: Task) -> CompositeKind:
+    """Return the model family of a task with submodels."""
+    return _load_composite(task.has_private_sums)
 
 
 def kind_of(task: Task) -> Kind:

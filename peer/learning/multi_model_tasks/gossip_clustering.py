@@ -27,6 +27,7 @@ from protocol.tensors import Arrays
 from ..encoded_dataset import Rows
 from ..fitted_models import Model
 from ..learners.layers import draw_uniform
+from ..local_statistics import compute_statistics
 from ..models.base import Shapes
 from ..stats.pooled_moments import zero_small_variances
 from ..stats.sufficient_statistics import Floats, estimate_peer_count
@@ -130,8 +131,6 @@ def _propose_partitions(task: Task, buckets: Floats) -> dict[str, Floats]:
 
 
 def _summarize(task: Task, rows: Rows) -> Floats:
-    from ..local_statistics import compute_statistics
-
     proxies = _list_proxy_tasks(task)
     parts = {k: {"statistics": compute_statistics(each, select_target(task, rows, k))} for k, each in enumerate(proxies)}
     return np.append(flatten_parts(proxies, parts), _sum_powers(np.column_stack([rows.X, criteria.get_labels(rows)]), rows.weights))

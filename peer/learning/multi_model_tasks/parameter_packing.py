@@ -1,7 +1,4 @@
-"""The storage of several models' arrays in one flat vector.
-
-The model registry imports this module, so the modules that depend on the registry are imported inside functions.
-"""
+"""The storage of several models' arrays in one flat vector."""
 
 from __future__ import annotations
 
@@ -9,18 +6,18 @@ import math
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from protocol.tasks import Task
 
 from ..fitted_models import Model
+from ..local_statistics import layout
+from ..models import fit
+from ..models.base import TrainedParts
 from ..stats.pooled_moments import NothingLearned
 from ..stats.sufficient_statistics import Floats
-
-if TYPE_CHECKING:
-    from ..models.base import TrainedParts
 
 MIN_MEAN_ROWS: Final = 1e-4
 """Rows per device below which a gossip average counts as empty. Withdrawn rows leave a rounding residue."""
@@ -37,8 +34,6 @@ class Submodel(NamedTuple):
 
     def fit(self, task: Task) -> Model:
         """Build the model. Raises NothingLearned if it was not trained."""
-        from ..models import fit
-
         if self.parts is None:
             raise NothingLearned("Too few devices have contributed to this model.")
         model = fit(task, self.parts["statistics"], self.parts.get("weights"))
@@ -57,8 +52,6 @@ class _Segment(NamedTuple):
 
 @lru_cache(maxsize=32)
 def _list_segments(tasks: tuple[Task, ...]) -> list[_Segment]:
-    from ..local_statistics import layout
-
     segments, end = [], 0
     for index, task in enumerate(tasks):
         for part in (name for name in task.parts if name != "drift"):

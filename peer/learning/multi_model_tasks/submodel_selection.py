@@ -5,21 +5,21 @@ from __future__ import annotations
 from dataclasses import replace
 from statistics import fmean
 
-from protocol.multi_model_tasks import list_target_tasks
+from protocol.multi_model_tasks import list_submodel_tasks, list_target_tasks
 from protocol.tasks import Task
 from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
 from ..fitted_models import Model
 from ..models.base import CohortInfo
-from ..models.multi_model import get_composite
 from ..secagg.multi_step_algorithm import run_locally
 from ..stats.pooled_moments import NothingLearned
 from .cluster_criteria import choose_cluster
 from .device_subset_training import train_subset
+from .gossip_training import unpack_average
 from .missing_features import REFITTED_MODELS, find_observed_columns, list_sources, restrict_statistics
 from .multi_target import select_target
-from .parameter_packing import Submodel
+from .parameter_packing import Submodel, unflatten_parts
 
 
 def select_models(task: Task, statistics: Arrays, rows: Rows | None) -> dict[int, Model]:
@@ -41,9 +41,17 @@ def select_models(task: Task, statistics: Arrays, rows: Rows | None) -> dict[int
     return dict(sorted(models.items()))
 
 
+def unpack_submodels(task: Task, statistics: Arrays) -> list[Submodel]:
+    """Split a task's aggregated arrays into one model per target and cluster, in the order of `list_submodel_tasks`."""
+    if not task.has_private_sums:
+        return unpack_average(task, statistics)
+    models = enumerate(unflatten_parts(list_submodel_tasks(task), statistics["submodels"]))
+    return [Submodel(round(statistics["devices"][k]), parts if statistics["trained"][k] else None) for k, parts in models]
+
+
 def group_submodels(task: Task, statistics: Arrays) -> list[list[Submodel]]:
     """Unpack a task's aggregated arrays into lists of one model per target: first the global list, then one for each cluster."""
-    submodels, targets = get_composite(task).unpack(task, statistics), len(list_target_tasks(task))
+    submodels, targets = unpack_submodels(task, statistics), len(list_target_tasks(task))
     return [submodels[start : start + targets] for start in range(0, len(submodels), targets)]
 
 
