@@ -155,6 +155,9 @@ def _plan_secure_task(
 
     current = [member for member in members if member.is_current]
     updates, warnings = _choose_updates(options.updates, network.default_updates, current)
+    if updates == "batched" and options.min_peers is None:
+        request, cluster_warnings = _drop_impossible_clusters(request, len(current) + 1)
+        warnings += cluster_warnings
     thresholds = replace(request.thresholds, min_peers=options.min_peers or _count_required_devices(request))
     request = replace(request, updates=updates, is_extensible=propose is not False, thresholds=thresholds)
     if options.is_interactive:
@@ -170,6 +173,21 @@ def _plan_secure_task(
     warnings += _warn_of_missing_members(request, members, able)
     warnings += _warn_of_earlier_cohorts(request, network)
     return TaskPlan(request, tuple(warnings))
+
+
+def _drop_impossible_clusters(request: NewTask, devices: int) -> tuple[NewTask, list[str]]:
+    """Remove automatic clusters, with a warning, from a batched task that would start with too few devices for any split.
+
+    A batched task with clusters needs new rows or a permanent waiver on every device, which would buy nothing here.
+    """
+    quorum = min_secagg_peers(request.thresholds.colluders)
+    if not request.prunes_clusters or not quorum <= devices < 2 * quorum:
+        return request, []
+    warning = (
+        f"The task trains one model without clusters, because two clusters need {2 * quorum} devices and the network has {devices}. "
+        f"To wait for more devices instead, require {2 * quorum} (--min-peers)."
+    )
+    return replace(request, clusters=None, prunes_clusters=None), [warning]
 
 
 def _list_able_members(request: NewTask, members: Sequence[Member]) -> list[Member]:
