@@ -3,6 +3,7 @@
 core        the sans-I/O state machine, which turns events into actions
 consent     grants and the audit log
 learning    models and training algorithms, which operate on arrays
+drafting    construction of a new task from its author's options
 tabular     conversion of table files to arrays
 worker      jobs that run in the trainer process
 links       TLS connections to neighbours
@@ -20,6 +21,11 @@ demo        a demonstration with several peers on one computer
 
 Importing `protocol.moved` keeps the module paths of earlier releases working.
 """
+
+import protocol
+
+if not hasattr(protocol, "__path__"):  # A script's folder comes first on sys.path.
+    raise ImportError(f"{protocol.__file__} hides Chinwag's package `protocol`. Rename that file, or run the script from another folder.")
 
 from protocol import moved as moved
 

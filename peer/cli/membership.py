@@ -109,14 +109,14 @@ def join(link: tuple[str, ...], name: str | None, leave_network: bool) -> None:
         with out.busy("joining …"):
             answer = control.post("/join", request, timeout_s=JOIN_TIMEOUT_S)
         tasks = control.get("/tasks")["tasks"]
-        out.print_result(answer | {"tasks": tasks}, "This device is a member now.", *_format_verification_words(answer.get("words")))
+        out.print_result(answer | {"tasks": tasks}, _format_membership(answer), *_format_verification_words(answer.get("words")))
         if not tasks:
             out.print_info("The network's tasks will appear after the first connection to a neighbour.")
         offered = next((task["name"] for task in tasks if task["decision"] == "offered"), None)
         out.next(f"chinwag task accept {offered}" if offered else "chinwag status" if tasks else "chinwag task list")
         return
     answer = _join_without_daemon(out, text, name, leave_network)
-    out.print_result(answer, "This device is a member now.", *_format_verification_words(answer["words"]))
+    out.print_result(answer, _format_membership(answer), *_format_verification_words(answer["words"]))
     out.next("chinwag start", "then, in another terminal: chinwag task list")
 
 
@@ -165,6 +165,13 @@ def _join_without_daemon(out: CommandOutput, link: str, name: str | None, leave_
     _save_static_addresses(home, invite.addresses)
     words = derive_verification_words(identity.network, identity.certificate.invited_by, identity.peer)
     return {"network": identity.network.hex(), "peer": identity.peer.hex(), "words": words}
+
+
+def _format_membership(answer: dict[str, Any]) -> str:
+    """Confirm a join, and state the device's id, which is new in every network."""
+    from protocol.identity import PeerId, format_short_id
+
+    return f"This device is a member now. Its new id is {format_short_id(PeerId(bytes.fromhex(answer['peer'])))}."
 
 
 def _format_verification_words(words: Sequence[str] | None) -> list[str]:

@@ -89,8 +89,11 @@ def _format_peer(out: CommandOutput, peer: dict[str, Any], now: float) -> list[s
     styled_state = out.good(state) if state == "live" else out.bad(state) if state in ("lost", "revoked") else state
     heard = f"{format_duration(now - peer['last_heard'])} ago" if peer.get("last_heard") else "never"
     tasks = ", ".join(peer["tasks"]) or "–"
+    name = out.strong(truncate_text(peer["name"] or "?", 24))
+    if peer.get("own_name") and peer["own_name"] != peer["name"]:  # The owner has given the device a nickname.
+        name += f" ({truncate_text(peer['own_name'], 24)})"
     return [
-        out.strong(truncate_text(peer["name"] or "?", 24)),
+        name,
         peer["short"],
         styled_state,
         heard,

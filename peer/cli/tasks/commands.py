@@ -9,7 +9,7 @@ import click
 from ...core.tasks.activity import Activity, describe_activity
 from ...core.tasks.references import format_reference
 from ..output import CommandOutput, align_columns, get_output
-from ..root_command import Command, Group
+from ..root_command import Command, Group, UnknownCommand
 from ..status_blocks import format_block
 from ..vertical.commands import answer, extend
 from ..vertical.display import build_offer_blocks, format_vertical_card, format_vertical_task
@@ -24,8 +24,20 @@ from .resolve import fetch_activities, resolve_task
 DECLINED: Final = {"later": "not now", "forever": "author blocked"}
 """Labels for declined tasks in `chinwag task list`."""
 
+SYNONYMS: Final = {"create": "new", "add": "new", "join": "accept", "delete": "close", "remove": "close", "ls": "list", "status": "show"}
+"""The command to suggest for each verb that other tools use."""
 
-@click.group(cls=Group)
+
+class TaskGroup(Group):
+    """The group of task commands, which suggests the right one for a common synonym."""
+
+    def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
+        if args and args[0] in SYNONYMS:
+            raise UnknownCommand(f"task {args[0]}", f"task {SYNONYMS[args[0]]}")
+        return super().resolve_command(ctx, args)
+
+
+@click.group(cls=TaskGroup)
 def task() -> None:
     """Create, accept and manage learning tasks."""
 

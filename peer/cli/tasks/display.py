@@ -87,6 +87,13 @@ def load_saved_task(home: Path, name: str | None, *, for_model: bool = False) ->
     raise ControlError(f"More than one task matches: {names}.", "name one with --task", Exit.USAGE)
 
 
+def has_saved_task(home: Path, name: str) -> bool:
+    """Return True if the local database holds a task with exactly this name."""
+    from ...home.store import read_saved
+
+    return any(open_task(stored.card).name == name for stored in read_saved(home).tasks.values())
+
+
 def _has_joint_model(saved: Saved, task_id: TaskId, task: Task) -> bool:
     results = [saved.results.get((task_id, part)) for part in ("statistics", "weights") if part in task.parts]
     return None not in results and results[0] is not None and round(results[0].facts["peers"]) > 1

@@ -20,7 +20,10 @@ def build_task_block(out: CommandOutput, task: Mapping[str, Any]) -> StatusBlock
     if task.get("evaluation"):
         details.append(f"all devices together: {format_evaluation(task, task['evaluation'])}")
     details.append(_describe_traffic(task))
-    return StatusBlock("task", task["name"], qualifier, task["state"], format_task_scores(task), details, [task.get("next")])
+    scores = format_task_scores(task)
+    if task["now"] is not None and (task.get("serving") or {}).get("use", "shared") != "shared":
+        scores = f"shared model: {scores}"  # This device serves another one, which `chinwag compare` scores.
+    return StatusBlock("task", task["name"], qualifier, task["state"], scores, details, [task.get("next")])
 
 
 def format_task_scores(task: Mapping[str, Any]) -> str:

@@ -263,6 +263,7 @@ def resolve_peer(daemon: Daemon, reference: str) -> PeerId:
     known = daemon.peers()
     matches = [p for p in known if reference.lower() == p["id"] or reference.upper() == p["short"]]
     matches = matches or [p for p in known if p["name"] == reference and p.get("state") != "revoked"]
+    matches = matches or [p for p in known if p.get("own_name") == reference and p.get("state") != "revoked"]
     if len(matches) != 1:
         text = reference[:64]
         message = f"{len(matches)} peers are called {text!r}; name one by its id." if matches else f"No peer {text!r} is known here."
