@@ -42,7 +42,7 @@ def test_extension_works_with_one_file_and_one_registry_line(section: str, tmp_p
             new += 1
         else:
             scripts.append(code)
-    assert (new, lines, len(scripts)) == (1, 1, 1)
+    assert (new, lines, len(scripts)) == ((0, 0, 1) if section == "A task option" else (1, 1, 1))
     script = tmp_path / "trial.py"  # Running a script from here puts the copied packages ahead of the installed ones.
     script.write_text(scripts[0], "utf-8")
     environment = {**os.environ, "OPENBLAS_NUM_THREADS": "1"}

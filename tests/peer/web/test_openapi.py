@@ -72,7 +72,7 @@ def test_every_route_is_documented_and_matches_its_schema(tmp_path: Path, called
                 await post(pi, f"/predict/{task}", {"values": {"temp": 20}})
                 await tour_model_routes(pi, task, rows[1])
                 await post(pi, f"/tasks/{task}/grant", {"hours": ["22:00", "6:00"], "only": ["laptop"]})
-                for path in ("/peers", "/tasks", "/grants", "/sent?last=50", "/sent/days"):
+                for path in ("/peers", "/tasks", "/activities", "/grants", "/sent?last=50", "/sent/days"):
                     assert all((await get(pi, path)).values())
                 assert (await asyncio.to_thread(upload_file, pi, "pump.csv", Path(rows[1]).read_bytes()))["rows"] == 40
                 assert (await post(pi, "/data/target", {"target": "temp"}))["data"]["target"] == "temp"
