@@ -50,8 +50,9 @@ def test_files_to_joint_predictions_directly_and_through_the_relay(lan, needs, t
     assert "MB of traffic" in lead.chinwag(*new).out
     for partner, policy in ((near, "ask"), (far, "1000/day")):
         wait_for(partner, "offered")
-        assert "no cryptographic review" in partner.chinwag("task", "accept", "churn", "--predictions", policy, "--yes").out
-    assert "joint, on 60 held-out rows" in wait_for(lead, "300 rows in 1 batch")
+        assert "no cryptographic review" in partner.chinwag("task", "show", "churn").out
+        assert "  Risk " in partner.chinwag("task", "accept", "churn", "--predictions", policy, "--yes").out
+    assert ") on 60 held-out rows" in wait_for(lead, "300 rows in 1 batch")
     lead.chinwag("task", "extend", "churn", "--data", files[0])
     wait_for(lead, "600 rows in 2 batches")
 

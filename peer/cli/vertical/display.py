@@ -28,11 +28,16 @@ def format_vertical_card(out: CommandOutput, task: Mapping[str, Any], *, reuses_
         f"  model     {task['model']}{' with splines' if task['splines'] else ''}{' for ' if task['target'] else ''}{task['target']}",
         f"  table     {task['source']}, joined on {task['join_on']} ({rule})",
         *(f"  columns   {party['name']}: {', '.join(party['columns']) or 'only the target'}" for party in task["parties"]),
-        f"  cost      about {format_duration(task['estimated_s'])} on laptops, and {format_bytes(task['estimated_bytes'])} of traffic",
+        f"  cost      {describe_cost(task)}",
         *(f"  {sentence}" for sentence in (*task.get("notes", ()), *task["disclosures"])),
         f"  {out.bad('warning')}: {task['warning']}",
         *([f"  {task['reuse_warning']}"] if reuses_identifiers else []),
     ]
+
+
+def describe_cost(task: Mapping[str, Any]) -> str:
+    """Describe the estimated time and traffic of training a vertical task."""
+    return f"about {format_duration(task['estimated_s'])} on laptops, and {format_bytes(task['estimated_bytes'])} of traffic"
 
 
 def format_vertical_grant(out: CommandOutput, task: Mapping[str, Any]) -> list[str]:

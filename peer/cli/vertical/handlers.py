@@ -15,7 +15,7 @@ from ..datasets.options import resolve_source
 from ..output import CommandOutput, get_output, plural
 from ..tasks.display import require_consent
 from .commands import check_all_joint, post_from_cli, require_vertical_task, resolve_table
-from .display import format_vertical_card, format_vertical_task
+from .display import describe_cost, format_vertical_card, format_vertical_task
 from .options import TABLE_PARAMETERS, reject_horizontal_options
 
 WATCH_INTERVAL_S: Final = 1.0
@@ -115,7 +115,7 @@ def accept_vertical_task(out: CommandOutput, task: Mapping[str, Any], chosen: Ma
 def _format_consent_request(out: CommandOutput, task: Mapping[str, Any], source: str, reuses_identifiers: bool) -> list[str]:
     if "form" not in task:  # The daemon is that of an earlier release.
         return format_vertical_card(out, {**task, "source": source}, reuses_identifiers=reuses_identifiers)
-    lines = list(task.get("notes", ()))
+    lines = [*task.get("notes", ()), f"Training takes {describe_cost(task)}."]
     if reuses_identifiers:
         lines.append(f"{out.bad('warning')}: {task['reuse_warning']}")
     is_new = "notes" in task  # Only the response to a creation has notes.

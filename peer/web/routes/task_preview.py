@@ -14,6 +14,7 @@ from protocol.multi_model_tasks import MAX_TARGETS
 from protocol.tasks import Task
 
 from ...api_client import ControlError, Exit
+from ...consent.short_forms import ShortForm, build_task_form
 from ...core.tasks.consent_text import describe_removal, describe_update_policies, list_disclosures, list_published
 from ...drafting.builder import Draft, build_task
 from ...drafting.network_view import NetworkView
@@ -80,6 +81,7 @@ class Plan(ResponseModel, frozen=True):
     published: list[str]
     disclosure: list[str]
     removal: str
+    form: ShortForm
     open_reason: str | None
     warnings: list[str]
     members: list[Member]
@@ -108,6 +110,7 @@ def routes(daemon: Daemon) -> list[Route]:
             "published": [*list_published(task), *describe_structure(task)],
             "disclosure": list_disclosures(task),
             "removal": describe_removal(task),
+            "form": build_task_form(task, [*list_disclosures(task), describe_removal(task)]).to_dict(),
             "open_reason": draft.open_reason,
             "warnings": list(draft.warnings),
             "members": status["members"],
