@@ -263,6 +263,7 @@ def describe_datasets(home: Home, datasets: Sequence[Dataset], default: str | No
                 "name": dataset.name,
                 "source": dataset.source,
                 "label": source_label(dataset.source),
+                "columns": dataset.columns,
                 "is_default": dataset is default_dataset,
                 "is_copy": is_upload(home, dataset.source),
                 "map": list_entries(dataset.mapping),

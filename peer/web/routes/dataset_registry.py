@@ -49,6 +49,7 @@ class DatasetSummary(ResponseModel, frozen=True):
     name: str
     source: str
     label: str
+    columns: list[str]
     is_default: bool
     is_copy: bool
     map: dict[str, str]
