@@ -43,6 +43,8 @@ class Rows:
     share_rare_columns: bool = False
     """True if the owner allows sums of optional columns that less than a quorum of devices has."""
     conventions: InputConventions | None = None
+    max_bins: int | None = None
+    """The owner's limit on the bins per column, for trees that choose their number."""
 
     def __len__(self) -> int:
         return len(self.X)

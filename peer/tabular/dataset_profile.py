@@ -21,7 +21,7 @@ from ..learning.errors import DataError
 from ..learning.measurement_units import canonicalize_unit, split_unit_suffix
 from .class_label_mapping import card_key, class_key
 from .column_profile import MAP_COMMAND, ColumnProfiler, ColumnReport, category_sort_key, describe_excluded_columns
-from .column_types import CATEGORICAL_TYPES, accepts_encoded_features, make_date_columns, make_one_hot_columns
+from .column_types import CATEGORICAL_TYPES, CATEGORY, NUMBER, TEXT, accepts_encoded_features, make_date_columns, make_one_hot_columns
 from .column_warnings import describe_column
 from .io.file_validation import source_label
 from .io.growing_file_reader import ProgressCallback
@@ -31,6 +31,7 @@ from .io.table import Table, process_table, quote_cell
 from .io.tokenizer import Block
 from .number_format_inference import infer_column_formats
 from .reshape_suggestions import propose_reshaping
+from .train_test_split_keys import may_identify_subjects
 from .unit_conversion import written_unit
 
 MAX_PAIRWISE_FEATURES: Final = 128
@@ -118,6 +119,7 @@ def _profile_table(
     problems = (
         *propose_reshaping(profilers, first_block),
         *describe_excluded_columns(profilers),
+        *_describe_subject_numbers(profilers, first_block),
         *(p for t in profilers for p in t.problems(rows)),
         *_find_problems(rows, columns, target_column, classes),
     )
@@ -158,6 +160,17 @@ def _scan_columns(
         for k in stale:
             profilers[k].add(block.columns[k], inferred, block)
     return inferred, profilers, first_blocks[0]
+
+
+def _describe_subject_numbers(profilers: Sequence[ColumnProfiler], block: Block) -> list[str]:
+    """Return a warning for each feature that seems to number subjects with several rows, although its name does not say so."""
+    return [
+        f"{column.name} may number subjects that have several rows each. If so, a model would memorize them. "
+        f"To leave it out and keep each subject's rows together: task new … --split-by {quote(column.name)}"
+        for column, cells in zip(profilers, block.columns, strict=True)
+        if column.column_type in (NUMBER, CATEGORY, TEXT) and not column.is_target and not column.declared_type
+        if may_identify_subjects(column.name, cells)
+    ]
 
 
 def _detect_units(table: Table, columns: tuple[ColumnReport, ...]) -> dict[str, str]:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import hashlib
 import re
 import shlex
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
+from itertools import groupby
 from typing import Final
 
 import numpy as np
@@ -39,6 +41,10 @@ IDENTIFIER_NAME: Final = re.compile(
     r"|.*[a-z]I[Dd]"
 )
 TIME_NAME: Final = re.compile(r"(.*[\W_])?(year|date|time|timestamp|day|week|period)", re.IGNORECASE)
+
+SUBJECT_NUMBER: Final = re.compile(r"([A-Za-z]{1,8}[-_]?)?[0-9]{1,12}")
+
+SUBJECT_SAMPLE_ROWS: Final = 5000
 
 ADVICE: Final = {
     "split_by": "{} repeats, so related rows are used for both training and testing, and scores may be optimistic. To keep groups together",
@@ -118,7 +124,7 @@ def read_split_columns(table: Table, is_kept: NDArray[np.bool_], hashed: Sequenc
         _check_groups(by, groups)
     if times is not None and len(np.unique(times[np.isfinite(times)])) < 2:
         raise DataError(f"{time} does not hold two different dates or numbers.", "choose another column for --split-time")
-    is_identifier = {k: bool(IDENTIFIER_NAME.fullmatch(table.names[k])) for k in samples}
+    is_identifier = {k: IDENTIFIER_NAME.fullmatch(table.names[k]) or may_identify_subjects(table.names[k], samples[k]) for k in samples}
     identifiers = [table.names[k] for k, sample in samples.items() if is_identifier[k] and _has_repeats(sample)]
     axes = [table.names[k] for k, sample in samples.items() if not is_identifier[k] and _is_ordered(_parse_times(table, k, sample))]
     return SplitColumns(hashes[is_kept], groups, times, identifiers, axes)
@@ -201,7 +207,27 @@ def _is_candidate(name: str, cells: Sequence[str]) -> bool:
     """
     detector = DateFormatDetector()
     detector.add([cell for cell in cells[:MIN_DISTINCT] if not cell.replace(".", "", 1).isdigit()] or [""])
-    return bool(IDENTIFIER_NAME.fullmatch(name) or TIME_NAME.fullmatch(name) or detector.form)
+    return bool(IDENTIFIER_NAME.fullmatch(name) or may_identify_subjects(name, cells) or TIME_NAME.fullmatch(name) or detector.form)
+
+
+def may_identify_subjects(name: str, cells: Sequence[str]) -> bool:
+    """Return True if a column's first cells look like the numbers of subjects with several rows each, whatever its name.
+
+    The rows of each number must be adjacent, or all numbers must be equally frequent, as in a panel that is sorted by visit.
+    """
+    if not cells or not SUBJECT_NUMBER.fullmatch(cells[:1][0]) or TIME_NAME.fullmatch(name):
+        return False
+    sample = list(cells[:SUBJECT_SAMPLE_ROWS])
+    counts = Counter(sample)
+    if not 2 * MIN_DISTINCT <= len(counts) <= 0.6 * len(sample) or not all(map(SUBJECT_NUMBER.fullmatch, counts)):
+        return False
+    if all(map(str.isdecimal, counts)):
+        low, high = min(map(int, counts)), max(map(int, counts))
+        if (low > 1 and high <= 120) or 1900 <= low <= high <= 2100:  # These are ages, scores or years.
+            return False
+    n_runs = sum(1 for _ in groupby(sample))
+    is_balanced = len(set(counts.values())) == 1 and len(counts) > len(sample) / len(counts) and sample[0] != "0"
+    return n_runs == len(counts) or is_balanced
 
 
 def _has_repeats(cells: Sequence[str]) -> bool:

@@ -44,6 +44,20 @@ def normalize_identifiers(cells: Sequence[str], join: JoinRule, timezone: str | 
     return [str(int(match[1])) if match else "" for match in matches]
 
 
+def describe_partial_matches(name: str, identifiers: Collection[str], join: JoinRule) -> list[str]:
+    """Return a warning if some identifiers are written in a way that the other tables may not share, so that only the rest would match."""
+    if join.kind not in ("text", "exact"):
+        return []
+    matches = [match for match in map(INTEGER.fullmatch, identifiers) if match is not None]
+    unusual = [match[0] for match in matches if match[0] != str(int(match[1]))]
+    if not unusual:
+        return []
+    return [
+        f"{len(unusual):,} values of {name} have leading zeros or decimals, such as {unusual[0]}, and match only identifiers that are "
+        "written the same way. To compare them as numbers, all owners use --id-kind integer."
+    ]
+
+
 def _parse_times(texts: Sequence[str], timezone: str | None, locate: Callable[[int], str]) -> list[int | None]:
     """Convert timestamps to Unix time. A date without a time of day denotes that day in UTC."""
     zone, detector = _load_timezone(timezone), DateFormatDetector()

@@ -28,7 +28,7 @@ from ..tabular.io.file_validation import source_label
 from ..tabular.io.table import Table, process_table, quote_cell
 from ..tabular.number_format_inference import infer_column_formats
 from .features import Columns, propose_features
-from .identifiers import normalize_identifiers
+from .identifiers import describe_partial_matches, normalize_identifiers
 from .privacy_checks import MIN_MATCHES, MIN_SUPPORT, count_support
 
 MAX_FILE_ROWS: Final = 8 * MAX_ROWS
@@ -113,6 +113,7 @@ def load_table(settings: TableSettings, join: JoinRule) -> KeyedTable:
     columns = {name: _merge_duplicates(values, list(groups.values()), rule) for name, values in table.columns.items()}
     lacking = "an identifier or a known target" if settings.target else "an identifier"
     notes = [] if is_usable.all() else [f"Rows without {lacking} were skipped: {np.count_nonzero(~is_usable):,}."]
+    notes += describe_partial_matches(settings.join_on, groups, join)
     return KeyedTable(list(groups), columns, (*table.notes, *notes))
 
 

@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -176,6 +176,7 @@ class JobRunner:
         self._datasets: dict[bytes, TaskDataset] = {}
         self._snapshots = TaskSnapshots()
         self._runs: dict[bytes, AlgorithmRuns] = {}
+        self._max_bins: dict[bytes, int | None] = {}
         self._predictors: dict[bytes, RowPredictor | MultiTargetPredictor] = {}
 
     def run(self, job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) -> JobOutput:
@@ -207,7 +208,10 @@ class JobRunner:
         if job == "aggregate":
             dataset, runs = self._datasets[task], self._runs.setdefault(task, AlgorithmRuns(max_runs=1))
             select_rows = partial(self._snapshots.select_training_rows, task, settings.get("view"), dataset.train, dataset.test)
-            return runs.advance(settings, arrays, lambda: run_training_job(dataset.task, select_rows(), settings, arrays))
+            max_bins = self._max_bins[task]
+            return runs.advance(
+                settings, arrays, lambda: run_training_job(dataset.task, replace(select_rows(), max_bins=max_bins), settings, arrays)
+            )
         dataset = self._datasets[task]
         outputs, facts = dataset.run(job, settings, arrays)
         if settings.get("is_evaluated") and (test := self._snapshots.released_test.get(task, dataset.test)) is not dataset.test:
@@ -219,7 +223,9 @@ class JobRunner:
 
     def _open(self, task_id: bytes, settings: Mapping[str, Any]) -> JobOutput:
         task = _parse_task(settings)
-        check_tree_limits(task, *settings.get("tree_limits", (None, None, None)))
+        min_leaf, max_bins, max_depth = settings.get("tree_limits", (None, None, None))
+        check_tree_limits(task, min_leaf, max_bins, max_depth)
+        self._max_bins[task_id] = max_bins
         source = settings["source"]
         if not source:
             remedy = shlex.join(["chinwag", "task", "accept", task.name, "--data", "FILE"])

@@ -9,6 +9,7 @@ from typing import Any, Final
 from ...pages import html_layout
 from ..output import format_score, plural
 from ..tasks.display import MODEL_TITLES, describe_source_columns, get_alpha_label
+from .metric_display import format_number, list_validation_rows
 
 MAX_COLUMNS_SHOWN: Final = 100
 """Maximum number of numeric columns listed on the page. The JSON model card lists all of them."""
@@ -25,6 +26,8 @@ def render_model_card(card: Mapping[str, Any]) -> str:
     participants = [(peer["name"], peer["short"]) for peer in card["took_part"]]
     parts = [
         ("Performance", _render_scores(card)),
+        ("Validation", _render_validation(card)),
+        ("Odds ratios", _render_odds_ratios(card)),
         ("Model details", html_layout.render_html_table(_list_details(card), kind="facts")),
         ("Columns", html_layout.render_html_table(_list_columns(card), ("name", "unit", "values", "imputed value"), "columns")),
         ("Devices that took part", html_layout.render_html_table(participants, ("name", "id"))),
@@ -65,6 +68,24 @@ def _render_scores(card: Mapping[str, Any]) -> str:
     if is_federated and scores["now"] is not None and scores["alone"] is not None:
         headline = html_layout.render_score_disc(format_score(scores["alone"], metric), format_score(scores["now"], metric))
     return headline + html_layout.render_html_table(rows, ("measured on held-out rows", title), "numbers")
+
+
+def _render_validation(card: Mapping[str, Any]) -> str:
+    if "validation" not in card:
+        return ""
+    event = escape(f"{card['target']} = {card['positive']}")
+    about = f"<p>The risk of {event} on the exporting device's held-out rows. Perfect calibration has slope 1 and intercept 0.</p>"
+    return about + html_layout.render_html_table(list_validation_rows(card["validation"]), ("measure", "value (95 % interval)"), "numbers")
+
+
+def _render_odds_ratios(card: Mapping[str, Any]) -> str:
+    ratios = card.get("odds_ratios", ())[:MAX_COLUMNS_SHOWN]
+    if not ratios:
+        return ""
+    event = escape(f"{card['target']} = {card['positive']}")
+    about = f"<p>The odds of {event}. The fit is penalized, so the ratios have no intervals; a study's regression gives those.</p>"
+    rows = [(f"{ratio['name']}, {ratio['basis']}", format_number(ratio["odds_ratio"])) for ratio in ratios]
+    return about + html_layout.render_html_table(rows, ("feature", "odds ratio"), "numbers")
 
 
 def _list_details(card: Mapping[str, Any]) -> Iterable[tuple[str, str]]:

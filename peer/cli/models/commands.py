@@ -161,6 +161,7 @@ def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
 
     from ...home.config import Home, load_config, load_identity
     from .loader import fetch_task_status
+    from .training_rows import describe_risk_model
 
     own = load_identity(Home(home)).peer
     participants = [{"id": own.hex(), "short": format_short_id(own), "name": load_config(Home(home)).peer.name}]
@@ -190,6 +191,7 @@ def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
         "epoch": stored.result.epoch.number,
         "took_part": participants,
         "scores": scores,
+        **describe_risk_model(home, stored),
         "made": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
         "version": __version__,
     }

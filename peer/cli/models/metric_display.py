@@ -19,6 +19,13 @@ METRIC_NAMES: Final = {
     "mae": "MAE",
 }
 
+VALIDATION_NAMES: Final = {
+    "auc": "AUC",
+    "brier": "Brier score",
+    "calibration_slope": "calibration slope",
+    "calibration_intercept": "calibration intercept",
+}
+
 
 def format_number(value: float | None) -> str:
     """Format a metric with three decimals, or with about four digits if it is large or tiny."""
@@ -31,6 +38,12 @@ def format_estimate(estimate: Mapping[str, float | None]) -> str:
     """Format a metric followed by its confidence interval, if it has one."""
     value, low, high = (format_number(estimate[key]) for key in ("value", "low", "high"))
     return value if estimate["low"] is None else f"{value} ({low} to {high})"
+
+
+def list_validation_rows(validation: Mapping[str, Any]) -> list[list[str]]:
+    """Return the label and the formatted value of each measure that validates a risk model."""
+    rows = [["events", f"{validation['events']:,} of {validation['rows']:,} rows"]]
+    return rows + [[label, format_estimate(validation[name])] for name, label in VALIDATION_NAMES.items()]
 
 
 def format_assessment(task: Mapping[str, Any]) -> list[str]:

@@ -16,7 +16,7 @@ from ..tasks.evaluation_options import add_variant_options, resolve_variant
 from ..vertical.handlers import predict_jointly
 from ..vertical.options import reject_vertical_options, require_all_option, timezone_option
 from ..vertical.selection import find_vertical_task
-from .metric_display import METRIC_NAMES, format_estimate, format_number, list_advice
+from .metric_display import METRIC_NAMES, format_estimate, format_number, list_advice, list_validation_rows
 
 if TYPE_CHECKING:
     from ...learning.encoded_dataset import Rows
@@ -178,6 +178,7 @@ def _evaluate_predictions(model: Model, rows: Rows) -> tuple[dict[str, Any], lis
     """Score a model on labelled rows, and return its metrics and diagnostics both as JSON fields and as lines of text."""
     from ...learning.metrics import compute_diagnostics
     from ...learning.model_comparison import Comparison
+    from ...learning.validation import validate_risks
 
     comparison, classes = Comparison({"model": model}, rows, rows), model.task.target.classes
     metrics, baseline, verdict = comparison.describe("model"), comparison.describe("baseline"), comparison.judge("model", "baseline")
@@ -188,13 +189,27 @@ def _evaluate_predictions(model: Model, rows: Rows) -> tuple[dict[str, Any], lis
     lines.append(f"The baseline always predicts this file's {'most frequent class' if classes else 'mean'}.")
     lines[-1] += "" if verdict == "better" else " The model is not clearly better."
     lines += [f"The positive class is {positive}."] if positive else []
+    validation = None
+    if positive is not None:
+        probabilities = comparison.predictions["model"].probabilities
+        assert probabilities is not None, "a model with classes has probabilities"
+        validation = validate_risks(rows.y == comparison.positive, probabilities[:, comparison.positive]).describe()
+        measures = [row for row in list_validation_rows(validation) if row[0] != "AUC"]
+        lines += ["", *align_columns(measures), "Perfect calibration has a slope of 1 and an intercept of 0."]
     if 0 < len(classes) <= MAX_CONFUSION_CLASSES:
         counts = [[label, *(f"{n:,}" for n in row)] for label, row in zip(classes, diagnostics["confusion"], strict=True)]
         lines += ["", "confusion matrix", *align_columns([["true \\ predicted", *classes], *counts])]
     if classes:
         bins = [[f"{predicted:.2f}", f"{observed:.2f}", f"{n:,}"] for predicted, observed, n in diagnostics["calibration"]]
         lines += ["", "calibration", *align_columns([["predicted", "observed", "rows"], *bins])]
-    return {"metrics": metrics, "baseline": baseline, "versus_baseline": verdict, "positive": positive, **diagnostics}, lines
+    return {
+        "metrics": metrics,
+        "baseline": baseline,
+        "versus_baseline": verdict,
+        "positive": positive,
+        "validation": validation,
+        **diagnostics,
+    }, lines
 
 
 def _note_model(out: CommandOutput, loaded: StoredModel | ExportedModel) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -14,7 +16,10 @@ from ...api_client import ControlError
 from ...home.config import ConfigError
 from ...learning.encoded_dataset import InputConventions, Rows
 from ...learning.errors import DataError
+from ...learning.fitted_models import Classifier
+from ...learning.metrics import find_positive_class
 from ...learning.stats.sufficient_statistics import get_clipping_bounds
+from ...learning.validation import list_odds_ratios, validate_risks
 from ...tabular.io.table import read_table
 from ...tabular.loader import read_rows
 from ...tabular.time_zones import add_time_zones, parse_offsets
@@ -72,9 +77,32 @@ def count_training_rows(home: Path, loaded: StoredModel | ExportedModel, rows: R
     indices = np.unique(keys, axis=0, return_inverse=True)[1].ravel()
     n_copies = np.bincount(indices[: len(train)], minlength=len(keys))
     n_matches = int(np.count_nonzero(n_copies[indices[len(train) :]]))
+    is_copy = len(rows) == len(split.rows) and (np.bincount(indices[len(train) :], minlength=len(keys)) >= n_copies).all()
+    if is_copy:
+        return len(train)
     # A new row matches by chance about as often as a training row matches another.
     n_expected = len(rows) * float(np.mean(n_copies[indices[: len(train)]] > 1))
     return n_matches if n_matches > n_expected + CHANCE_DEVIATIONS * math.sqrt(n_expected) else 0
+
+
+def describe_risk_model(home: Path, stored: StoredModel) -> dict[str, Any]:
+    """Return the model card's fields for a two-class model: its odds ratios, and its validation on this device's held-out rows.
+
+    The validation is left out if the rows cannot be read, or if the task is private, because it is exact.
+    """
+    model = stored.model
+    if not isinstance(model, Classifier) or len(model.task.target.classes) != 2:
+        return {}
+    split = None
+    if stored.task.epsilon is None and not stored.per_target:
+        with suppress(DataError):
+            split = load_own_split(home, stored.task_id, stored.task, stored.table)
+    positive = 1 if split is None else find_positive_class(split.train.y)
+    fields: dict[str, Any] = {"positive": model.task.target.classes[positive], "odds_ratios": list_odds_ratios(model, positive)}
+    if split is not None and len(split.test):
+        risks = model.predict_proba(split.test.X)[:, positive]
+        fields["validation"] = validate_risks(split.test.y == positive, risks).describe()
+    return fields
 
 
 def _build_keys(task: Task, rows: Rows) -> NDArray[np.float32]:

@@ -24,6 +24,27 @@ SHIFTS: Final = (24, 20, 16, 12, 8)
 MAX_OFFSET: Final = 16.0
 """Distance of the mean from zero, in standard deviations, beyond which a column is centred. Timestamps would otherwise share one cell."""
 
+AUTO_BINS: Final = (32, 64, 128, 255)
+"""The numbers of bins from which trees choose automatically."""
+
+MIN_ROWS_PER_AUTO_BIN: Final = 150
+"""Pooled rows per bin that a finer binning needs. With fewer, more bins gain nothing and leave more rows alone in a histogram cell."""
+
+
+def choose_bins(n_rows: int, limit: int | None) -> Algorithm[int]:
+    """Agree on the number of bins in one secure sum, given this device's row count and its owner's limit.
+
+    The result grows with the pooled row count and never exceeds the lowest limit. The sum shows which limits occur, but not whose.
+    """
+    most = AUTO_BINS[-1]
+    own_limit = np.arange(most + 1) == min(limit or most, most)
+    total_rows, limits = yield from sum_arrays([np.array(n_rows, np.int64), own_limit.astype(np.int64)])
+    wanted = max(bins for bins in AUTO_BINS if bins == AUTO_BINS[0] or bins * MIN_ROWS_PER_AUTO_BIN <= int(total_rows))
+    lowest_limit = int(np.flatnonzero(own_limit | (limits > 0))[0])
+    if lowest_limit < 2:
+        raise StepFailed("the summed counts are inconsistent")
+    return min(wanted, lowest_limit)
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class BinnedRows:

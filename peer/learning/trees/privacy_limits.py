@@ -10,6 +10,7 @@ from protocol.tasks import Task
 from protocol.tree_settings import TreeSettings, resolve_tree_settings
 
 from ..errors import DataError
+from .binning import AUTO_BINS
 
 TREE_ADVICE: Final = "Boosted trees often predict tables better, but their totals can reveal single rows"
 
@@ -33,6 +34,13 @@ def _sums_histograms(task: Task) -> bool:
     return KINDS[task.model].is_boosted and task.epsilon is None
 
 
+def describe_bins(task: Task) -> str:
+    """Describe the number of bins that a task's trees use per column."""
+    if task.setting("auto_bins", False):
+        return f"up to {AUTO_BINS[-1]} bins (or your limit)"
+    return f"{resolve_tree_settings(task).bins} bins"
+
+
 def edit_tree_disclosures(task: Task, sentences: list[str]) -> list[str]:
     """Adapt the privacy notice shown before a user joins a task, warning that noise-free gradient histograms can reveal individual rows.
 
@@ -45,7 +53,7 @@ def edit_tree_disclosures(task: Task, sentences: list[str]) -> list[str]:
         f"Up to {settings.size} rounds of histograms of its rows{scores}, masked, so that others see only the total of all devices.",
         "These totals can reveal single rows. Many rows, and in a small table most, are at some point alone in a histogram cell. A "
         f"participant who knows a person's other columns can then read that person's {task.target.name}. The bins also locate outliers.",
-        f"The trees have at least {settings.min_leaf:,} rows per leaf, {settings.bins} bins per column and depth {settings.depth}. Larger "
+        f"The trees have at least {settings.min_leaf:,} rows per leaf, {describe_bins(task)} per column and depth {settings.depth}. Larger "
         "leaves, fewer bins and less depth expose fewer rows, but only differential privacy gives a guarantee.",
         *sentences[1:],
     ]
@@ -77,6 +85,8 @@ def check_tree_limits(task: Task, min_leaf: int | None, max_bins: int | None, ma
     if not _sums_histograms(task):
         return
     settings = resolve_tree_settings(task)
+    if task.setting("auto_bins", False):  # The devices agree on a number within all their limits.
+        max_bins = None
     if exceeded := find_exceeded_limits(settings, min_leaf, max_bins, max_depth):
         details = ", ".join(f"{name} {getattr(settings, name)} (the limit is {limit})" for name, limit in exceeded.items())
         raise DataError(

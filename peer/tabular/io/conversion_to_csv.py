@@ -65,10 +65,13 @@ def encode_rows(name: str, rows: Iterable[Iterable[Any]]) -> bytes:
 
 
 def format_value(value: Any) -> str:
-    """Format a value as locale-independent text on one line. Nulls and binary values become empty cells."""
+    """Format a value as locale-independent text on one line. Nulls and binary values other than text become empty cells."""
+    if isinstance(value, bytes):
+        text = value[:MAX_CELL_CHARACTERS].decode(errors="replace")
+        value = text if text.isprintable() and "\ufffd" not in text else None
     if isinstance(value, str):
         return CONTROL_CHARACTERS.sub(" ", value[:MAX_CELL_CHARACTERS])
-    if value is None or isinstance(value, bytes) or value != value:
+    if value is None or value != value:
         return ""
     if isinstance(value, bool):
         return str(value).upper()

@@ -61,7 +61,10 @@ class TableBody:
         """Return the index of the first row that is clearly data, which bounds the search for the header, or `len(rows)` if there is
         none.
         """
+        has_hash_keys = 2 * sum(cells[0].startswith("#") for cells in self.rows) > len(self.rows)
         for at, cells in enumerate(rows):
+            if cells[0].startswith("#") and not has_hash_keys and all(above[0].startswith("#") for above in rows[:at]):
+                continue  # A commented line at the top may list numbers about the columns.
             has_width = len(cells) >= self.n_used and not any(cells[self.width :])  # Trailing delimiters are optional.
             if not has_width or count_filled(cells) < MIN_FILL * self._typical_filled or COMMENT.match(cells[0]):
                 continue

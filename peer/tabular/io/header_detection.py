@@ -10,12 +10,12 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Final
 
 from ...learning.measurement_units import looks_like_unit
 from .cell_type_detection import COMMENT, CellKind, classify_cell, compare_kinds, count_filled, fits_kinds, starts_with_label
-from .data_row_detection import Rows, TableBody, rank_widths
+from .data_row_detection import MIN_SERIES, Rows, TableBody, rank_widths
 from .number_formats import NUMERIC_MISSING, parse_formatted_number
 from .text_layouts import LineConverter
 
@@ -187,6 +187,9 @@ def _find_header_row(sample: Sample, body: TableBody) -> int | None:
     scores = [0.0 if at in in_preamble else _score_header(rows, at, body) for at in range(len(above_data))]
     if not any(scores):
         return None
+    n_comments = sum(1 for _ in takewhile(lambda cells: cells[0].startswith("#"), above_data))
+    if 1 < n_comments < len(scores) and scores[n_comments] == max(scores):  # Comments may repeat the header in other words.
+        return n_comments
     best = max(scores)
     at = len(scores) - 1 - scores[::-1].index(best)
     spacing = min((b - a for a, b in pairwise(lines)), default=1)
@@ -301,7 +304,7 @@ def detect_header(sample: Sample, body: TableBody, at: int, *, is_declared: bool
             notes.append("The line under the header has no values and was skipped.")
         elif any(map(REMARK.fullmatch, cells)) and _is_max_points_row(cells, rows[end + 1 :]):
             notes.append("The line under the header lists maximum scores and was skipped.")
-        elif not _is_descriptor(cells, body) and not (end == at + 1 and _is_subheading(cells, body)):
+        elif not (_is_descriptor(cells, body) or _is_annotation(cells, body) or (end == at + 1 and _is_subheading(cells, body))):
             break
         elif end == first + 1 and not is_declared and _needs_second_row(names, cells):
             names = _merge_names(names, cells)
@@ -370,6 +373,25 @@ def _is_descriptor(cells: Sequence[str], body: TableBody) -> bool:
     values, labels = compare_kinds(cells, body.kinds)
     n_units = sum(map(looks_like_unit, labels))
     return len(set(labels)) > 3 * len(values) and 2 * body.count_recurring(cells) <= n_units and not _is_odd_data_row(cells, body)
+
+
+def _is_annotation(cells: Sequence[str], body: TableBody) -> bool:
+    """Return True if a row below the header tags, numbers or labels the columns, as in "#date,#count", "1,2,3" or ",Answer,Answer"."""
+    others = [row for row in body.rows if list(row) != list(cells)]
+    if len(others) < MIN_SERIES:
+        return False
+    filled = [cell for cell in cells if cell]
+    if cells[0].startswith("#") and not any(row[0].startswith("#") for row in others[MIN_BELOW:]):
+        return len(filled) > 1 and not COMMENT.match(cells[0]) and not compare_kinds(cells, body.kinds)[0]
+    if [cell.strip("()") for cell in cells] == [str(k) for k in range(1, len(cells) + 1)]:
+        return len(cells) > 2 and any(kind in (CellKind.TEXT, CellKind.TIME) for kind in body.kinds)
+    if not filled or any(classify_cell(cell) > CellKind.TEXT for cell in filled) or body.count_recurring(cells):
+        return False
+    # The same word stands in several columns of frequent categories, and never again in them.
+    columns = zip(cells, body.kinds, zip(*others, strict=True), strict=False)
+    labels = [cell for cell, kind, column in columns if kind == CellKind.TEXT and 4 * len(set(column)) <= len(column)]
+    labels = [cell for cell in labels if classify_cell(cell) == CellKind.TEXT]
+    return len(set(labels)) < len(labels)
 
 
 def _is_subheading(cells: Sequence[str], body: TableBody) -> bool:

@@ -247,6 +247,11 @@ class RowFilter:
         is_suspect &= ((~is_empty).sum(axis=0) == 1) | (is_empty[0] & (sum(kind > CellKind.TEXT for kind in kinds) > 1))
         if len(columns) == 2:  # One missing value leaves a lone cell here, so only phrases are reported.
             is_suspect[[k for k in np.flatnonzero(is_suspect).tolist() if " " not in columns[0][k] + columns[1][k]]] = False
+        is_lone = (~is_empty).sum(axis=0) == 1
+        for k, cells in enumerate(columns):  # A lone category that complete rows have too is a record whose measurements are missing.
+            if (lone := np.flatnonzero(is_suspect & is_lone & ~is_empty[k])).size:
+                known = {cells[row] for row in np.flatnonzero(~is_suspect).tolist()}
+                is_suspect[[row for row in lone.tolist() if cells[row] in known]] = False
         if is_suspect.any():
             self._irregular.add(TEXT_ONLY, self._file, lines[int(is_suspect.argmax())], int(is_suspect.sum()))
 

@@ -6,20 +6,37 @@ import importlib
 import io
 import json
 import re
+import shutil
+import tempfile
+import time
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
+from datetime import date, timedelta
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
+import numpy as np
+
 from ...learning.errors import DataError
 from .conversion_to_csv import ConvertedText, check_column_count, check_text_size, encode_rows
+from .source_spec import stat_source
 
 BATCH_CELLS: Final = 1_000_000
 """Cells held as Python objects at a time, which take about 50 MB."""
 
-MAX_SQLITE_STEPS: Final = 1_000_000_000
-"""Virtual machine steps after which a query is stopped, since a view may never end. The largest allowed table needs fewer."""
+MAX_VIEW_CPU_S: Final = 3.0
+"""Processor time that a view may take to yield its rows, since it may never end."""
+
+MAX_SQLITE_VALUE_BYTES: Final = 64 * 1024 * 1024
+"""Size of the largest value that a query may build."""
+
+SIZE_SAMPLE_ROWS: Final = 256
+"""Number of values per batch from which the width of a Parquet column of numbers or dates is estimated."""
+
+STATA_PERIOD_MONTHS: Final = {"m": 1, "q": 3, "h": 6}
+"""The length of Stata's monthly, quarterly and half-yearly periods, which count from January 1960."""
 
 
 def read_json(name: str, content: bytes) -> ConvertedText:
@@ -80,16 +97,63 @@ def read_sqlite(path: Path, part: str | None) -> ConvertedText:
     import sqlite3
 
     try:
-        with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", uri=True)) as database:
+        with _locate_database(path) as readable, closing(sqlite3.connect(f"{readable.absolute().as_uri()}?mode=ro", uri=True)) as database:
             database.text_factory = lambda text: text.decode(errors="replace")
-            database.set_progress_handler(lambda: 1, MAX_SQLITE_STEPS)
+            database.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, MAX_SQLITE_VALUE_BYTES)
             database.execute("PRAGMA trusted_schema = OFF")
-            query = "SELECT name FROM sqlite_master WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*'"
-            table = choose_part(path.name, "table", [name for (name,) in database.execute(query)], part)
-            cursor = database.execute('SELECT * FROM "{}"'.format(table.replace('"', '""')))
+            query = "SELECT name, type FROM sqlite_master WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*'"
+            types = dict(database.execute(query))
+            table = choose_part(path.name, "table", list(types), part)
+            if types[table] == "view":
+                _check_view(database, path.name, table)
+            cursor = database.execute(f"SELECT * FROM {_quote_name(table)}")
             return _convert(path.name, [column[0] for column in cursor.description], cursor, table)
     except (sqlite3.Error, UnicodeError) as error:
         raise DataError(f"{path.name} is a SQLite database that cannot be read: {error}.", "export the table as CSV") from None
+
+
+@contextmanager
+def _locate_database(path: Path) -> Iterator[Path]:
+    """Yield the path of a database, or of a private copy if reading it would create files beside it.
+
+    That is the case for a database with a write-ahead log that no program has open. Its folder may be read-only.
+    """
+    with path.open("rb") as file:
+        has_log = file.read(20)[18:] == b"\x02\x02"
+    if not has_log or Path(f"{path}-shm").exists():
+        yield path
+        return
+    with tempfile.TemporaryDirectory(prefix="chinwag-") as folder:
+        stamp = stat_source(str(path))
+        copy = shutil.copyfile(path, Path(folder) / "database")
+        with suppress(FileNotFoundError):
+            shutil.copyfile(f"{path}-wal", f"{copy}-wal")
+        if stat_source(str(path)) != stamp:
+            raise DataError(f"{path.name} changed while it was read.", "try again")
+        yield copy
+
+
+def _check_view(database: Any, file: str, view: str) -> None:
+    """Raise DataError if a view is too large or too slow. SQLite measures it much faster than its rows could be converted."""
+    import sqlite3
+
+    names = [column[0] for column in database.execute(f"SELECT * FROM {_quote_name(view)} LIMIT 0").description]
+    lengths = ", ".join(f"count(*) + total(length({_quote_name(name)}))" for name in names)
+    deadline_s = time.thread_time() + MAX_VIEW_CPU_S
+    database.set_progress_handler(lambda: time.thread_time() > deadline_s, 1000)
+    try:
+        sizes = database.execute(f"SELECT {lengths} FROM {_quote_name(view)}").fetchone()
+    except sqlite3.OperationalError as error:
+        if error.sqlite_errorcode != sqlite3.SQLITE_INTERRUPT:
+            raise
+        sentence = f"The view {view} of {file} cannot be read: it does not end within {MAX_VIEW_CPU_S:g} seconds."
+        raise DataError(sentence, "store its rows in a table, or export them as CSV") from None
+    database.set_progress_handler(None, 0)
+    check_text_size(file, int(sum(sizes)))
+
+
+def _quote_name(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
 
 
 def choose_part(file: str, kind: str, parts: Sequence[str], wanted: str | None) -> str:
@@ -109,21 +173,63 @@ def read_parquet(path: Path) -> ConvertedText:
     """Read a Parquet file in batches."""
     arrow, parquet = (_import_extra(module, path, "a Parquet file") for module in ("pyarrow", "pyarrow.parquet"))
 
-    def to_values(column: Any) -> Any:
+    def to_values(column: Any, name: str) -> Any:
+        if arrow.types.is_dictionary(column.type):
+            column = column.dictionary_decode()
         if column.type == arrow.float32():  # Widening directly would turn 0.1 into 0.10000000149.
             column = column.cast(arrow.string()).cast(arrow.float64())
         elif arrow.types.is_timestamp(column.type):  # Python's datetime has no nanoseconds.
             column = column.cast(arrow.timestamp("us", column.type.tz), safe=False)
-        return column.to_pylist()
+        try:
+            return column.to_pylist()
+        except OverflowError:
+            raise DataError(
+                f"{name} in {path.name} has a date outside the years 1 to 9999.", "correct it, or leave out the column"
+            ) from None
 
     try:
-        with parquet.ParquetFile(path) as file:
+        metadata = parquet.read_metadata(path)
+        # Repeated texts stay in their dictionaries until their total size is known.
+        texts = [column.path for column in metadata.schema if column.physical_type == "BYTE_ARRAY"]
+        with parquet.ParquetFile(path, read_dictionary=texts) as file:
             names = [name for name in file.schema_arrow.names if not name.startswith("__index_level_")]
-            check_text_size(path.name, file.metadata.num_rows * len(names))
-            batches = file.iter_batches(1 + BATCH_CELLS // (1 + len(names)), columns=names, use_threads=False)
-            return _convert(path.name, names, (row for batch in batches for row in zip(*map(to_values, batch.columns), strict=True)))
+            check_column_count(path.name, len(names))
+            _check_parquet_metadata(path.name, metadata)
+            read_batches = partial(file.iter_batches, 1 + BATCH_CELLS // (1 + len(names)), columns=names, use_threads=False)
+            size_bytes = 0
+            for batch in read_batches():
+                size_bytes += sum(_estimate_text_size(arrow, column) for column in batch.columns)
+                check_text_size(path.name, size_bytes)
+            rows = (row for batch in read_batches() for row in zip(*map(to_values, batch.columns, names), strict=True))
+            return _convert(path.name, names, rows)
     except (arrow.ArrowException, OSError, ValueError, OverflowError):
         raise DataError(f"{path.name} is a Parquet file that is damaged or encrypted.", "export it again") from None
+
+
+def _check_parquet_metadata(name: str, metadata: Any) -> None:
+    """Raise DataError if the declared number of values, or the size of the unpacked texts, already exceeds the limit."""
+    groups = map(metadata.row_group, range(metadata.num_row_groups))
+    chunks = [group.column(k) for group in groups for k in range(group.num_columns)]
+    check_text_size(name, sum(chunk.num_values for chunk in chunks))
+    check_text_size(name, sum(chunk.total_uncompressed_size for chunk in chunks if chunk.physical_type == "BYTE_ARRAY") // 2)
+
+
+def _estimate_text_size(arrow: Any, column: Any) -> int:
+    """Estimate the bytes that an Arrow array takes as text, without converting it."""
+    compute = importlib.import_module("pyarrow.compute")
+    if arrow.types.is_struct(column.type):
+        return sum(_estimate_text_size(arrow, field) for field in column.flatten())
+    if arrow.types.is_list(column.type) or arrow.types.is_large_list(column.type):
+        return _estimate_text_size(arrow, column.flatten())
+    try:
+        if arrow.types.is_dictionary(column.type):
+            lengths = compute.binary_length(column.dictionary).take(column.indices)
+            return len(column) + int(compute.sum(lengths).as_py() or 0)
+        sample = column.take(np.linspace(0, len(column) - 1, min(len(column), SIZE_SAMPLE_ROWS)).astype(np.int64))
+        width = compute.sum(compute.binary_length(sample.cast(arrow.string()))).as_py() or 0
+    except arrow.ArrowException:  # The conversion checks the exact size of the types that Arrow cannot measure.
+        return len(column)
+    return int(len(column) * (1 + width / max(len(sample), 1)))
 
 
 def read_statistics_file(path: Path, extension: str) -> ConvertedText:
@@ -131,19 +237,39 @@ def read_statistics_file(path: Path, extension: str) -> ConvertedText:
     readstat = _import_extra("pyreadstat", path, "an SPSS, Stata or SAS file")
     read = getattr(readstat, f"read_{extension}")
 
-    def iter_rows(batch_rows: int) -> Iterator[tuple[Any, ...]]:
+    def iter_rows(batch_rows: int, metadata: Any) -> Iterator[tuple[Any, ...]]:
         offset, count = 0, batch_rows
         while count == batch_rows:
-            columns = read(str(path), output_format="dict", row_offset=offset, row_limit=batch_rows)[0].values()
+            batch = read(str(path), output_format="dict", row_offset=offset, row_limit=batch_rows)[0]
+            columns = [_restore_values(values, name, metadata) for name, values in batch.items()]
             yield from zip(*columns, strict=True)
             count = len(next(iter(columns), ()))
             offset += count
 
     try:
-        names = read(str(path), output_format="dict", metadataonly=True)[1].column_names
-        return _convert(path.name, names, iter_rows(1 + BATCH_CELLS // (1 + len(names))))
+        metadata = read(str(path), output_format="dict", metadataonly=True)[1]
+        names = metadata.column_names
+        return _convert(path.name, names, iter_rows(1 + BATCH_CELLS // (1 + len(names)), metadata))
     except (readstat.ReadstatError, readstat.PyreadstatError, ValueError, OverflowError) as error:
         raise DataError(f"{path.name} is an SPSS, Stata or SAS file that cannot be read: {error}.", "export it again") from None
+
+
+def _restore_values(values: Sequence[Any], name: str, metadata: Any) -> Sequence[Any]:
+    """Convert Stata's periods to their first days, and single-precision numbers to the decimals that they were entered as."""
+    period = re.match(r"%-?t([wmqh])", metadata.original_variable_types.get(name) or "")
+    if period is not None:
+        return [None if value is None or value != value else _find_period_start(period[1], int(value)) for value in values]
+    if metadata.readstat_variable_types.get(name) == "float" and all(value is None or isinstance(value, float) for value in values):
+        return list(np.array(values, dtype=np.float32).astype(str).astype(np.float64).tolist())
+    return values
+
+
+def _find_period_start(kind: str, number: int) -> date:
+    if kind == "w":  # Stata's years have exactly 52 weeks.
+        years, weeks = divmod(number, 52)
+        return date(1960 + years, 1, 1) + timedelta(weeks=weeks)
+    years, months = divmod(number * STATA_PERIOD_MONTHS[kind], 12)
+    return date(1960 + years, 1 + months, 1)
 
 
 def _convert(name: str, names: Sequence[str], rows: Iterable[Iterable[Any]], part: str = "", notes: tuple[str, ...] = ()) -> ConvertedText:

@@ -16,7 +16,8 @@ from xml.etree import ElementTree
 
 from ...learning.errors import DataError
 from .conversion_to_csv import ConvertedText, check_column_count, encode_rows, format_value
-from .excel_percent import PercentCells, column_number, find_percent_cells, find_sheet_path
+from .excel_percent import PercentCells, find_percent_cells, find_sheet_path
+from .sheet_size import check_ods_sheets, check_xlsx_sheet
 from .source_spec import split_sheet_source as split_sheet_source
 
 if TYPE_CHECKING:
@@ -24,15 +25,6 @@ if TYPE_CHECKING:
 
 MAX_PART_BYTES: Final = 256 * 1024 * 1024
 """Maximum uncompressed sheet size, equal to the limit for text files. Reading takes up to twice this much memory."""
-
-MAX_CELLS: Final = 10_000_000
-"""Maximum number of cells in a sheet's used range.
-
-Even empty cells take 32 bytes, so one value in the last cell of a sheet would require 500 GB.
-"""
-
-DIMENSION: Final = re.compile(rb'<dimension ref="[A-Z]+\d+:([A-Z]+)(\d+)"')
-"""Pattern for the last used column and row, declared at the start of an Excel sheet."""
 
 ODS_DURATION: Final = re.compile(r"(-?)PT(\d+)H(\d\d)M(\d\d)S")
 """The .ods notation for negative durations and those of a day or more, such as 31:40:00."""
@@ -88,6 +80,7 @@ def _select_sheet(book: CalamineWorkbook, path: Path, name: str | None) -> Conve
     names = [info.name for info in sheets if info.visible == SheetVisibleEnum.Visible or info.name == name]
     if name is not None and name not in names:
         raise DataError(f"{path.name} has no sheet {name!r}; it has {', '.join(names)}.")
+    one_column = None
     for wanted in names if name is None else [name]:
         _check_size(path, wanted)
         sheet = book.get_sheet_by_name(wanted)
@@ -98,6 +91,10 @@ def _select_sheet(book: CalamineWorkbook, path: Path, name: str | None) -> Conve
             others = ", ".join(other for other in names if other != wanted and name is None)
             notes = (f"The sheet {wanted} of {path.name} was read; --sheet NAME reads another: {others}.",) if others else ()
             return ConvertedText(text, wanted, (*notes, UNKNOWN_FORMATS) if percents is None else notes, "\t")
+        if one_column is None and sheet.width == 1 and sheet.height > 1:  # It may hold the rows for a model with one feature.
+            one_column = ConvertedText(text, wanted, (), "\t")
+    if one_column is not None:
+        return one_column
     raise DataError(f"{path.name} is a workbook without a table: none of its sheets has two rows of two cells.")
 
 
@@ -117,11 +114,9 @@ def _check_size(path: Path, sheet: str | None) -> None:
                 sizes = f"{part.file_size / 2**20:,.0f} MiB when unpacked; it may be {MAX_PART_BYTES // 2**20} MiB at most"
                 raise DataError(f"{path.name} holds {sizes}.", AS_CSV)
         if own is not None:
-            with archive.open(own) as file:
-                end = DIMENSION.search(file.read(4096))
-            if end and column_number(end[1]) * int(end[2]) > MAX_CELLS:
-                last = (end[1] + end[2]).decode()
-                raise DataError(f"The sheet {sheet} of {path.name} extends to cell {last}.", "delete stray cells far from the table")
+            check_xlsx_sheet(archive, own, f"The sheet {sheet} of {path.name}")
+        elif sheet is None and "content.xml" in archive.namelist():
+            check_ods_sheets(archive, path.name)
 
 
 def _iter_rows(sheet: CalamineSheet, percents: PercentCells) -> Iterator[list[Any]]:

@@ -298,3 +298,20 @@ def test_layout_options_reach_the_reader_and_output_files_have_no_formulas(chinw
         ran = chinwag("predict", "bare.csv", "--header", "TEMP,RPM,note", "-o", "out.csv", *options)
         assert ran.code == 0, ran.err
         assert [(row["note"], row["prediction"]) for row in table((tmp_path / "out.csv").read_text())] == [(note, "no"), ("ok", "yes")]
+
+
+def test_probabilities_add_a_column_per_class(chinwag: Run, held: Path, file: Path, tmp_path: Path) -> None:
+    assert chinwag("predict", str(file), "--probabilities", "-o", str(tmp_path / "out.csv")).code == 0
+    header, *rows = (line.split(",") for line in (tmp_path / "out.csv").read_text().splitlines())
+    assert header[-4:] == ["prediction", "probability", "probability_no", "probability_yes"]
+    assert all(row[-3] == row[-1 if row[-4] == "yes" else -2] for row in rows)
+
+
+def test_evaluate_and_the_card_know_the_training_rows(chinwag: Run, held: Path, file: Path, tmp_path: Path) -> None:
+    with (held / "config.toml").open("a") as config:
+        config.write(f'source = "{file}"\n')
+    (tmp_path / "copy.csv").write_bytes(file.read_bytes())
+    assert "were used for training" in chinwag("evaluate", str(tmp_path / "copy.csv")).out
+    assert chinwag("model", "export", "pump-faults", "-o", str(tmp_path / "model.npz")).code == 0
+    assert "were used for training" in chinwag("evaluate", str(file), "--model", str(tmp_path / "model.npz")).out
+    assert "Brier score" in (tmp_path / "model.html").read_text()

@@ -134,11 +134,7 @@ def test_sheet_preamble_is_skipped(tmp_path):
         (lambda path: path.write_bytes((BOOKS / "visits.xlsx").read_bytes()[:3000]), "a damaged workbook or an unsupported archive"),
         (lambda path: path.write_bytes((BOOKS / "visits.xls").read_bytes()[:3000]), "a damaged workbook"),
         (lambda path: path.write_bytes(b"PK\x03\x04" + bytes(999)), "a damaged workbook or an unsupported archive"),
-        (lambda path: write_workbook(path, Data=[["a note"], ["another"]]), "a workbook without a table"),
-        (
-            lambda path: write_workbook(path, dimension='<dimension ref="A1:XFD1000000"/>', Data=PUMPS),
-            "sheet Data .* extends to cell XFD1000000",
-        ),
+        (lambda path: write_workbook(path, Data=[["a note"], ["another"]]), "has one column only"),
         (lambda path: path.write_text("<html><table><tr><td>1</td></tr></table>"), "is a web page"),
         (lambda path: path.write_bytes(b"PAR1" + bytes(99)), "a Parquet file"),
     ],
@@ -147,7 +143,7 @@ def test_unreadable_workbook_raises_data_error(tmp_path, make, says):
     make(tmp_path / "rows.xlsx")
     with pytest.raises(DataError, match=says) as caught:
         read_table(str(tmp_path / "rows.xlsx"))
-    assert caught.value.next or "without a table" in says
+    assert caught.value.next or "one column" in says
 
 
 def test_missing_calamine_gives_install_hint(tmp_path, monkeypatch):

@@ -1,0 +1,91 @@
+"""Tables whose layout, dates or numbers could be read in more than one way."""
+
+from datetime import datetime, timedelta
+
+import numpy as np
+import pytest
+
+from peer.tabular.column_types import make_date_columns
+from peer.tabular.dataset_profile import profile_source
+from peer.tabular.dates import DateFormatDetector
+from peer.tabular.loader import read_features, read_rows, read_to_predict
+from peer.tabular.time_zones import add_time_zones
+from peer.vertical.identifiers import describe_partial_matches
+from protocol.vertical import JoinRule
+
+
+def list_messages(report):
+    return " ".join([*report.notes, *report.problems])
+
+
+@pytest.mark.parametrize("pattern", ["%y.%m.%d %H:%M:%S", "%y/%m/%d", "%y-%b-%d", "%d.%m.%y", "%m/%d/%y", "%d/%m/%y %H:%M"])
+def test_the_order_of_the_rows_settles_two_digit_years(pattern):
+    days = [datetime(2021, 4, 8) + timedelta(days=k) for k in range(90)]
+    cells = [day.strftime(pattern) for day in days]
+    detector = DateFormatDetector()
+    detector.add(cells)
+    assert detector.form.parse(cells).tolist() == days
+
+
+def test_a_short_year_first_log_is_asked_about(make_file):
+    report = profile_source(make_file("day,temp\n" + "".join(f"21.04.{day:02},{day % 5}\n" for day in range(8, 20))))
+    assert "day: 21.04.08 was read as 2008-04-21. If it is 2021-04-08" in list_messages(report)
+
+
+def test_times_are_converted_to_the_offsets_of_the_training_rows(make_task, make_file):
+    task = make_task(make_date_columns("time", ["hour"], (), is_gappy=True))
+    train = read_rows(task, make_file("time,fault\n2026-01-20T14:00-07:00,no\n2026-01-21T14:00-07:00,no\n2026-07-20T14:00-06:00,yes\n"), {})
+    source = make_file("time\n2026-01-20T21:00:00Z\n2026-07-20T14:00-06:00\n", "new.csv")
+    X, table = read_to_predict(task, source, add_time_zones({}, train.conventions.time_zones))
+    np.testing.assert_allclose(X, train.X[:2])
+    assert "2026-01-20T21:00:00Z was read as 2026-01-20 14:00:00" in table.notes[0]
+
+
+@pytest.mark.parametrize("content", ["room temp\n20.5\n\n21\n", "Room Temp\n20,5\n\n21\n", '"room temp"\r\n20.5\r\n""\r\n21'])
+def test_a_model_with_one_feature_reads_a_file_with_one_column(make_task, make_file, content):
+    np.testing.assert_array_equal(read_features(make_task(["room temp"]), make_file(content), {}), [[20.5], [np.nan], [21.0]])
+
+
+@pytest.mark.parametrize("mark", ["a", " E", "s", "[1]", " (p)", "**", "¹", "§", " be"])
+def test_footnote_marks_and_flags_keep_a_column_numeric(make_file, mark):
+    rows = "".join(f"{k % 3},{k}.5{mark * (k % 4 == 0)}\n" for k in range(41))
+    level = profile_source(make_file("group,level\n" + rows)).columns[1]
+    assert (level.holds, level.missing, level.high) == ("number", 0, 40.5)
+
+
+@pytest.mark.parametrize(("value", "expected"), [("4294967295", "counts as missing"), ("215.5", "but was read as a number")])
+def test_a_gross_outlier_is_reported(make_file, value, expected):
+    rows = "".join(f"{value if k == 100 else 18 + k % 40 / 10},{k % 7}\n" for k in range(300))
+    messages = list_messages(profile_source(make_file("temp,load\n" + rows)))
+    assert f"temp: {value} stands apart from all other values" in messages
+    assert expected in messages
+
+
+HEADER = "id,smokes,sex,age\n"
+RECORDS = "".join(f"{9000 + 7 * k},{['Yes', 'No'][k % 2]},{'FFM'[k % 3]},{['18-29', '30-44'][k % 5 > 1]}\n" for k in range(30))
+
+
+@pytest.mark.parametrize(
+    "top",
+    [HEADER + ",Response,Response,Response\n", HEADER + "1,2,3,4\n", "#Id,Smoker,Sex,Age\n#NUMBER,TEXT,TEXT,TEXT\n#1,1,1,1\n" + HEADER],
+)
+def test_descriptor_rows_around_the_header_are_skipped(make_file, top):
+    report = profile_source(make_file(top + RECORDS))
+    assert (report.rows, [column.name for column in report.columns]) == (30, ["id", "smokes", "sex", "age"])
+
+
+def test_a_known_class_without_measurements_is_no_continuation(make_file):
+    rows = "".join(f"{['Adelie', 'Gentoo'][k % 2]},{40 + k % 7},{k % 9}\n" for k in range(30))
+    assert "except for text" not in list_messages(profile_source(make_file("species,bill,mass\n" + rows + "Gentoo,,\n" + rows)))
+
+
+@pytest.mark.parametrize("numbers", [np.repeat(np.arange(1701, 1761), 4), np.tile(np.arange(1701, 1761), 4)])
+def test_a_repeated_subject_number_is_reported_under_any_name(make_file, numbers):
+    rows = "".join(f"{number},{k * 7 % 11}\n" for k, number in enumerate(numbers))
+    assert "--split-by mnppid" in list_messages(profile_source(make_file("mnppid,bmd\n" + rows), "bmd"))
+
+
+def test_padded_identifiers_are_reported_unless_they_are_compared_as_integers():
+    assert "1 values of id have leading zeros" in describe_partial_matches("id", ["004711", "123456"], JoinRule("text", 0))[0]
+    assert describe_partial_matches("id", ["4711", "123456"], JoinRule("text", 0)) == []
+    assert describe_partial_matches("id", ["004711"], JoinRule("integer", 0)) == []
