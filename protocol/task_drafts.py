@@ -12,6 +12,7 @@ from typing import Any
 
 from .model_registry import KINDS
 from .multi_model_tasks import SUBMODEL_OPTIONS, SUBMODELS
+from .secagg.attendance import ABSENT_DEVICES
 from .stored_statistics import STORED_STATISTICS
 from .tasks import ABILITIES, DERIVED_COLUMNS, DIFFERENTIAL_PRIVACY, LEDGER, MIN_VERSION, Column, Target, Task, Thresholds
 from .tree_settings import AUTO_BINS
@@ -35,6 +36,7 @@ def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
         MIN_VERSION: fields.get("min_version") is not None,
         SUBMODELS: has_submodels,
         SUBMODEL_OPTIONS: has_submodels and (fields.get("is_evaluated") or has_extensible_targets),
+        ABSENT_DEVICES: fields.get("wait_for_absent") is not None,
         AUTO_BINS: has_auto_bins,
         STORED_STATISTICS: bool(fields.get("stores_statistics")),
     }

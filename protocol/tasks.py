@@ -17,6 +17,7 @@ from .identity import PeerId
 from .messages import DIGEST
 from .model_registry import KINDS, MODELS
 from .multi_model_tasks import MAX_CLUSTERS, MAX_TARGETS, SUBMODEL_OPTIONS, SUBMODELS, check_submodels
+from .secagg.attendance import ABSENT_DEVICES, MAX_WAIT_FOR_ABSENT_S
 from .signed_envelopes import open_card
 from .stored_statistics import STORED_STATISTICS, check_stored_statistics
 from .task_fields import DATE_PARTS as DATE_PARTS
@@ -76,6 +77,7 @@ ABILITIES: Final[tuple[str, ...]] = (
     STORED_STATISTICS,
     SUBMODEL_OPTIONS,
     AUTO_BINS,
+    ABSENT_DEVICES,
 )
 """Optional capabilities that a task can require.
 
@@ -153,6 +155,8 @@ class Task(Structure):
         Whether participants may add categories and classes.
     cluster : str, optional
         The name of a subset of devices that trains its own model. If `cluster_names` is set, it must contain this name.
+    wait_for_absent : int, optional
+        The seconds for which an update waits for absent contributors. Such a card also carries totals and resumes runs (SPEC 20).
     amends : bytes, optional
         The id of the original task, if this definition was derived from it by adding categories or classes or by selecting a cluster.
     """
@@ -187,6 +191,7 @@ class Task(Structure):
     optional_columns: bool | None = optional(Bool())
     cluster: str | None = optional(Text(64))
     stores_statistics: bool | None = optional(Bool())
+    wait_for_absent: int | None = optional(UInt(0, MAX_WAIT_FOR_ABSENT_S))
 
     def validate(self) -> None:
         names = [c.name for c in self.columns] + [self.target.name]
@@ -245,6 +250,8 @@ class Task(Structure):
             raise OutOfBounds(f"a task has an update policy if and only if it requires {LEDGER}")
         if self.uses_ledger and not self.has_private_sums:
             raise OutOfBounds("an update policy applies only to secure aggregation")
+        if self.wait_for_absent is not None and not (self.uses_ledger and ABSENT_DEVICES in (self.needs or ())):
+            raise OutOfBounds(f"waiting for absent devices needs an update policy and requires {ABSENT_DEVICES}")
         if self.expected is not None and not self.uses_ledger:
             raise OutOfBounds("expected devices need an update policy")
         if self.expected is not None and list(self.expected) != sorted(set(self.expected)):
@@ -333,6 +340,13 @@ class Task(Structure):
         if self.uses_ledger and is_nonlinear and (lacks_ranges or (self.does == "estimates" and self.target.low is None)):
             return False  # Random features and histograms cannot be converted from one group's scale to another's.
         return self.has_private_sums and KINDS[self.model].is_one_sum and not self.is_evaluated
+
+    @property
+    def carries_totals(self) -> bool:
+        """True if the model is fitted from one secure sum, in which the statistics of absent devices stay."""
+        if self.wait_for_absent is None or self.epsilon is not None:
+            return False
+        return KINDS[self.model].is_one_sum and not self.is_evaluated and not self.has_submodels
 
     @property
     def has_submodels(self) -> bool:

@@ -115,7 +115,9 @@ class LifecycleEndpoints:
     async def start(self, request: Request) -> Mapping[str, Any]:
         """Let a task start training without waiting for the remaining expected devices. Only its author may do this."""
         task, summary = resolve_task(self._daemon, request)
-        if not summary["expected"]:
+        blockers = [status.get("blocked") for status in self._daemon.status()["tasks"] if status["id"] == summary["id"]]
+        is_waiting_for_absent = any(blocked and blocked["cause"] == "absent" for blocked in blockers)
+        if not summary["expected"] and not is_waiting_for_absent:
             message = f"{summary['name']} expects no particular devices; it starts when {summary['thresholds']['min_peers']} take part."
             raise ControlError(message, f"chinwag task revise {task.hex()[:8]} --min-peers N", Exit.REFUSED)
         await send_notice(self._daemon, "start", task)
