@@ -126,7 +126,11 @@ def render_dashboard(
     if not status["tasks"]:
         parts += [Text("no task yet: chinwag task new NAME --model lda"), Text()]
     if built_in := [task for task in status["tasks"] if "custom" not in task]:
-        parts += [_render_tasks(built_in, columns), Text()]
+        parts.append(_render_tasks(built_in, columns))
+        for task in built_in:
+            if task.get("coverage") and task["coverage"]["summary"]:
+                parts.append(Text(escape_unprintable(f"{task['name']}: {task['coverage']['summary']}"), style="dim"))
+        parts.append(Text())
     for task in status["tasks"]:
         if "custom" in task:
             parts += [*(Text(escape_unprintable(line[2:])) for line in format_custom_status(task)), Text()]

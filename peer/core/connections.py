@@ -20,6 +20,7 @@ from protocol.messages import (
 from protocol.multi_model_tasks import SUBMODEL_OPTIONS
 from protocol.peer_records import RECORD
 from protocol.revocations import REVOCATION
+from protocol.secagg.attendance import ABSENT_DEVICES
 from protocol.secagg.fixed_cohort_sessions import STEPS
 from protocol.secagg.groups import GROUPS
 from protocol.secagg.session import SUMS
@@ -237,6 +238,7 @@ class ConnectionManager:
             GROUPS,
             PLANS,
             STEPS,
+            ABSENT_DEVICES,
             PER_SITE,
             SUBMODEL_OPTIONS,
             AUTO_BINS,

@@ -81,6 +81,8 @@ class ExchangeCoordinator:
         self.secagg = SecAggCoordinator(me, tasks, links, view, gate, random)
         self.group_sync = GroupSync(tasks, links, random, self._fetch_total)
         self.sums = SumRunner(me, links, random, reputation)
+        self.is_pinned: Callable[[PeerId | None], bool] = lambda peer: False
+        """Tells whether a protocol extension needs its connection to a peer."""
         self._subprotocols: tuple[Subprotocol, ...] = (self._exchanges, self._fetches)
         self._began: dict[Subject, float] = {}
         self._bytes: dict[Subject, int] = {}
@@ -196,8 +198,8 @@ class ExchangeCoordinator:
 
     def is_needed(self, link: Link) -> bool:
         """Return True if an exchange or an aggregation group needs this connection, so that it must not be evicted."""
-        is_group_member = link.peer is not None and self.secagg.grouping.is_group_member(link.peer)
-        return self.is_busy(link) or is_group_member or link.peer in self.sums.members
+        is_group_member = link.peer is not None and self.secagg.needs_link(link.peer)
+        return self.is_busy(link) or is_group_member or link.peer in self.sums.members or self.is_pinned(link.peer)
 
     def is_awaited(self, link: LinkId) -> bool:
         return self._exchanges.subject_on(link) is not None

@@ -52,6 +52,10 @@ class ExtensionRouter:
         """The peers to which any protocol extension needs a connection."""
         return {peer for extension in self._all for peer in extension.wanted}
 
+    def is_pinned(self, peer: PeerId | None) -> bool:
+        """Return True if a protocol extension is using its connection to a peer."""
+        return any(peer in extension.pinned for extension in self._all)
+
     def get(self, kind: type[E]) -> E:
         """Return this node's instance of an extension class."""
         extension = self._by_name[kind.name]

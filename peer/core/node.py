@@ -146,6 +146,7 @@ class Node:
         self._saved_records = dict(saved.records)
         self.extensions = ExtensionRouter(NodeContext(self._me, *shared, self._exchanges, self._commands, self.reputation, random), saved)
         self.ledger = self.extensions.get(LedgerCoordinator)
+        self._exchanges.is_pinned = self.extensions.is_pinned
         self._connections.extension_capabilities = self.extensions.capabilities
         self._is_started = False
         self._housekeeping_at = 0.0

@@ -107,6 +107,11 @@ class Extension:
         """The peers to connect to for this protocol extension, even if the usual number of connections has been reached."""
         return ()
 
+    @property
+    def pinned(self) -> Collection[PeerId]:
+        """The peers whose connections are in use, and must not be evicted to make room for others."""
+        return ()
+
     # Sending and receiving
 
     def link_to(self, peer: bytes) -> Link | None:

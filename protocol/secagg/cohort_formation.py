@@ -20,7 +20,6 @@ from .cohort import (
 )
 from .groups import ROOT_GROUP, are_in_group
 from .input_collection import MaskedInputCollector
-from .input_requests import list_upcoming_cohorts, refuse_deferred
 from .session_state import AggregationContext, CohortReady, Effect, JoinedCohort, SessionAborted, TaskState
 
 START_DELAY_S: Final = 0.25
@@ -88,8 +87,8 @@ class CohortFormation:
         private_key = X25519PrivateKey.from_private_bytes(self._random_bytes(32))
         state.joined, state.is_restart_requested = JoinedCohort(cohort, private_key, now), False
         state.entries.setdefault(cohort, {})
-        upcoming = list_upcoming_cohorts(task, state)
-        return [*refuse_deferred(task, state, lambda request: request.roster not in upcoming), *self._advertise_key(task, state, now)]
+        upcoming = state.list_upcoming_cohorts(task)
+        return [*state.responder.refuse_deferred(lambda request: request.roster not in upcoming), *self._advertise_key(task, state, now)]
 
     def _advertise_key(self, task: bytes, state: TaskState, now: float) -> list[Effect]:
         assert state.joined is not None
@@ -253,7 +252,7 @@ class CohortFormation:
         state.participant = replace(state.participant, permit=None)  # A permit is good for one session.
         state.since, ended_digest = now, state.collector.digest
         return [
-            *refuse_deferred(task, state, lambda request: request.roster == ended_digest),
+            *state.responder.refuse_deferred(lambda request: request.roster == ended_digest),
             *self._join_highest_cohort(task, state, now),
         ]
 

@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from ..identity import PeerId
+from .attendance import AbsenceTerms, Carry
 from .cohort import MAX_COHORT_SIZE
 from .groups import ROOT_GROUP, are_in_group
 from .participation_records import MAX_LISTED, MAX_NUMBER, Input, Offer, Request, Version, get_owner
@@ -58,6 +59,7 @@ class Terms:
     group: str = ROOT_GROUP
     max_members: int = MAX_COHORT_SIZE
     is_exempt: bool = False
+    absence: AbsenceTerms | None = None
     sums_subsets: bool = False
     """True if the scope also sums over subsets of its members. The inputs must then be all fresh or all waived (SPEC 10.2.6)."""
 
@@ -90,6 +92,7 @@ class Plan:
     version: Version | None
     roles: Mapping[PeerId, str]
     waivers: Set[Input] = frozenset()
+    carry: Carry | None = None
 
     def digest(self, scope: bytes, previous: int) -> bytes:
         """Return a SHA-256 hash of this secure aggregation plan, which participants compare to confirm that they agree on it.
@@ -98,7 +101,8 @@ class Plan:
         """
         members = b"".join(peer + bytes([role == "waived"]) for peer, role in sorted(self.roles.items()))
         version = self.version.id if self.version is not None else bytes(16)
-        return hashlib.sha256(b"chinwag permit\0" + scope + previous.to_bytes(8, "big") + version + members).digest()
+        carry = self.carry.digest() if self.carry is not None else b""
+        return hashlib.sha256(b"chinwag permit\0" + scope + previous.to_bytes(8, "big") + version + members + carry).digest()
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,11 +130,13 @@ def find_latest(offers: Iterable[Offer]) -> tuple[int, tuple[PeerId, ...]]:
 class ReleasePlanner:
     """Finds an aggregate for one task or study that exposes no device to a differencing attack without its owner's approval."""
 
-    def __init__(self, terms: Terms, offers: Mapping[PeerId, Offer], graph: WaiverGraph, absences: Absences) -> None:
+    def __init__(
+        self, terms: Terms, offers: Mapping[PeerId, Offer], graph: WaiverGraph, absences: Absences, carried: Set[PeerId] = frozenset()
+    ) -> None:
         self._terms, self._graph, self._absences = terms, graph, absences
         self._offers = {p: offer for p, offer in sorted(offers.items()) if are_in_group(terms.group, [p]) and p not in absences.revoked}
         self.latest, self._included = find_latest(self._offers.values())
-        ready = [peer for peer, offer in self._offers.items() if offer.status == "ready" and peer in graph.online]
+        ready = [peer for peer, offer in self._offers.items() if offer.status == "ready" and (peer in graph.online or peer in carried)]
         ready.sort(key=lambda peer: peer not in self._included)
         self._inputs = {peer: graph.resolve(peer + terms.scope) for peer in sorted(ready[: terms.max_members])}
         self._current = {p for p in self._inputs if self._offers[p].is_current and self._offers[p].number == self.latest}

@@ -16,10 +16,10 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from ..exchange import Refusal, SendMessage, SendPayload, Subject
 from ..identity import PeerId
 from ..messages import DIGEST, MAX_MEMBERS, Collect, Message, Refuse, Share, register_message
-from ..tensors import digest
 from ..wire import Bool, Bytes, wire
-from .cohort import Cohort, derive_round_id
+from .cohort import Cohort
 from .input_collection import ROUND_TIMEOUT_S, MaskedInputCollector
+from .input_requests import EgressCheck, InputResponder, refuse_request
 from .masking import NO_POINT, FixedPointVector, PairwiseKeys, derive_shared_secret
 
 STEPS: Final = "steps"
@@ -89,8 +89,7 @@ class _Session:
     collector: MaskedInputCollector
     steps: int = 0
     """Number of sums to which this peer has contributed."""
-    deferred: dict[PeerId, tuple[int, Collect]] = field(default_factory=dict)
-    """Each member's request for a masked input that is not ready yet, with its link."""
+    responder: InputResponder = field(default_factory=InputResponder)
     expires_at: float = 0.0
     """Time at which a closed session is forgotten."""
 
@@ -108,9 +107,6 @@ class _Session:
     def send_key(self, link: int, *, is_reply: bool = False) -> SendMessage:
         key = self.private_key.public_key().public_bytes_raw()
         return self.send(link, SumKey(session=self.id, roster=self.collector.digest, key=key, is_reply=is_reply))
-
-    def refuse(self, link: int, request: Collect, reason: str) -> SendMessage:
-        return self.send(link, Refuse(xid=request.xid, reason=reason, retry_ms=0))
 
 
 class SecureSums:
@@ -163,7 +159,7 @@ class SecureSums:
             return []
         state.collector.end()
         state.expires_at = now + ROUND_TIMEOUT_S
-        return self._answer_deferred(state, now)
+        return [*state.responder.refuse_deferred(lambda request: True)]
 
     def discard(self, session: bytes) -> None:
         """Delete a closed secure aggregation session, including the masked inputs that were kept for slower participants."""
@@ -239,7 +235,7 @@ class SecureSums:
         """
         effects: list[Effect] = []
         for state in self._open_sessions:
-            state.deferred = {member: request for member, request in state.deferred.items() if request[0] != link}
+            state.responder.link_lost(link)
             state.collector.link_lost(link, now)
             links = [self._context.link_to(member) for member in state.others if member not in state.collector.secrets]
             effects += [*(state.send_key(other) for other in links if other is not None), *self._collect(state)]
@@ -292,21 +288,13 @@ class SecureSums:
         return effects
 
     def _handle_collect(self, state: _Session, link: int, partner: PeerId, request: Collect, now: float) -> list[Effect]:
-        """Answer a member's request for a masked input, refuse it, or defer it until the input is ready (at most one per member)."""
         collector = state.collector
-        if partner not in collector.roster.members or request.roster != collector.digest:
-            return [state.refuse(link, request, "policy")]
-        round_id = derive_round_id(request.roster, request.part, request.step, request.point)
-        if (masked_input := collector.get_partial_sum(round_id, request.block or 0)) is not None:
-            if (refusal := self._context.check_egress(state.id, partner, masked_input, now)) is not None:
-                return [state.refuse(link, request, refusal.reason)]
-            share = Share(xid=request.xid, size=len(masked_input), digest=digest(masked_input))
-            return [state.send(link, share), SendPayload(link, request.xid, masked_input, Subject(state.id, PART))]
-        if collector.is_over or (request.step < state.steps and round_id not in collector.masked_inputs):
-            return [state.refuse(link, request, "epoch")]
-        previous, state.deferred[partner] = state.deferred.get(partner), (link, request)
-        return [state.refuse(*previous, "busy")] if previous is not None else []
+        if request.roster != collector.digest:
+            return [refuse_request(link, request, "policy")]
+        return [*state.responder.answer(link, partner, request, collector, self._bind_check(now), is_upcoming=not collector.is_over)]
 
     def _answer_deferred(self, state: _Session, now: float) -> list[Effect]:
-        waiting, state.deferred = state.deferred, {}
-        return [effect for member, (link, request) in waiting.items() for effect in self._handle_collect(state, link, member, request, now)]
+        return [*state.responder.answer_deferred(state.collector, self._bind_check(now))]
+
+    def _bind_check(self, now: float) -> EgressCheck:
+        return lambda subject, peer, masked_input: self._context.check_egress(subject.task, peer, masked_input, now)

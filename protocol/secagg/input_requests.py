@@ -1,98 +1,105 @@
-"""Replies to requests for this peer's masked input (SPEC 5.9.10). A request that arrives early is queued until the input is ready."""
+"""Replies to requests for this peer's masked input (SPEC 5.9.10 and 11.1.3).
+
+A request that arrives early is deferred until the input is ready. The sessions of tasks (`session.py`) and those with a fixed cohort
+(`fixed_cohort_sessions.py`) share this responder. It performs no I/O.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass, field
 
-from ..exchange import SendMessage, SendPayload, Subject
+from ..exchange import Refusal, SendMessage, SendPayload, Subject
 from ..identity import PeerId
 from ..messages import Collect, Refuse, Share
 from ..tensors import digest
-from .cohort import (
-    derive_round_id,
-)
+from .cohort import derive_round_id
 from .input_collection import MaskedInputCollector
-from .session_state import AggregationContext, Effect, TaskState
+
+Reply = SendMessage | SendPayload
+
+EgressCheck = Callable[[Subject, PeerId, bytes], Refusal | None]
+"""A callback that returns a refusal if the owner's terms forbid sending a masked input to a peer."""
 
 
-def answer_request(context: AggregationContext, state: TaskState | None, link: int, partner: PeerId, request: Collect) -> list[Effect]:
-    """Answer a peer's request for a masked input, refuse it, or queue it until the input is ready (at most one request per peer)."""
-    subject = Subject(request.task, request.part)
-    if state is None:
-        return [SendMessage(link, Refuse(xid=request.xid, reason="not-taking-part", retry_ms=0), subject)]
+def refuse_request(link: int, request: Collect, reason: str, retry_ms: int = 0) -> SendMessage:
+    """Return the message that refuses a request for a masked input."""
+    return SendMessage(link, Refuse(xid=request.xid, reason=reason, retry_ms=retry_ms), Subject(request.task, request.part))
+
+
+@dataclass(slots=True)
+class InputResponder:
+    """Answers the requests for this peer's masked inputs in one task or session."""
+
+    deferred: dict[PeerId, tuple[int, Collect]] = field(default_factory=dict)
+    """The request of each member whose answer is not ready yet, with the link on which it arrived."""
+
+    def answer(
+        self,
+        link: int,
+        partner: PeerId,
+        request: Collect,
+        collector: MaskedInputCollector | None,
+        check_egress: EgressCheck,
+        *,
+        is_upcoming: bool,
+    ) -> list[Reply]:
+        """Answer a request, refuse it, or defer it until the input is ready.
+
+        `collector` runs the session that the request names, and is None if that session has not started here. `is_upcoming` is True
+        if this peer may still contribute to it.
+        """
+        replies = _reply(link, partner, request, collector, check_egress) if collector is not None else None
+        if replies is not None:
+            return replies
+        if not is_upcoming:
+            return [refuse_request(link, request, "epoch")]
+        # One request per member bounds the memory that a member can occupy.
+        previous = self.deferred.get(partner)
+        self.deferred[partner] = link, request
+        return [refuse_request(*previous, "busy")] if previous is not None else []
+
+    def answer_deferred(self, collector: MaskedInputCollector, check_egress: EgressCheck) -> list[Reply]:
+        """Answer the deferred requests for the current round of a session, as far as that is now possible."""
+        current_round = (collector.digest, collector.part, collector.step)
+        effects: list[Reply] = []
+        for member, (link, request) in list(self.deferred.items()):
+            if (request.roster, request.part, request.step) != current_round:
+                continue
+            replies = _reply(link, member, request, collector, check_egress)
+            if replies is not None:
+                del self.deferred[member]
+                effects += replies
+        return effects
+
+    def refuse_deferred(self, predicate: Callable[[Collect], bool]) -> list[Reply]:
+        """Refuse and forget the deferred requests that match `predicate`."""
+        effects: list[Reply] = []
+        for member, (link, request) in list(self.deferred.items()):
+            if predicate(request):
+                del self.deferred[member]
+                effects.append(refuse_request(link, request, "epoch"))
+        return effects
+
+    def link_lost(self, link: int) -> None:
+        """Forget the requests that arrived on a closed connection."""
+        self.deferred = {member: held for member, held in self.deferred.items() if held[0] != link}
+
+
+def _reply(link: int, partner: PeerId, request: Collect, collector: MaskedInputCollector, check_egress: EgressCheck) -> list[Reply] | None:
+    """Return the messages that answer or refuse a request in a session that has started, or None if the input is not ready."""
+    if partner not in collector.roster.members:
+        return [refuse_request(link, request, "policy")]
     round_id = derive_round_id(request.roster, request.part, request.step, request.point)
-    collector = next(
-        (
-            collector
-            for collector in (state.collector, state.previous_collector)
-            if collector is not None and collector.digest == request.roster
-        ),
-        None,
-    )
-    if collector is not None and (masked_input := collector.get_partial_sum(round_id, request.block or 0)) is not None:
-        return _send_share(context, link, partner, request, collector, masked_input)
-    if request.roster not in list_upcoming_cohorts(request.task, state):
-        return [SendMessage(link, Refuse(xid=request.xid, reason="epoch", retry_ms=0), subject)]
-    previous = state.deferred.get(partner)
-    state.deferred[partner] = link, request
-    return [SendMessage(previous[0], Refuse(xid=previous[1].xid, reason="busy", retry_ms=0), subject)] if previous is not None else []
-
-
-def list_upcoming_cohorts(task: bytes, state: TaskState) -> set[bytes]:
-    """Return the ids of the secure aggregation sessions to which this peer may still contribute: its unfinished one and all newer
-    proposals.
-    """
-    if state.joined is None:
-        return {cohort.digest(task) for cohort in state.entries}
-    is_over = state.has_started and not state.is_running
-    higher = {cohort for cohort in state.entries if cohort > state.joined.roster}
-    return {cohort.digest(task) for cohort in higher | (set() if is_over else {state.joined.roster})}
-
-
-def _send_share(
-    context: AggregationContext, link: int, partner: PeerId, request: Collect, collector: MaskedInputCollector, masked_input: bytes | None
-) -> list[Effect]:
-    """Return the messages that deliver a requested masked input or partial sum to a peer.
-
-    Return a refusal instead if the data is unavailable, the peer is not a participant or the owner's sharing policy forbids it.
-    """
+    masked_input = collector.get_partial_sum(round_id, request.block or 0)
+    if masked_input is None:
+        has_passed = request.part == collector.part and request.step <= collector.step
+        if has_passed and round_id not in collector.masked_inputs:
+            return [refuse_request(link, request, "epoch")]
+        return None
     subject = Subject(request.task, request.part)
-    if masked_input is None or partner not in collector.roster.members:
-        return [SendMessage(link, Refuse(xid=request.xid, reason="policy", retry_ms=0), subject)]
-    if (refusal := context.check_egress(subject, partner, masked_input)) is not None:
-        return [SendMessage(link, Refuse(xid=request.xid, reason=refusal.reason, retry_ms=refusal.retry_ms), subject)]
+    refusal = check_egress(subject, partner, masked_input)
+    if refusal is not None:
+        return [refuse_request(link, request, refusal.reason, refusal.retry_ms)]
     share = Share(xid=request.xid, size=len(masked_input), digest=digest(masked_input))
     return [SendMessage(link, share, subject), SendPayload(link, request.xid, masked_input, subject)]
-
-
-def answer_deferred(context: AggregationContext, state: TaskState, collector: MaskedInputCollector) -> list[Effect]:
-    """Return replies to the peers that requested a masked input before it was ready and can now be answered."""
-    effects: list[Effect] = []
-    for member, (link, request) in list(state.deferred.items()):
-        round_id = derive_round_id(request.roster, request.part, request.step, request.point)
-        if request.roster != collector.digest or (request.part, request.step) != (collector.part, collector.step):
-            continue
-        if (masked_input := collector.get_partial_sum(round_id, request.block or 0)) is not None or round_id not in collector.masked_inputs:
-            del state.deferred[member]
-            effects += _send_share(context, link, member, request, collector, masked_input)
-    return effects
-
-
-def refuse_deferred(task: bytes, state: TaskState, predicate: Callable[[Collect], bool]) -> list[Effect]:
-    """Remove the queued requests for this peer's masked input that match `predicate`, and return a refusal message for each."""
-    refused = {m: (link, request) for m, (link, request) in state.deferred.items() if predicate(request)}
-    state.deferred = {m: queued for m, queued in state.deferred.items() if m not in refused}
-    return [
-        SendMessage(link, Refuse(xid=request.xid, reason="epoch", retry_ms=0), Subject(task, request.part))
-        for link, request in refused.values()
-    ]
-
-
-def refuse_unpermitted(task: bytes, state: TaskState) -> list[Effect]:
-    """Refuse the queued requests for this peer's masked input from peers that disagree with it about which data to aggregate.
-
-    Return the refusal messages, which let those peers abort without waiting for a timeout.
-    """
-    entries, permit = state.entries.get(state.joined.roster, {}) if state.joined is not None else {}, state.participant.permit
-    refused = [request for member, (_, request) in state.deferred.items() if member in entries and entries[member].permit != permit]
-    return refuse_deferred(task, state, refused.__contains__)

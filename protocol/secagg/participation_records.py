@@ -16,6 +16,7 @@ from ..identity import PeerId
 from ..messages import DIGEST, MAX_MEMBERS, MAX_TASK_CARD_BYTES, PEER, Message, register_message
 from ..signed_envelopes import open_card
 from ..wire import Bool, Bytes, Choice, Many, Nested, OutOfBounds, Structure, UInt, decode, optional, wire
+from .attendance import Attendance
 
 STATEMENT: Final = "statement"
 """The kind of a statement's signed envelope."""
@@ -131,6 +132,7 @@ class Offer(Structure):
     may_correct: bool | None = optional(Bool())
     permit: bytes | None = optional(DIGEST)
     request: Request | None = optional(Nested(Request))
+    attendance: Attendance | None = optional(Nested(Attendance))
 
     @property
     def data_change_fields(self) -> tuple[object, ...]:

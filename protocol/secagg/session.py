@@ -32,7 +32,7 @@ from .cohort import (
 )
 from .cohort_formation import CohortFormation
 from .input_collection import MaskedInputCollector
-from .input_requests import answer_deferred, answer_request, refuse_deferred, refuse_unpermitted
+from .input_requests import refuse_request
 from .masking import FixedPointVector
 from .session_state import AggregateReady, AggregationContext, CohortReady, Effect, SessionAborted, TaskState
 
@@ -73,8 +73,8 @@ class SecureAggregation:
             if state.participant.members != participant.members or participant.permit not in (None, state.tried_permit):
                 state.since, state.tries, state.tried_permit = now, 0, participant.permit
             state.participant = participant
-        if participant.needs_permit and state.deferred and not state.is_running:
-            effects += refuse_unpermitted(task, state)
+        if participant.needs_permit and state.responder.deferred and not state.is_running:
+            effects += self._refuse_unpermitted(state)
         if state.joined is not None and not state.is_running:
             effects += self._cohorts.readvertise_if_changed(task, state, now)
         return effects + self._cohorts.propose_if_due(task, state, now)
@@ -84,7 +84,7 @@ class SecureAggregation:
         input.
         """
         state = self._tasks.pop(task, None)
-        return [] if state is None else refuse_deferred(task, state, lambda request: True)
+        return [] if state is None else [*state.responder.refuse_deferred(lambda request: True)]
 
     def leave(self, task: bytes) -> list[Effect]:
         """Return messages that allow a task's other participants to run secure aggregation without this peer immediately.
@@ -110,7 +110,8 @@ class SecureAggregation:
             return []
         others = [member for member in state.collector.roster.members if member != self._me]
         state.collector.start_round(part, step, point, values, now, may_ask_blocks=self._context.support_partial_sums(others))
-        return answer_deferred(self._context, state, state.collector) + self._collect(task, state.collector)
+        answered = state.responder.answer_deferred(state.collector, self._context.check_egress)
+        return [*answered, *self._collect(task, state.collector)]
 
     def finish(self, task: bytes, now: float) -> list[Effect]:
         """End a task's secure aggregation session after its last round has succeeded, and return the actions for the caller to execute."""
@@ -187,7 +188,7 @@ class SecureAggregation:
             case Entry():
                 return self._cohorts.handle_entry(partner, message, now)
             case Collect():
-                return answer_request(self._context, self._tasks.get(message.task), link, partner, message)
+                return self._handle_collect(link, partner, message)
             case Share():
                 return self._handle_share(link, message, now)
             case Refuse():
@@ -201,7 +202,7 @@ class SecureAggregation:
         task, collector = found
         if (reason := collector.receive_chunk(xid, data, now)) is not None:
             return self.abort(task, reason, now)
-        answered = answer_deferred(self._context, self._tasks[task], collector)
+        answered: list[Effect] = [*self._tasks[task].responder.answer_deferred(collector, self._context.check_egress)]
         return answered + (self._complete_round(task, collector, now) if collector.is_complete else [])
 
     def tick(self, now: float) -> list[Effect]:
@@ -221,7 +222,7 @@ class SecureAggregation:
         """
         effects: list[Effect] = []
         for task, state in self._tasks.items():
-            state.deferred = {m: (k, request) for m, (k, request) in state.deferred.items() if k != link}
+            state.responder.link_lost(link)
             if state.collector is not None and state.is_running:
                 effects += self._cohorts.resend_key_after_start(task, state, state.collector.roster.members)
                 state.collector.link_lost(link, now)
@@ -244,6 +245,22 @@ class SecureAggregation:
         """
         runs = ((task, state.collector) for task, state in self._tasks.items() if state.collector is not None)
         return next(((task, collector) for task, collector in runs if collector.has_request(xid, link)), None)
+
+    def _handle_collect(self, link: int, partner: PeerId, request: Collect) -> list[Effect]:
+        state = self._tasks.get(request.task)
+        if state is None:
+            return [refuse_request(link, request, "not-taking-part")]
+        collector = state.find_collector(request.roster)
+        is_running = collector is not None and not collector.is_over
+        is_upcoming = is_running or request.roster in state.list_upcoming_cohorts(request.task)
+        return [*state.responder.answer(link, partner, request, collector, self._context.check_egress, is_upcoming=is_upcoming)]
+
+    def _refuse_unpermitted(self, state: TaskState) -> list[Effect]:
+        """Refuse the deferred requests of members that hold another permit, so that they abort without waiting for a timeout."""
+        entries = state.entries.get(state.joined.roster, {}) if state.joined is not None else {}
+        dissenters = {member for member, entry in entries.items() if entry.permit != state.participant.permit}
+        refused = [request for member, (_, request) in state.responder.deferred.items() if member in dissenters]
+        return [*state.responder.refuse_deferred(refused.__contains__)]
 
     def _handle_share(self, link: int, share: Share, now: float) -> list[Effect]:
         if (found := self._find_request(link, share.xid)) is None:

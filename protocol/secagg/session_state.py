@@ -10,13 +10,14 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from ..exchange import Refusal, SendMessage, SendPayload, Subject
 from ..identity import PeerId
-from ..messages import Collect, Entry
+from ..messages import Entry
 from .cohort import (
     Cohort,
     ParticipantState,
     ReleaseBasis,
 )
 from .input_collection import MaskedInputCollector
+from .input_requests import InputResponder
 from .masking import FixedPointVector
 
 
@@ -99,8 +100,7 @@ class TaskState:
     """Collector of the previous session, retained because slower members may still request its masked inputs."""
     entries: dict[Cohort, dict[PeerId, Entry]] = field(default_factory=dict)
     leavers: dict[Cohort, set[PeerId]] = field(default_factory=dict)
-    deferred: dict[PeerId, tuple[int, Collect]] = field(default_factory=dict)
-    """Deferred COLLECT requests for masked inputs that are not available yet, as (link, request) by member."""
+    responder: InputResponder = field(default_factory=InputResponder)
     since: float = 0.0
     """Start of the current delay: the time at which the participants last changed, or a session last started or ended."""
     tries: int = 0
@@ -128,3 +128,19 @@ class TaskState:
     def highest_number(self) -> int:
         """The highest session number that this peer has seen for the task."""
         return max([self.participant.known, self.participant.heard, *(cohort.number for cohort in self.entries)])
+
+    def find_collector(self, roster: bytes) -> MaskedInputCollector | None:
+        """Return the collector of the current or previous session if its digest is `roster`, or else None."""
+        for collector in (self.collector, self.previous_collector):
+            if collector is not None and collector.digest == roster:
+                return collector
+        return None
+
+    def list_upcoming_cohorts(self, task: bytes) -> set[bytes]:
+        """Return the digests of the sessions to which this peer may still contribute: its unfinished one and all newer proposals."""
+        if self.joined is None:
+            return {cohort.digest(task) for cohort in self.entries}
+        upcoming = {cohort for cohort in self.entries if cohort > self.joined.roster}
+        if self.is_running or not self.has_started:
+            upcoming.add(self.joined.roster)
+        return {cohort.digest(task) for cohort in upcoming}

@@ -1,6 +1,6 @@
 """Correctness and privacy invariants of secure aggregation, checked against persisted state and masked inputs.
 
-summed      An aggregate in use equals the sum of its cohort's inputs, up to fixed-point rounding.
+summed      An aggregate in use equals the sum of its cohort's inputs, or of the snapshots that it lists, up to rounding.
 hidden      No device can derive another device's input, or a change in it, from the obtainable aggregates.
 masked      Neither a masked input nor the sum or difference of two of a device's masked inputs reveals plaintext.
 
@@ -27,7 +27,7 @@ from protocol.exchange import Epoch
 from protocol.secagg.masking import CHECK_WORDS, WORD_DTYPE
 from protocol.tensors import Arrays
 
-from .differencing_attacks import ExposureChecker
+from .carried_total_invariant import CarriedExposureChecker, find_wrong_total
 from .host import SimulatedHost
 
 NAMES: Final = ("summed", "hidden", "masked")
@@ -39,9 +39,12 @@ PRIME: Final = 2**61 - 1
 """The modulus for Gaussian elimination. The probability of computing a wrong rank is about 1e-18."""
 
 PLAINTEXT_BOUND: Final = 2**60
-"""An upper bound on the magnitude of unmasked fixed-point values.
+"""An upper bound on the magnitude of unmasked fixed-point values. A masked value is below it with probability 1/8."""
 
-A masked value is below it with probability 1/8, so a vector of 20 values is mistaken for plaintext with probability 1e-18.
+MIN_JUDGED_WORDS: Final = 12
+"""The length from which a vector of small values counts as plaintext. A masked one passes for it with probability 1e-11.
+
+Shorter inputs, such as the validation loss that trees sum last, are judged by their check words, which are zero in plaintext.
 """
 
 Unknown = tuple[int, bytes]
@@ -53,7 +56,7 @@ class SecAggChecker:
 
     def __init__(self, task: TaskId, hosts: Sequence[SimulatedHost], on_violation: Callable[[str, str], None]) -> None:
         self._task, self._hosts, self._on_violation = task, hosts, on_violation
-        self._card, self._exposure = hosts[0].trainer.task, ExposureChecker(hosts)
+        self._card, self._exposure = hosts[0].trainer.task, CarriedExposureChecker(hosts)
         self._inputs: dict[Epoch, dict[int, Arrays]] = {}
         self._contributions: dict[bytes, dict[int, bytes]] = {}
         """The version of its data that each device contributed, keyed by cohort digest."""
@@ -70,6 +73,8 @@ class SecAggChecker:
         self.inspect_host(self._hosts[host])
         if self._card.uses_ledger:
             self._exposure.observe(host, records)
+            if (problem := find_wrong_total(self._hosts[host], records, self._exposure)) is not None:
+                self._on_violation("summed", problem)
         for record in records:
             match record:
                 case HoldState(_, part, epoch, arrays) if part == CONTRIBUTION_PART:
@@ -79,6 +84,8 @@ class SecAggChecker:
                 case HoldState(_, part, epoch, arrays) if part.startswith(GROUP_TOTAL_PREFIX):
                     self._check_aggregate(host, epoch, arrays)
                     self._aggregates.setdefault(host, {})[epoch] = arrays
+                case KeepResult(_, "statistics", _, _, facts) if "unfinished_after" in facts:
+                    pass  # The devices that hold an unfinished model need not agree on it.
                 case KeepResult(_, "statistics", _, arrays, facts) if "groups" in facts:
                     self._check_combined_aggregate(host, arrays)
                 case KeepResult(_, "statistics", epoch, arrays, facts) if facts["peers"] > 1.5:
@@ -95,7 +102,7 @@ class SecAggChecker:
                 continue
             self._members[run.digest] = {self._numbers[peer] for peer in run.roster.members}
             for sum_id, state in run.masked_inputs.items():
-                now, before = np.frombuffer(state, WORD_DTYPE)[:-CHECK_WORDS], self._masked_inputs.get((host.number, sum_id))
+                now, before = np.frombuffer(state, WORD_DTYPE), self._masked_inputs.get((host.number, sum_id))
                 if before is None:
                     self._check_masked(host.number, sum_id, now)
                 elif not np.array_equal(before, now):
@@ -114,6 +121,8 @@ class SecAggChecker:
                 return
 
     def _check_aggregate(self, host: int, epoch: Epoch, arrays: Arrays) -> None:
+        if self._card.carries_totals:
+            return  # `find_wrong_total` checks it on the devices that computed it.
         inputs = list(self._inputs.get(epoch, {}).values())
         if len(inputs) != round(1.0 / float(arrays["starter"])):
             claimed = 1.0 / float(arrays["starter"])
@@ -150,12 +159,22 @@ class SecAggChecker:
         named = [part.group_totals.epochs[group] for group in part.group_totals.in_use]
         if any(epoch not in aggregates for epoch in named):
             return  # The host received several aggregates at once and has not yet persisted all of them.
+        if self._card.carries_totals:
+            self._check_carried_groups(host, arrays, [aggregates[epoch] for epoch in named])
+            return
         devices = [device for epoch in named for device in self._inputs[epoch]]
         if len(set(devices)) < len(devices):
             self._on_violation("summed", f"device {host} counts others twice")
         expected = sum(len(self._inputs[epoch]) * aggregates[epoch]["rows"] for epoch in named) / len(devices)
         if not abs(float(arrays["rows"] - expected)) <= ROUNDING_TOLERANCE * (1.0 + abs(float(expected))):
             self._on_violation("summed", f"device {host} uses a result that does not match its {len(named)} group aggregates")
+
+    def _check_carried_groups(self, host: int, arrays: Arrays, totals: Sequence[Arrays]) -> None:
+        """Check that a result merged from carried group totals holds their rows, and no more devices than there are."""
+        expected = sum(float(total["rows"] / total["starter"]) for total in totals)
+        is_overfull = round(1.0 / float(arrays["starter"])) > len(self._hosts)
+        if is_overfull or not abs(float(arrays["rows"] / arrays["starter"]) - expected) <= ROUNDING_TOLERANCE * (1.0 + expected):
+            self._on_violation("summed", f"device {host} uses a result that does not match its {len(totals)} group totals")
 
     def _check_masked(self, host: int, sum_id: bytes, state: np.ndarray[Any, Any]) -> None:
         before = [
@@ -183,7 +202,10 @@ class SecAggChecker:
 
 
 def _is_plaintext(state: np.ndarray[Any, Any]) -> bool:
-    return bool((np.abs(state.view(np.int64)) < PLAINTEXT_BOUND).all())
+    if not state[-CHECK_WORDS:].any():
+        return True
+    values = state[:-CHECK_WORDS].view(np.int64)
+    return len(values) >= MIN_JUDGED_WORDS and bool((np.abs(values) < PLAINTEXT_BOUND).all())
 
 
 Row = dict[Unknown, int]

@@ -19,7 +19,7 @@ from protocol.task_drafts import draft_task
 from protocol.task_notices import NOTICES
 from protocol.tasks import Column, Target, Task, Thresholds
 
-from .differencing_attacks import ExposureChecker
+from .carried_total_invariant import CarriedExposureChecker, find_wrong_total
 from .event_queue import EventQueue
 from .host import CORE_FAILED_EVENT, HostContext, SimulatedHost
 from .inputs_and_results import Latency, NetworkConditions
@@ -100,8 +100,8 @@ class Consortium:
         trainers = [_MultiTaskTrainer(self._find_task, self._draw_rows(INITIAL_ROWS)) for _ in range(size)]
         self.devices = [Device(k, make_member_identity(k), NodeConfig(chr(ord("a") + k)), trainers[k]) for k in range(size)]
         self.network = SimulatedNetwork(NetworkConditions(latency or Latency()), self.queue, Random(seed), self.devices)
-        self.exposure = ExposureChecker(self.devices)
-        context = HostContext(self.queue, self.network, seed, 0.0, self._record_event, self.exposure.observe)
+        self.exposure = CarriedExposureChecker(self.devices)
+        context = HostContext(self.queue, self.network, seed, 0.0, self._record_event, self._check_transaction)
         for device in self.devices:
             device.attach(context)
             self.wake(device)
@@ -146,17 +146,23 @@ class Consortium:
         *,
         clusters: Mapping[Device, str] | None = None,
         sums_subsets: bool = False,
+        wait_for_absent: int | None = None,
+        model: str = "ridge",
+        **fields: Any,
     ) -> TaskId:
         """Create a secure aggregation task, make all `members` join it, and return its id. The first member signs it.
 
         `updates` is the policy for aggregating changed data ("batched" or "immediate"); None creates a task in the format of release
-        0.2.0. `clusters` gives the cluster that each owner declares, and `sums_subsets` makes the task find clusters itself.
+        0.2.0. `clusters` gives the cluster that each owner declares, and `sums_subsets` makes the task find clusters itself. A card
+        with `wait_for_absent` keeps absent devices in the model. `fields` sets other fields of the card.
         """
         members = list(members)
         author = members[0]
         awaited = tuple(sorted(device.peer for device in expected or members)) if updates else None
         header = {"name": f"task-{len(self.tasks)}", "network": author.identity.network, "author": author.peer}
-        task = _draft_card(updates, **header, created=int(author.now()), expected=awaited)
+        task = _draft_card(
+            updates, **header, created=int(author.now()), expected=awaited, wait_for_absent=wait_for_absent, model=model, **fields
+        )
         task = draft_submodels(task, clusters=2, prunes_clusters=True) if sums_subsets else task
         card = sign_card("task", task.encode(), author.identity.key)
         task_id = TaskId(card_id(card))
@@ -187,14 +193,19 @@ class Consortium:
     def _draw_rows(self, count: int) -> Rows:
         return Rows(self._generator.random((count, 2)), self._generator.random(count))
 
+    def _check_transaction(self, number: int, records: tuple[Any, ...]) -> None:
+        self.exposure.observe(number, records)
+        if (problem := find_wrong_total(self.devices[number], records, self.exposure)) is not None:
+            raise RuntimeError(problem)
+
     def _record_event(self, number: int, kind: str, facts: Mapping[str, Any]) -> None:
         if kind == CORE_FAILED_EVENT:
             raise RuntimeError(f"the core of device {number} failed: {facts['error']}")
         self.events.append((self.queue.now, number, kind, facts))
 
 
-def _draft_card(updates: str | None, **fields: Any) -> Task:
+def _draft_card(updates: str | None, model: str = "ridge", **fields: Any) -> Task:
     low, high = (None, None) if updates else (0.0, 1.0)
     columns = tuple(Column(name, False, low=low, high=high) for name in ("u", "v"))
     thresholds = Thresholds(MIN_ROWS, 3)
-    return draft_task(columns, Target("y", (), low, high), "ridge", privacy="sums", updates=updates, thresholds=thresholds, **fields)
+    return draft_task(columns, Target("y", (), low, high), model, privacy="sums", updates=updates, thresholds=thresholds, **fields)

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+from dataclasses import replace
 
+from protocol.secagg.absence_planning import plan_aggregate
+from protocol.secagg.attendance import AbsenceTerms, Attendance, StandingSnapshot, VersionOrigins
 from protocol.secagg.differencing_protection import Absences, ReleasePlanner, Terms
 from protocol.secagg.participation_records import Account, Offer, Statement, Version, open_statement
 from protocol.secagg.privacy_waivers import WaiverGraph
@@ -35,7 +38,23 @@ def fuzz_release_rule(data):
         status, is_fresh = provider.choose(("ready",) * 7 + ("left",)), bool(provider.draw_int(1))
         offers[peer] = Offer(SCOPES[0], status, provider.draw_int(1), PEERS, None, is_fresh, draw(ids), draw(ids), draw(ids))
     graph = WaiverGraph(accounts, {*PEERS[:3], *draw(PEERS[3:])})
-    plan = ReleasePlanner(Terms(SCOPES[0], "task", 3, 3, 1), offers, graph, Absences(lost=set(draw(PEERS[3:])))).decide(0.0).plan
+    terms = Terms(SCOPES[0], "task", 3, 3, 1)
+    absences = Absences(lost=set(draw(PEERS[3:])))
+    check_plan(ReleasePlanner(terms, offers, graph, absences).decide(0.0).plan, graph)
+
+    for peer in PEERS:
+        total = tuple(StandingSnapshot(listed, provider.choose(ids), provider.draw_int(2), 0) for listed in draw(PEERS))
+        origins = tuple(VersionOrigins(key, tuple(provider.draw_int(2) for _ in draw(PEERS) or PEERS)) for key in draw(ids))
+        offers[peer] = replace(offers[peer], attendance=Attendance(total, draw(ids), origins))
+    carrying = replace(terms, absence=AbsenceTerms(carries_totals=True))
+    plan = plan_aggregate(carrying, {SCOPES[0]: offers}, graph, absences, 0.0).plan
+    check_plan(plan, graph)
+    if plan is not None and plan.carry is not None:
+        assert len(plan.roles.keys() - plan.carry.absent) >= 3
+        assert plan.carry.holder in graph.online
+
+
+def check_plan(plan, graph):
     if plan is None:
         return
     protected = {peer for peer, role in plan.roles.items() if role != "waived"}

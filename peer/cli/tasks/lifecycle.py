@@ -31,7 +31,7 @@ def start(name: str, is_sure: bool) -> None:
         out.print_info("A device that joins later must wait until others have new rows, or approve exposing its own statistics.")
         require_consent(out, is_sure, "Start now?")
     answer = control.post(f"/tasks/{card['id']}/start")
-    out.print_result(answer, f"{card['name']} now starts as soon as {card['thresholds']['min_peers']} devices take part.")
+    out.print_result(answer, f"{card['name']} no longer waits for absent devices. It needs {card['thresholds']['min_peers']} to take part.")
     out.next("chinwag status")
 
 

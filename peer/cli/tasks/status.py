@@ -17,6 +17,8 @@ def build_task_block(out: CommandOutput, task: Mapping[str, Any]) -> StatusBlock
     if "cluster" in task:
         qualifier += f", cluster {task['cluster']}"
     details = [task.get("why"), *format_assessment(task), *_list_notices(out, task), _describe_rows(task)]
+    if task.get("coverage"):
+        details.append(task["coverage"]["summary"])
     if task.get("evaluation"):
         details.append(f"all devices together: {format_evaluation(task, task['evaluation'])}")
     details.append(_describe_traffic(task))

@@ -12,7 +12,8 @@ from collections.abc import Collection, Iterable
 from typing import Any, Final
 
 from protocol.identity import PeerId
-from protocol.secagg.differencing_protection import ACTIVE, UNPLANNED, Absences, Decision, ReleasePlanner, Terms, find_latest
+from protocol.secagg.absence_planning import plan_aggregate
+from protocol.secagg.differencing_protection import ACTIVE, UNPLANNED, Absences, Decision, Terms, find_latest
 from protocol.secagg.groups import are_in_group
 from protocol.secagg.participation_records import Account, Offer, Version, get_owner
 
@@ -21,6 +22,7 @@ from ..egress import Consent
 from ..events import Action, Notify, Persist, Seconds, TaskId, Train, Trained
 from ..persisted_records import Saved
 from ..protocol_extension import NodeContext
+from ..secagg.carried_versions import list_carried, record_carried_versions
 from . import owner_approvals
 from .blocking_reasons import LedgerReporter
 from .dataset_history import NAMESPACE, Dataset, DatasetTable
@@ -109,7 +111,7 @@ class LedgerCoordinator(StatementGossip):
         """Record that a task's or study's running aggregation, with session number `number`, has succeeded."""
         state = self.scopes[scope]
         if (permit := state.running) is not None:
-            state.record.number, state.record.members, state.record.view = number, permit.members, permit.view
+            state.record.number, state.record.members, state.record.view = number, permit.contributors, permit.view
         self.abort(scope)
 
     def abort(self, scope: bytes, reason: str | None = None) -> None:
@@ -289,13 +291,17 @@ class LedgerCoordinator(StatementGossip):
         A cancellation takes effect once enough members have promised never to send their missing inputs.
         """
         graph, record = self.graph, dataset.record
+        dataset.carried = record_carried_versions(self, dataset)
         for version in graph.get_versions(self.context.me + dataset.id):
+            if version.id in dataset.carried:
+                continue
             if version.id in dataset.versions or version.id in record.renounced or version.cohort is not None:
                 continue
             if now < (due := self._first_seen.setdefault(version.id, now) + RENOUNCE_AFTER_S):
                 self._due = min(self._due, due)
                 continue
-            accounts = [graph.accounts[member] for member in graph.get_members(version) if member in graph.accounts]
+            carried = list_carried(self, version)
+            accounts = [graph.accounts[m] for m in graph.get_members(version) if m in graph.accounts and get_owner(m) not in carried]
             if sum(version not in account.versions for account in accounts) >= version.quorum - 1:
                 record.renounced.append(version.id)
                 record.highest, dataset.generation = max(record.highest, version.number), dataset.generation + 1
@@ -315,7 +321,7 @@ class LedgerCoordinator(StatementGossip):
         if state.basis != (basis := (self.graph, terms, self.absences, now < terms.start_by, *offers.values())):
             state.basis, state.latest = basis, self.get_latest(terms.scope)[0]
             is_planned = state.status != "frozen"
-            state.set_decision(ReleasePlanner(terms, offers, self.graph, self.absences).decide(now) if is_planned else Decision(), now)
+            state.set_decision(plan_aggregate(terms, self.offers, self.graph, self.absences, now) if is_planned else Decision(), now)
         if state.status in ACTIVE:
             self._due = min(self._due, state.update_request(now), terms.start_by if now < terms.start_by else math.inf)
         else:
@@ -332,7 +338,7 @@ class LedgerCoordinator(StatementGossip):
             if self.context.gate.release_ledger_offer(state.consent, offer.encode(), now):
                 state.disclosed_flags = offer.data_change_fields
             else:
-                offer = Offer(offer.scope, "paused", offer.number, offer.members)
+                offer = Offer(offer.scope, "paused", offer.number, offer.members, attendance=offer.attendance)
                 self._due = min(self._due, now + GATE_RETRY_S)
         return self.declare(offer)
 

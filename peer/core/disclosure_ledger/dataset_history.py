@@ -92,6 +92,8 @@ class Dataset:
         """The inputs of the last account, which is rebuilt only if they change."""
         self.disclosed: frozenset[bytes] = frozenset()
         """The `Account.row_facts` that last passed the egress gate."""
+        self.carried: frozenset[bytes] = frozenset()
+        """The ids of unrecorded versions that may hold a carried snapshot of this dataset. They can be neither entered nor renounced."""
         self._published: tuple[Version, ...] = ()
         self._is_truncated = False
 

@@ -8,6 +8,7 @@ from typing import Final
 
 from protocol.identity import PeerId
 from protocol.messages import MAX_TASK_CARD_BYTES, Message
+from protocol.secagg.attendance import ABSENT_DEVICES
 from protocol.secagg.differencing_protection import LOST_AFTER_S, OFFLINE_GRACE_S, Absences
 from protocol.secagg.participation_records import MAX_BATCH, STATEMENT, Account, Offer, Statement, Statements, get_subject, open_statement
 from protocol.secagg.privacy_waivers import WaiverGraph
@@ -189,7 +190,21 @@ class StatementGossip(Extension):
 
     def _send_cards(self, links: Iterable[Link], cards: list[bytes]) -> list[Action]:
         messages = list(_batch(cards))
-        return [self.send(link, message) for link in links if link.id in self.context.links for message in messages]
+        actions = []
+        for link in links:
+            if link.id not in self.context.links or link.hello is None:
+                continue
+            if ABSENT_DEVICES in link.hello.capabilities:
+                actions += [self.send(link, message) for message in messages]
+            else:
+                actions += [self.send(link, message) for message in _batch(filter(_predates_attendance, cards))]
+        return actions
+
+
+def _predates_attendance(card: bytes) -> bool:
+    """Return True if release 0.3.0 can decode a statement. It closes the connection on a field that it does not know."""
+    offer = open_statement(card)[1].offer
+    return offer is None or offer.attendance is None
 
 
 def _batch(cards: Iterable[bytes]) -> Iterator[Statements]:

@@ -10,6 +10,7 @@ from typing import Any, Final
 from msgspec.structs import astuple
 
 from protocol.identity import PeerId
+from protocol.secagg.attendance import Carry
 from protocol.secagg.differencing_protection import Decision, Plan, Terms
 from protocol.secagg.participation_records import MAX_LISTED, Offer, Request, Version, get_owner
 from protocol.secagg.privacy_waivers import WaiverGraph
@@ -40,6 +41,14 @@ class Permit:
     generation: int
     revision: int | None
     """The dataset's revision if the permit puts a new snapshot into a version, and otherwise None."""
+    carry: Carry | None = None
+
+    @property
+    def contributors(self) -> tuple[PeerId, ...]:
+        """The devices whose rows the aggregate holds: the members of the session, and the absent devices that it carries."""
+        if self.carry is None:
+            return self.members
+        return tuple(sorted(self.carry.absent.union(self.members)))
 
 
 class ScopeState:
@@ -104,9 +113,12 @@ class ScopeState:
             self.running,
             self.request,
             astuple(self.record),
+            self.terms.absence,
+            self.dataset.carried,
         )
         if self._offer is None or self._offer[0] != basis:
-            self._offer = basis, self._make_offer(graph)
+            attendance = self.terms.absence.attendance if self.terms.absence is not None else None
+            self._offer = basis, replace(self._make_offer(graph), attendance=attendance)
         return self._offer[1]
 
     def _make_offer(self, graph: WaiverGraph) -> Offer:
@@ -138,6 +150,8 @@ class ScopeState:
 
     def _may_adopt(self, version: Version) -> bool:
         """Return True if this device can still add its rows to a secure aggregation that was interrupted before it contributed."""
+        if version.id in self.dataset.carried:
+            return False
         record = self.dataset.record
         can_be_fresh = self.report["is_fresh"] and record.stage == "protected"
         return version.cohort is None and version.number > record.highest and (can_be_fresh or self._me not in version.fresh_members)
@@ -165,7 +179,8 @@ class ScopeState:
         `previous` is the sequence number of the latest completed aggregate.
         """
         role, version, dataset = plan.roles.get(self._me), plan.version, self.dataset
-        if role is None or any(get_owner(input_) in plan.roles for input_ in dataset.record.abandoned):
+        absent = plan.carry.absent if plan.carry is not None else frozenset()
+        if role is None or self._me in absent or any(get_owner(input_) in plan.roles for input_ in dataset.record.abandoned):
             return None
         view, is_binding = self.view, False
         if version is not None and role != "waived":
@@ -174,7 +189,8 @@ class ScopeState:
         protected = tuple(peer for peer, other in plan.roles.items() if other != "waived")
         anchors = tuple(sorted(set(map(get_owner, graph.get_anchors(version))) & set(protected))) if version is not None else ()
         digest, revision = plan.digest(self.terms.scope, previous), dataset.revision if is_binding else None
-        return Permit(digest, tuple(plan.roles), view, version, protected, anchors, role, dataset.generation, revision)
+        members = tuple(peer for peer in plan.roles if peer not in absent)
+        return Permit(digest, members, view, version, protected, anchors, role, dataset.generation, revision, plan.carry)
 
     def issue(self, permit: Permit | None) -> None:
         self.permit = permit

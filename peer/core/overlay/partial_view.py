@@ -1,8 +1,8 @@
 """Partial view of the network: known neighbours, their reachability and dial scheduling.
 
 Gossip needs a live neighbour rather than an exact member list, so there is no separate failure detector. A neighbour is alive if it was
-heard from recently, and after a failed dial another is tried. Per-neighbour backoff doubles from one second to one minute, with jitter,
-to avoid a reconnection storm. Candidate addresses (mDNS or static) become neighbours only after authentication.
+heard from recently, and after a failed dial another is tried.
+Candidate addresses (mDNS or static) become neighbours only after authentication.
 """
 
 from __future__ import annotations
@@ -10,16 +10,21 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
 
 from protocol.identity import PeerId, format_short_id
 from protocol.messages import MAX_CARDS
-from protocol.peer_records import PeerRecord, format_address, is_newer, open_record, parse_address
+from protocol.peer_records import is_newer, open_record, parse_address
 from protocol.wire import WireError
 
 from ..events import Address, TaskId, is_relayed
+from .neighbour import LOST_AFTER_DIALS as LOST_AFTER_DIALS
+from .neighbour import MAX_BACKOFF_S as MAX_BACKOFF_S
+from .neighbour import MIN_BACKOFF_S as MIN_BACKOFF_S
+from .neighbour import DialBackoff as DialBackoff
+from .neighbour import Neighbour as Neighbour
+from .neighbour import is_unresponsive as is_unresponsive
 
 MAX_NEIGHBOURS: Final = 512
 """Maximum number of peer records (about 0.5 MiB). This covers a whole LAN; in larger networks a random subset suffices."""
@@ -36,10 +41,6 @@ MAX_CANDIDATES: Final = 256
 SAMPLE: Final = MAX_CARDS - 1
 """Number of other records sent with this peer's own, so that discovery extends beyond multicast range."""
 
-MIN_BACKOFF_S: Final = 1.0
-MAX_BACKOFF_S: Final = 60.0
-"""Bounds on dial backoff in seconds. The maximum also limits the backoff after stalled exchanges."""
-
 STALL_BACKOFF_S: Final = 15.0
 """Initial backoff in seconds after a partner stalls an exchange. It doubles with each consecutive stall, up to MAX_BACKOFF_S.
 
@@ -48,79 +49,6 @@ By then a broken connection has been detected or a busy partner is free. A Byzan
 
 OUTAGE_S: Final = 20.0
 """Seconds of silence that imply a broken connection or a sleeping host, given that PING is sent after 15."""
-
-LOST_AFTER_DIALS: Final = 3
-"""Consecutive failed dials before a neighbour can count as lost. A single one may fail while a laptop sleeps."""
-
-
-@dataclass(slots=True)
-class DialBackoff:
-    """Exponential dial backoff for one address or neighbour."""
-
-    failures: int = 0
-    not_before: float = 0.0
-    is_under_way: bool = False
-
-    def failed(self, now: float, random: Random) -> None:
-        self.is_under_way = False
-        self.not_before = now + random.uniform(0.5, 1.0) * min(MIN_BACKOFF_S * 2.0**self.failures, MAX_BACKOFF_S)
-        self.failures = min(self.failures + 1, 16)
-
-    def succeeded(self) -> None:
-        self.failures, self.not_before = 0, 0.0
-
-    def is_ready(self, now: float) -> bool:
-        return not self.is_under_way and now >= self.not_before
-
-
-@dataclass(slots=True)
-class Neighbour:
-    """A peer known from its signed record or from a connection. `links` holds its open connections."""
-
-    peer: PeerId
-    record: PeerRecord | None = None
-    former: PeerRecord | None = None
-    """The record that `record` replaced."""
-    card: bytes | None = None
-    addresses: list[Address] = field(default_factory=list)
-    last_heard: float | None = None
-    silent_since: float | None = None
-    """Time of last contact, or the startup time for a peer last met before startup. None if the peer was never met."""
-    links: list[int] = field(default_factory=list)
-    direct_links: set[int] = field(default_factory=set)
-    """Open connections that use no relay. While there are none, the peer's direct addresses are still dialled."""
-    dialling: DialBackoff = field(default_factory=DialBackoff)
-    exchanges: int = 0
-    stalls: int = 0
-    """Number of consecutive exchanges that the peer left unfinished."""
-    backoff_until: float = 0.0
-    is_lost: bool = False
-    was_cut: bool = False
-    """True if the last connection ended without CLOSE and the peer has not reconnected."""
-    next_address: int = 0
-    last_error: str | None = None
-    """Error from the last failed dial since the peer was connected."""
-    agent: str | None = None
-    """Software name and version from the peer's last HELLO."""
-    last_name: str | None = None
-    """Name from a record that had expired at startup."""
-
-    @property
-    def name(self) -> str | None:
-        return self.record.name if self.record else self.last_name
-
-    @property
-    def dialable_addresses(self) -> list[Address]:
-        """The addresses at which to try connecting to this neighbour.
-
-        There are none if it is directly connected. If it is connected through a relay, only direct addresses are listed.
-        """
-        if self.direct_links:
-            return []
-        return [a for a in self.addresses if not is_relayed(a[0])] if self.links else self.addresses
-
-    def takes_part_in(self, task: bytes) -> bool:
-        return self.record is not None and task in self.record.tasks
 
 
 class View:
@@ -429,22 +357,8 @@ class View:
         """Describe all neighbours and revoked peers as JSON values. `tasks` maps known task ids to names."""
         others = {**self.neighbours, **dict.fromkeys(sorted(revoked))}
         known = [self.neighbours.get(peer) or Neighbour(peer) for peer in others if peer != self._me]
-        return [
-            {
-                "id": n.peer.hex(),
-                "short": format_short_id(n.peer),
-                "name": self.name(n.peer),
-                "own_name": n.name,
-                "agent": n.agent,
-                "trouble": n.last_error if not n.links else None,
-                "addresses": [format_address(a) for a in n.addresses],
-                "state": "live" if n.links else "lost" if n.is_lost else "quiet" if n.peer in self.neighbours else "revoked",
-                "last_heard": n.last_heard,
-                "exchanges": n.exchanges,
-                "tasks": [tasks[TaskId(t)] for t in (n.record.tasks if n.record else ()) if TaskId(t) in tasks],
-            }
-            for n in sorted(known, key=lambda n: (self.name(n.peer), n.peer))
-        ]
+        known.sort(key=lambda neighbour: (self.name(neighbour.peer), neighbour.peer))
+        return [n.describe(self.name(n.peer), tasks, is_revoked=n.peer not in self.neighbours) for n in known]
 
     def next_deadline(self, now: float, wanted: Iterable[PeerId] = (), *, only_wanted: bool = False) -> float | None:
         """Return the time of the next possible dial, or None. If `only_wanted` is true, consider only the `wanted` peers."""
@@ -503,8 +417,3 @@ class View:
         idle.sort(key=lambda n: (not is_unresponsive(n), n.exchanges > 0, n.last_heard or 0.0, n.peer))
         for neighbour in idle[:count]:
             self.forget(neighbour.peer)
-
-
-def is_unresponsive(neighbour: Neighbour) -> bool:
-    """Return True if the neighbour is lost or has failed several consecutive dials."""
-    return neighbour.is_lost or neighbour.dialling.failures >= LOST_AFTER_DIALS

@@ -6,11 +6,15 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
+from protocol.identity import PeerId
+from protocol.secagg.attendance import AbsenceTerms
 from protocol.secagg.cohort import ParticipantState
 from protocol.secagg.differencing_protection import ACTIVE, Terms
 
 from ..events import Action, Seconds, TaskId
 from ..tasks.participation import Participation
+from .absence_tracker import AbsenceTracker
+from .model_coverage import CoverageReporter
 from .statistics import SecureStatistics
 
 if TYPE_CHECKING:
@@ -20,7 +24,7 @@ STALE_BOUND_S: Final = 3600
 """Seconds by which an idle task's bound on cohort numbers may lag. The bound allows for a day of clock skew."""
 
 NO_LEDGER_STATUS: Final[Mapping[str, None]] = dict.fromkeys(
-    ("blocked", "approval", "contributors", "is_included", "is_current", "snapshot", "warning")
+    ("blocked", "approval", "contributors", "is_included", "is_current", "snapshot", "warning", "coverage")
 )
 """The status keys of the ledger, for a task that does not use it."""
 
@@ -33,8 +37,23 @@ class LedgerTasks:
         self._states: dict[TaskId, ParticipantState] = {}
         self._accepted: set[TaskId] = set()
         self._announced: dict[TaskId, int] = {}
+        self._trackers: dict[TaskId, AbsenceTracker] = {}
 
-    def report(self, participation: Participation, part: SecureStatistics, floor: int, max_members: int, status: str) -> None:
+    def get_tracker(self, participation: Participation) -> AbsenceTracker:
+        """Return the object that tracks a task's absent devices."""
+        if participation.task_id not in self._trackers:
+            assert isinstance(participation.statistics, SecureStatistics)
+            self._trackers[participation.task_id] = AbsenceTracker(self._ledger, participation, participation.statistics)
+        return self._trackers[participation.task_id]
+
+    @property
+    def partners(self) -> set[PeerId]:
+        """The devices with which this one will form the next cohort of any large task."""
+        return {peer for tracker in self._trackers.values() for peer in tracker.partners}
+
+    def report(
+        self, participation: Participation, part: SecureStatistics, floor: int, max_members: int, status: str, absence: AbsenceTerms
+    ) -> None:
         """Pass a task's thresholds, status and consent to the differencing attack check, and schedule a download of any newer model.
 
         `floor` and `max_members` are the minimum and maximum number of devices in an aggregate.
@@ -53,6 +72,7 @@ class LedgerTasks:
             group=part.group,
             max_members=max_members,
             is_exempt=task.epsilon is not None,
+            absence=absence,
             sums_subsets=task.has_submodels,
         )
         state = self._ledger.update(terms, status, participation.facts.get("view"), self._ledger.context.gate.get_consent(participation))
@@ -112,7 +132,7 @@ class LedgerTasks:
             report["why"] = self._describe_large_task(participation, report)
         elif status["state"] == "listening" and participation.has_rows:
             report |= {"state": "running", "why": None, "next": None}  # Offline devices stay in the model.
-        return report
+        return report | CoverageReporter(self._ledger, participation, self.get_tracker(participation), now).describe({**status, **report})
 
     def _describe_large_task(self, participation: Participation, report: Mapping[str, Any]) -> str | None:
         """Return a message if local rows are missing from the model because the task has too many devices for one aggregation, or None."""

@@ -100,8 +100,12 @@ class GroupAssigner:
                 self.refresh_at = min(self.refresh_at, math.inf if is_current else cached.at + MIN_REFRESH_INTERVAL_S)
                 return cached
         before, part.group = part.group, ROOT_GROUP
-        if participation.task.may_have_groups:
+        task = participation.task
+        if task.may_have_groups:
             responsive = [n.peer for n in partners if n.links or not is_unresponsive(n)]
+            if task.wait_for_absent is not None:
+                # Sleeping devices count too. Otherwise groups would merge every night, and each merge starts their totals from zero.
+                responsive = [n.peer for n in self._view.partners(participation.task_id, with_lost=True)]
             part.group = assign_group(
                 self._me, responsive, self.max_cohort_size, min_group_size(participation.task.colluders, self.max_cohort_size)
             )

@@ -47,11 +47,13 @@ class SecureWeights(Part):
 
     @property
     def published(self) -> KeepResult | None:
-        return self.result
+        return None if self.statistics.is_unfinished else self.result
 
     def on_fetched(self, epoch: Epoch, arrays: Arrays, now: float, *, is_listening: bool) -> list[Any]:
         statistics = self.statistics.result
-        if statistics is None or statistics.epoch != epoch or (self.result is not None and self.result.epoch >= epoch):
+        if statistics is None or statistics.epoch != epoch or self.statistics.is_unfinished:
+            return []
+        if self.result is not None and self.result.epoch >= epoch and "unfinished_after" not in self.result.facts:
             return []
         self.result = KeepResult(self._task_id, self.name, epoch, dict(arrays), dict(statistics.facts))
         self.has_new_model = True

@@ -9,17 +9,16 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Sequence
 from random import Random
-from typing import TYPE_CHECKING, Any, assert_never
+from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from protocol.exchange import Epoch, Refusal, SendMessage, SendPayload, Subject
-from protocol.frames import encode_frame, message_frame
 from protocol.identity import PeerId
-from protocol.messages import CHUNK_TYPE, Collect, Message
+from protocol.messages import Message
 from protocol.model_registry import KINDS
 from protocol.secagg.cohort import Cohort, ParticipantState
 from protocol.secagg.masking import hash_arrays
 from protocol.secagg.session import SUMS, AggregateReady, CohortReady, Effect, SecureAggregation, SessionAborted
-from protocol.tensors import BadTensor, chunks
+from protocol.tensors import BadTensor
 
 from ...learning.local_statistics import StateRefused
 from ...learning.secagg.multi_step_algorithm import Step, StepFailed
@@ -34,12 +33,16 @@ from .differential_privacy import NoisyTasks
 from .group_assignment import GroupAssigner
 from .legacy_task_status import describe_legacy_task
 from .legacy_tasks import LegacyTasks
+from .session_frames import choose_link, encode_sends, has_capability
 from .statistics import SecureEvaluation, SecureStatistics
-from .trainer_jobs import Failed
+from .trainer_jobs import Failed, Finished
 from .training_run import TaskRun
 
 if TYPE_CHECKING:
     from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
+
+UNFINISHED_AFTER_S: Final = 20.0
+"""Seconds after an interruption until the model so far is served. A device that merely restarts is back by then."""
 
 
 class SecAggCoordinator:
@@ -51,6 +54,8 @@ class SecAggCoordinator:
         self._sums = SecureAggregation(me, self, lambda size: random.getrandbits(8 * size).to_bytes(size, "big"))
         self._now = Seconds(0.0)
         self._runs: dict[TaskId, TaskRun] = {}
+        self._interrupted_at: dict[TaskId, float] = {}
+        """The time at which each task's last run was aborted, until its unfinished model is requested or another run begins."""
         self.grouping = GroupAssigner(me, links, view)
         self._wanted: tuple[tuple[int, list[Cohort]], set[PeerId]] = (-1, []), set()
         """Cache of unconnected cohort members, keyed by the link change counter and the joined cohorts."""
@@ -95,7 +100,14 @@ class SecAggCoordinator:
         if self._wanted[0] != (basis := (self._links.changes, self._sums.joined_cohorts)):
             members = {member for cohort in basis[1] for member in cohort.members}
             self._wanted = basis, {member for member in members if member != self._me and self.link_to(member) is None}
-        return self._wanted[1] | self.grouping.unlinked
+        unlinked = {peer for peer in self._ledger_tasks.partners if not self._view.is_linked(peer)}
+        return self._wanted[1] | self.grouping.unlinked | unlinked
+
+    def needs_link(self, peer: PeerId) -> bool:
+        """Return True if a peer belongs to a running or future cohort of this device, so that its connection must not be evicted."""
+        if self.grouping.is_group_member(peer) or peer in self._ledger_tasks.partners:
+            return True
+        return any(peer in run.cohort.members for task in self._runs if (run := self.get_run(task)) is not None)
 
     def advance(self, participation: Participation, now: Seconds) -> list[Action]:
         """Report this device's state in a task to the secure aggregation protocol, and submit any input that is ready."""
@@ -127,7 +139,9 @@ class SecAggCoordinator:
     def on_step_computed(self, event: Trained, now: Seconds) -> list[Action]:
         """Submit a training step's local vector to secure aggregation, or publish the model if training has finished."""
         self._now, task = now, event.task
-        if (run := self.get_run(task)) is None or (output := run.read(event)) is None:
+        if (run := self.get_run(task)) is None:
+            return self._store_unfinished(event, now)
+        if (output := run.read(event)) is None:
             return []
         participation = self._tasks[task]
         charges: tuple[Any, ...] = ()
@@ -141,15 +155,37 @@ class SecAggCoordinator:
         assert isinstance(part, SecureStatistics)
         history_records = (*charges, *(part.contributions.mark_aggregated() if run.has_total else ()))
         if isinstance(output, Step):
+            history_records += tuple(run.retain(output, self.ledger.offers.get(task, {})))
             effects = self._sums.contribute(task, output.part, run.assign_number(output), output.point, output.values, now)
             return [*([Persist(history_records)] if history_records else []), *self._apply_effects(effects, now)]
         part.is_aggregating = False
-        name, records = run.store(output)
+        name, records = run.store(output, now)
         if not participation.task.uses_ledger:
-            return self._publish(participation, run.cohort, name, [*history_records, *records], now)
+            return self._publish(participation, run, name, [*history_records, *records], now)
         self.ledger.complete(task, run.cohort.number)
         self._gate.budgets.release(task)
-        return merge_persists([*self.ledger.advance(now), *self._publish(participation, run.cohort, name, records, now)])
+        # The offer that announces the new aggregate must describe the new total, which is stored in the same transaction.
+        self._report(participation, part, now)
+        return merge_persists([Persist(tuple(records)), *self.ledger.advance(now), *self._publish(participation, run, name, [], now)])
+
+    def _store_unfinished(self, event: Trained, now: Seconds) -> list[Action]:
+        """Adopt the model that the trainer has built from an interrupted run, unless a finished one has arrived meanwhile."""
+        run = self._runs.get(event.task)
+        if run is None or not run.is_finishing_early or not isinstance(output := run.read(event), Finished):
+            return []
+        participation = self._tasks[event.task]
+        if participation.decision != "accepted" or not _lacks_finished_model(participation):
+            return []
+        _, records = run.store(output, now, is_unfinished=True)
+        return [Persist(tuple(records)), Notify("task.changed", {"id": event.task.hex()})]
+
+    def end_wait(self, task: TaskId) -> list[Action]:
+        """Let a task's pending update go on without absent devices. Return [] if no update is waiting for any."""
+        participation = self._tasks.get(task)
+        if participation is None or not participation.task.uses_ledger:
+            return []
+        records = self._ledger_tasks.get_tracker(participation).end_wait()
+        return [Persist(tuple(records))] if records else []
 
     def leave(self, task: TaskId, now: Seconds) -> list[Action]:
         """Allow the other devices to recompute a task's aggregate without this device, although the difference may reveal its data."""
@@ -180,10 +216,7 @@ class SecAggCoordinator:
     # Callbacks for protocol.secagg.session.AggregationContext
 
     def link_to(self, peer: PeerId) -> int | None:
-        links = [link for link in self._links.get_established(peer) if supports_secagg(link)]
-        if len(links) < 2:
-            return links[0].id if links else None
-        return min(links, key=lambda k: (k.is_relayed, -k.id)).id
+        return choose_link(self._links, peer, SUMS)
 
     def support_partial_sums(self, peers: Collection[PeerId]) -> bool:
         return all(self.grouping.supports_groups(peer) for peer in peers)
@@ -199,17 +232,39 @@ class SecAggCoordinator:
         if participation.decision == "offered" and participation.task_id not in self.ledger.scopes:
             return []
         task = participation.task_id
-        status = "left" if self._ledger_tasks.has_changed_cluster(participation) else get_scope_status(participation, now)
-        if status == "ready" and self._noisy_tasks.find_block(participation) is not None:
-            status = "paused"
-        if status == "ready" and participation.task.may_have_groups:
-            self.grouping.members(participation, part, now)  # This assigns the group.
-        self._ledger_tasks.report(participation, part, self._get_floor(participation, part), self.grouping.max_cohort_size, status)
+        status = self._report(participation, part, now)
         actions = [] if status == "ready" else self._apply_effects(self._sums.abort(task, "this device withdrew", now), now)
         actions += self.ledger.advance(now)
+        if records := self._ledger_tasks.get_tracker(participation).update_wait(now):
+            actions.append(Persist(tuple(records)))
+        if status == "ready":
+            actions += self._request_unfinished(participation, part, now)
         state = self._ledger_tasks.build_state(participation, part, _get_highest_number(participation, now))
         actions += self._apply_effects(self._sums.update_participant(task, state, now), now)
         return actions + self._submit_scores(participation, part, now)
+
+    def _report(self, participation: Participation, part: SecureStatistics, now: Seconds) -> str:
+        """Pass a task's current state to the ledger, and return this device's readiness, such as "ready"."""
+        task = participation.task
+        status = "left" if self._ledger_tasks.has_changed_cluster(participation) else get_scope_status(participation, now)
+        if status == "ready" and self._noisy_tasks.find_block(participation) is not None:
+            status = "paused"
+        if status == "ready" and task.may_have_groups:
+            self.grouping.members(participation, part, now)  # This assigns the group.
+        max_members = self.grouping.max_cohort_size
+        absence = self._ledger_tasks.get_tracker(participation).build_terms(max_members, now, is_ready=status == "ready")
+        self._ledger_tasks.report(participation, part, self._get_floor(participation, part), max_members, status, absence)
+        return status
+
+    def _request_unfinished(self, participation: Participation, part: SecureStatistics, now: Seconds) -> list[Action]:
+        """Return the job that builds a model from an interrupted run, if the run cannot resume and there is no finished model."""
+        task = participation.task_id
+        if now < self._interrupted_at.get(task, math.inf) + UNFINISHED_AFTER_S or self.ledger.get_permit(task) is not None:
+            return []
+        del self._interrupted_at[task]
+        if not len(part.transcript) or not _lacks_finished_model(participation):
+            return []
+        return [self._runs[task].finish_early()]
 
     def _build_legacy_state(self, participation: Participation, part: SecureStatistics, now: Seconds) -> ParticipantState | None:
         """Return the participants and contribution history that secure aggregation needs for a task in the format of Chinwag 0.2.0.
@@ -237,17 +292,14 @@ class SecAggCoordinator:
         actions: list[Action] = []
         for effect in effects:
             match effect:
-                case SendMessage(link, message, subject):
-                    if isinstance(message, Collect) and (to := self._links.get(LinkId(link))) is not None:
-                        to.credit_bytes += self._sums.get_input_size(subject.task)
-                    actions += self._send(link, [message_frame(message)], subject)
-                case SendPayload(link, xid, payload, subject):
-                    actions += self._send(link, [encode_frame(CHUNK_TYPE, c) for c in chunks(xid, payload)], subject)
+                case SendMessage() | SendPayload():
+                    actions += self._send(effect)
                 case CohortReady():
                     actions += self._contribute(effect, now)
                 case AggregateReady():
                     actions += self._on_aggregate(effect, now)
                 case SessionAborted(task, cohort, reason):
+                    self._interrupted_at[TaskId(task)] = now
                     self._gate.budgets.release(task)
                     if task in self.ledger.scopes:
                         self.ledger.abort(task, reason)
@@ -258,12 +310,12 @@ class SecAggCoordinator:
                     assert_never(effect)
         return actions
 
-    def _send(self, link: int, frames: list[bytes], subject: Subject) -> list[Action]:
-        if LinkId(link) not in self._links:
-            return []
-        if participation := self._tasks.get(TaskId(subject.task)):
-            participation.bytes_sent += sum(map(len, frames))
-        return [Send(LinkId(link), data) for data in frames]
+    def _send(self, effect: SendMessage | SendPayload) -> list[Send]:
+        sends = encode_sends(self._links, effect, self._sums.get_input_size)
+        participation = self._tasks.get(TaskId(effect.subject.task))
+        if participation is not None:
+            participation.bytes_sent += sum(len(send.data) for send in sends)
+        return sends
 
     def _contribute(self, agreed: CohortReady, now: Seconds) -> list[Action]:
         """Start training once the members of a secure aggregation are agreed, after recording the contribution on disk."""
@@ -279,10 +331,14 @@ class SecAggCoordinator:
             return self._apply_effects(self._sums.abort(agreed.task, "its rows changed", now), now)
         is_new = agreed.is_new if permit is None else permit.role == "new"
         facts = {"task": participation.task.name, "number": cohort.number, "devices": len(cohort.members), "is_new": is_new}
-        actions = merge_persists([*actions, Persist(part.begin_contribution(cohort, agreed.basis)), Notify("sum.entered", facts)])
         run = self._runs[participation.task_id] = TaskRun(
             self._me, participation, cohort, permit, self._gate.budgets.get_spent(agreed.task)
         )
+        self._interrupted_at.pop(participation.task_id, None)
+        contribution = Persist(part.begin_contribution(cohort, agreed.basis))
+        actions = merge_persists([*actions, contribution, Persist(tuple(run.enter(self.ledger.offers))), Notify("sum.entered", facts)])
+        if not run.can_carry():
+            return [*actions, *self._apply_effects(self._sums.abort(agreed.task, "its copy of the total is missing", now), now)]
         return [*actions, run.start(part.contributions.own)]
 
     def _on_aggregate(self, added: AggregateReady, now: Seconds) -> list[Action]:
@@ -295,15 +351,15 @@ class SecAggCoordinator:
             records = scores.store_aggregate(added.roster, scores.decode_scores(added.roster, added.total))
         except StateRefused as error:
             return self._apply_effects(self._sums.abort(added.task, str(error), now), now)
-        return self._publish(participation, added.roster, scores.name, records, now)
+        return self._publish(participation, self._runs[participation.task_id], scores.name, records, now)
 
-    def _publish(self, participation: Participation, cohort: Cohort, part: str, records: list[Any], now: Seconds) -> list[Action]:
+    def _publish(self, participation: Participation, run: TaskRun, part: str, records: list[Any], now: Seconds) -> list[Action]:
         """Persist a securely aggregated result and notify the user.
 
         The aggregation session ends unless model evaluation is still to come.
         """
         participation.schedule_catch_up(CATCH_UP_FETCHES)
-        facts = {"task": participation.task.name, "part": part, "number": cohort.number, "devices": len(cohort.members)}
+        facts = {"task": participation.task.name, "part": part, "number": run.cohort.number, "devices": len(run.list_contributors())}
         actions: list[Action] = [Persist(tuple(records)), Notify("sum.added", facts)]
         if part != "evaluation" and "evaluation" in participation.parts:
             return actions
@@ -328,6 +384,11 @@ def _get_highest_number(participation: Participation, now: Seconds) -> int:
     return int(max(now - participation.task.created, 0) + EPOCH_SLACK_S)
 
 
+def _lacks_finished_model(participation: Participation) -> bool:
+    part = participation.statistics
+    return isinstance(part, SecureStatistics) and (part.is_unfinished or not part.is_shared)
+
+
 def supports_secagg(link: Link) -> bool:
     """Return True if the remote peer advertises support for secure aggregation."""
-    return link.hello is not None and SUMS in link.hello.capabilities
+    return has_capability(link, SUMS)

@@ -7,6 +7,7 @@ them.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from random import Random
 from typing import Any, Final
 
@@ -28,8 +29,10 @@ from ..model_state.base import Snapshot, TaskContext
 from ..model_state.evaluation import EvaluationPart
 from ..model_state.statistics import StatisticsPart
 from ..persisted_records import HoldState, KeepResult
+from .attendance_record import AttendanceRecord
 from .contribution_history import CONTRIBUTION_PART, ContributionHistory
 from .group_totals import GroupTotals
+from .run_transcript import RunTranscript
 
 WAIVER_PART: Final = "let in"
 """Storage name of the owner's waiver of differencing protection."""
@@ -68,6 +71,8 @@ class SecureStatistics(StatisticsPart):
         """Group aggregates that form the result, or will once the other groups' arrive."""
         self.news: list[str] = []
         """Groups with new aggregates to announce to neighbours."""
+        self.attendance = AttendanceRecord(context.task_id, context.states)
+        self.transcript = RunTranscript(context.task_id, context.states)
 
     @property
     def wants_exchange(self) -> bool:
@@ -106,23 +111,34 @@ class SecureStatistics(StatisticsPart):
     @property
     def is_counted(self) -> bool:
         """True if the model in use includes this device's current rows."""
-        return self.is_shared and any(self.group_totals.epochs[group] == self.contributions.epoch for group in self.group_totals.in_use)
+        return (
+            self.is_shared
+            and not self.is_unfinished
+            and any(self.group_totals.epochs[group] == self.contributions.epoch for group in self.group_totals.in_use)
+        )
 
     @property
     def is_aggregated(self) -> bool:
         """True if this device's current data is in a completed secure aggregate, even if the model does not use that aggregate yet."""
         return self.is_shared and self.contributions.epoch is not None and self.contributions.epoch in self.group_totals.epochs.values()
 
-    def store_aggregate(self, cohort: Cohort, mean: Arrays) -> list[Any]:
-        """Store a cohort's aggregate, given as a per-peer mean, and return the records to persist."""
+    @property
+    def is_unfinished(self) -> bool:
+        """True if the model in use comes from an interrupted run. It is never served, because other members may hold a later one."""
+        return self.result is not None and "unfinished_after" in self.result.facts
+
+    def store_aggregate(self, cohort: Cohort, mean: Arrays, facts: Mapping[str, Any]) -> list[Any]:
+        """Store a cohort's aggregate, given as a per-peer mean, and return the records to persist. `facts` lists its contributors."""
         epoch = Epoch(cohort.number, cohort.starter)
         if self.has_groups:
             return self.store_group_total(cohort.group, epoch, mean)
         self.group_totals.put(ROOT_GROUP, epoch, mean)
-        return [self._publish_aggregate(epoch, mean, len(cohort.members))]
+        return [self._publish_aggregate(epoch, mean, len(facts["contributors"]), facts)]
 
     def on_fetched(self, epoch: Epoch, arrays: Arrays, now: float, *, is_listening: bool) -> list[Any]:
         known = self.group_totals.epochs
+        if self.is_unfinished and self.result is not None and self.result.epoch == epoch:
+            self._shared = None  # The others completed the run after all.
         if ROOT_GROUP not in known and any(other >= epoch for other in known.values()):
             return []
         records = super().on_fetched(epoch, arrays, now, is_listening=is_listening)
@@ -133,6 +149,8 @@ class SecureStatistics(StatisticsPart):
     @property
     def published(self) -> KeepResult | None:
         """The securely aggregated statistics that neighbours may download, or None unless a single cohort produced them."""
+        if self.is_unfinished:
+            return None
         return super().published if ROOT_GROUP in self.group_totals.in_use else None
 
     @property
@@ -158,10 +176,10 @@ class SecureStatistics(StatisticsPart):
         )
         return [record, *history_records, used]
 
-    def _publish_aggregate(self, epoch: Epoch, mean: Arrays, peers: int) -> KeepResult:
+    def _publish_aggregate(self, epoch: Epoch, mean: Arrays, peers: int, details: Mapping[str, Any] | None = None) -> KeepResult:
         """Adopt the securely aggregated `mean` over `peers` devices as the model's statistics, and return the record to persist."""
         groups = {} if self.group_totals.in_use == [ROOT_GROUP] else {"groups": len(self.group_totals.in_use)}
-        facts = {"is_settled": True, "exchanges": 1, "peers": float(peers), **groups}
+        facts = {"is_settled": True, "exchanges": 1, "peers": float(peers), **groups, **(details or {})}
         result = KeepResult(self._task_id, self.name, epoch, mean, facts)
         self._use(result)
         return result
@@ -169,6 +187,8 @@ class SecureStatistics(StatisticsPart):
     def erase(self) -> None:
         super().erase()
         self.group_totals.clear()
+        self.attendance = AttendanceRecord(self._task_id, {})
+        self.transcript = RunTranscript(self._task_id, {})
 
     def publish(self, *, is_alone: bool) -> KeepResult | None:
         """Build the model from local statistics if this device has no peers and no federated result. Return the new result, or None."""

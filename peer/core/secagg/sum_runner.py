@@ -7,17 +7,16 @@ from random import Random
 from typing import Protocol, assert_never
 
 from protocol.exchange import Refusal, SendMessage, SendPayload
-from protocol.frames import encode_frame, message_frame
 from protocol.identity import PeerId
-from protocol.messages import CHUNK_TYPE, Collect, Message
+from protocol.messages import Message
 from protocol.secagg.fixed_cohort_sessions import STEPS, Effect, KeysAgreed, SecureSums, SumsAborted, TotalReady
 from protocol.secagg.input_collection import ROUND_TIMEOUT_S
 from protocol.secagg.masking import NO_POINT, FixedPointVector, PairwiseKeys
-from protocol.tensors import chunks
 
-from ..events import Action, LinkId, Seconds, Send
+from ..events import Action, LinkId, Seconds
 from ..overlay.connection_table import Link, Links
 from ..overlay.reputation import Reputation
+from .session_frames import choose_link, encode_sends, has_capability
 
 
 class SumClient(Protocol):
@@ -89,7 +88,7 @@ class SumRunner:
 
     def on_hello(self, link: Link, now: Seconds) -> list[Action]:
         assert link.peer is not None
-        return self._apply_effects(self._sums.peer_connected(link.id, link.peer), now) if _supports_steps(link) else []
+        return self._apply_effects(self._sums.peer_connected(link.id, link.peer), now) if has_capability(link, STEPS) else []
 
     def link_lost(self, link: LinkId, now: Seconds) -> list[Action]:
         return self._apply_effects(self._sums.link_lost(link, now), now)
@@ -115,8 +114,7 @@ class SumRunner:
     # Callbacks for protocol.secagg.fixed_cohort_sessions.SumContext
 
     def link_to(self, peer: PeerId) -> int | None:
-        links = [link for link in self._links.get_established(peer) if _supports_steps(link)]
-        return min(links, key=lambda link: (link.is_relayed, -link.id)).id if links else None
+        return choose_link(self._links, peer, STEPS)
 
     def check_egress(self, session: bytes, peer: PeerId, masked_input: bytes, now: float) -> Refusal | None:
         return self._clients[session].check_egress(peer, masked_input, Seconds(now))
@@ -125,13 +123,8 @@ class SumRunner:
         actions: list[Action] = []
         for effect in effects:
             match effect:
-                case SendMessage(link, message, subject):
-                    if (to := self._links.get(LinkId(link))) is not None:
-                        to.credit_bytes += self._sums.get_input_size(subject.task) if isinstance(message, Collect) else 0
-                        actions.append(Send(to.id, message_frame(message)))
-                case SendPayload(link, xid, payload, _):
-                    if LinkId(link) in self._links:
-                        actions += [Send(LinkId(link), encode_frame(CHUNK_TYPE, chunk)) for chunk in chunks(xid, payload)]
+                case SendMessage() | SendPayload():
+                    actions += encode_sends(self._links, effect, self._sums.get_input_size)
                 case KeysAgreed(session):
                     actions += self._clients[session].on_ready(now)
                 case TotalReady(session, total, others):
@@ -143,7 +136,3 @@ class SumRunner:
                 case _:
                     assert_never(effect)
         return actions
-
-
-def _supports_steps(link: Link) -> bool:
-    return link.hello is not None and STEPS in link.hello.capabilities

@@ -38,7 +38,7 @@ class StepJobs:
         self.completed = 0
         """Number of totals passed to the algorithm so far."""
 
-    def start(self, arrays: Arrays | None = None) -> Train:
+    def start(self, arrays: Mapping[str, Any] | None = None) -> Train:
         """Return the worker job that starts a multi-step algorithm and computes this device's input to its first secure sum."""
         return self._make_job(arrays or {})
 
@@ -59,7 +59,9 @@ class StepJobs:
             return Failed(event.facts["failure"])
         if "result" in event.facts:
             return Finished(event.arrays, event.facts["result"])
-        return Step(np.asarray(event.arrays["values"], dtype=np.int64), **event.facts["step"])
+        arrays = {name: np.asarray(array, dtype=np.int64) for name, array in event.arrays.items()}
+        values = arrays.pop("values")
+        return Step(values, keep=arrays, **event.facts["step"])
 
     def _make_job(self, arrays: Mapping[str, Any]) -> Train:
         return Train(self._owner, self._job, arrays, {**self._settings, "session": self._session, "step": self.completed})

@@ -3,15 +3,25 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+import numpy as np
+
+from protocol.exchange import Epoch
 from protocol.identity import PeerId
+from protocol.secagg.absence_planning import find_origins
+from protocol.secagg.attendance import StandingSnapshot, VersionOrigins
 from protocol.secagg.cohort import Cohort
 from protocol.secagg.masking import FixedPointVector
+from protocol.secagg.participation_records import Offer
 from protocol.tensors import Arrays
 
+from ...learning.secagg.carried_statistics import SNAPSHOT, TOTAL
 from ...learning.secagg.multi_step_algorithm import Step
+from ...learning.secagg.resumption import TOTALS
 from ..events import Train, Trained
+from ..persisted_records import HoldState
 from ..tasks.participation import Participation
 from .model_weights import SecureWeights
 from .statistics import SecureEvaluation, SecureStatistics
@@ -23,37 +33,143 @@ if TYPE_CHECKING:
 AGGREGATE_JOB: Final = "aggregate"
 
 SecurePart = SecureStatistics | SecureWeights | SecureEvaluation
+OffersByScope = Mapping[bytes, Mapping[PeerId, Offer]]
 
 
 class TaskRun:
     """One training run under secure aggregation. It passes each sum to the worker process and persists only the final model."""
 
     def __init__(self, me: PeerId, participation: Participation, cohort: Cohort, permit: Permit | None, spent: float) -> None:
-        self._participation, self.cohort = participation, cohort
-        view, is_protected = (permit.view, bool(permit.protected)) if permit is not None else (None, True)
-        index = cohort.members.index(me)
-        settings = {"size": len(cohort.members), "index": index, "view": view, "spent": spent, "is_protected": is_protected}
-        self._jobs = StepJobs(participation.task_id, AGGREGATE_JOB, cohort.digest(participation.task_id), settings)
+        assert isinstance(participation.statistics, SecureStatistics)
+        self._me = me
+        self._participation = participation
+        self._part = participation.statistics
+        self._permit = permit
+        self._spent = spent
+        self._session = cohort.digest(participation.task_id)
+        self._jobs = StepJobs(participation.task_id, AGGREGATE_JOB, self._session)
         self._steps: Counter[str] = Counter()
+        self._origins: dict[PeerId, int] = {}
+        self._is_replayable = False
+        """True if the total of the current step belongs in the transcript."""
+        self.cohort = cohort
+        self.epoch = Epoch(cohort.number, cohort.starter)
+        self.is_finishing_early = False
         self.is_computing = True
         """True while the trainer works on the next step or on the result."""
         self.progress: dict[str, Any] = {"sums": 0}
         """The number of completed sums, and whatever else the algorithm reports."""
 
-    def start(self, own: Arrays) -> Train:
-        """Return the worker job that starts training under secure aggregation. `own` holds the local statistics."""
-        tensors = () if self._participation.task.uses_ledger else self._participation.statistics.manifest.tensors
-        return self._jobs.start({spec.name: own[spec.name] for spec in tensors})
+    @property
+    def is_carried(self) -> bool:
+        """True if the run produces a carried total."""
+        return self._participation.task.carries_totals
 
-    def resume(self, total: FixedPointVector) -> Train:
-        """Return the worker job that continues training from the latest secure sum."""
-        self.is_computing = True
-        return self._jobs.resume(total)
+    @property
+    def is_resumable(self) -> bool:
+        """True if a later session can replay the run's totals. A private run cannot, as its interrupted step would cost budget twice."""
+        task = self._participation.task
+        return task.wait_for_absent is not None and task.epsilon is None and not self.is_carried
 
     @property
     def has_total(self) -> bool:
         """True once this training run has completed its first secure aggregation step."""
         return self._jobs.completed > 0
+
+    # Start
+
+    def enter(self, offers: OffersByScope) -> list[HoldState]:
+        """Return the records about absent devices that must be durable before the first masked input leaves."""
+        if self._permit is None or self._participation.task.wait_for_absent is None:
+            return []
+        records = self._part.attendance.mark_started(self._determine_origins(self._permit, offers))
+        if self.is_resumable:
+            records += self._part.transcript.enter(self.cohort, self._permit.view)
+        return records
+
+    def _determine_origins(self, permit: Permit, offers: OffersByScope) -> VersionOrigins | None:
+        """Determine the origin of each protected snapshot. Return the origins if this task must publish them."""
+        version = permit.version
+        if version is None or not self._participation.task.carries_totals:
+            return None
+        origins = dict.fromkeys(version.members, version.number)
+        if permit.carry is not None:
+            origins |= {s.peer: s.origin for s in permit.carry.total if s.peer in permit.carry.absent and s.peer in origins}
+        is_new = permit.role == "new"
+        published = None if is_new else find_origins(version, offers)
+        self._origins = published or origins
+        if version.scope != self._participation.task_id or (published is None and not is_new):
+            return None
+        return VersionOrigins(version.id, tuple(self._origins.values()))
+
+    def start(self, own: Arrays) -> Train:
+        """Return the worker job that starts training under secure aggregation. `own` holds the local statistics."""
+        settings = self._get_settings()
+        arrays: Mapping[str, Any] = {}
+        if self.is_carried:
+            carry = self._permit.carry if self._permit is not None else None
+            settings["carry"] = {"devices": len(self.list_contributors()), "is_from_zero": carry is None}
+            arrays = self._get_carried_arrays()
+        elif self.is_resumable:
+            settings["resume"] = self._part.transcript.get_settings()
+            arrays = self._part.transcript.get_arrays()
+        elif not self._participation.task.uses_ledger:
+            arrays = {spec.name: own[spec.name] for spec in self._part.manifest.tensors}
+        self._jobs = StepJobs(self._participation.task_id, AGGREGATE_JOB, self._session, settings)
+        return self._jobs.start(arrays)
+
+    def finish_early(self) -> Train:
+        """Return the worker job that builds an unfinished model from the totals of this run, which was interrupted."""
+        self.is_finishing_early = True
+        settings = self._get_settings() | {"is_interrupted": True}
+        self._jobs = StepJobs(self._participation.task_id, AGGREGATE_JOB, self._session + b"unfinished", settings)
+        return self._jobs.start(self._part.transcript.get_arrays())
+
+    def _get_settings(self) -> dict[str, Any]:
+        members = self.cohort.members
+        settings: dict[str, Any] = {
+            "size": len(members),
+            "index": members.index(self._me),
+            "view": None,
+            "spent": self._spent,
+            "is_protected": True,
+        }
+        if self._permit is not None:
+            settings["view"] = self._permit.view
+            settings["is_protected"] = bool(self._permit.protected)
+        return settings
+
+    def _get_carried_arrays(self) -> dict[str, Any]:
+        """Return the previous total if this device is its holder, and the snapshot that this device replaces in it."""
+        carry = self._permit.carry if self._permit is not None else None
+        if carry is None:
+            return {}
+        arrays = {}
+        if carry.holder == self._me:
+            arrays[TOTAL] = self._part.attendance.get_total()
+        for snapshot in carry.total:
+            if snapshot.peer == self._me:
+                arrays[SNAPSHOT] = self._part.attendance.get_snapshot(snapshot.session)
+        return arrays
+
+    def can_carry(self) -> bool:
+        """Return False if the permit needs a total or snapshot that this device no longer has, which would corrupt the new total."""
+        carry = self._permit.carry if self._permit is not None else None
+        if carry is None:
+            return True
+        attendance = self._part.attendance.current
+        if carry.holder == self._me and [s.session for s in attendance.total] != [s.session for s in carry.total]:
+            return False
+        return all(snapshot.session in attendance.kept for snapshot in carry.total if snapshot.peer == self._me)
+
+    # Steps
+
+    def resume(self, total: FixedPointVector) -> Train:
+        """Return the worker job that continues training from the latest secure sum."""
+        self.is_computing = True
+        if self._is_replayable:
+            self._part.transcript.append(total)
+        return self._jobs.resume(total)
 
     def read(self, event: Trained) -> Step | Finished | Failed | None:
         """Convert a worker job's output to the next input to sum, the trained model or a failure. Return None for a stale job."""
@@ -61,21 +177,58 @@ class TaskRun:
         self.is_computing &= output is None
         if isinstance(output, Step):
             self.progress = {"sums": self._jobs.completed, **output.progress}
+            self._is_replayable = self.is_resumable and output.is_replayable
         return output
+
+    def retain(self, step: Step, offers: Mapping[PeerId, Offer]) -> list[HoldState]:
+        """Keep the arrays that come with a step, and return the records to persist before its masked input is sent."""
+        if TOTALS in step.keep:
+            self._part.transcript.restart(self.cohort, step.keep)
+        if SNAPSHOT not in step.keep:
+            return []
+        snapshots = [offer.attendance.find_snapshot(self._me) for offer in offers.values() if offer.attendance is not None]
+        listed = {snapshot.session for snapshot in snapshots if snapshot is not None}
+        return self._part.attendance.keep_snapshot(self._session[:16], self.epoch, step.keep[SNAPSHOT], listed)
 
     def assign_number(self, step: Step) -> int:
         """Return the zero-based index of a new secure aggregation step, counting statistics, weights and evaluation steps separately."""
         self._steps[step.part] += 1
         return self._steps[step.part] - 1
 
-    def store(self, result: Finished) -> tuple[str, list[Any]]:
+    # Result
+
+    def list_contributors(self) -> list[PeerId]:
+        """Return the devices whose rows the model holds: the members of the session, and those that it carries."""
+        if self._permit is not None:
+            return list(self._permit.contributors)
+        return list(self.cohort.members)
+
+    def store(self, result: Finished, now: float, *, is_unfinished: bool = False) -> tuple[str, list[Any]]:
         """Adopt the trained model. Return "weights" if it has weights or else "statistics", together with the records to persist."""
-        statistics, weights = self._participation.statistics, self._participation.parts.get("weights")
-        assert isinstance(statistics, SecureStatistics)
-        records = statistics.store_aggregate(self.cohort, _select_arrays(result, statistics))
+        facts: dict[str, Any] = {"contributors": [peer.hex() for peer in self.list_contributors()], "at": int(now)}
+        if is_unfinished:
+            facts["unfinished_after"] = len(self._part.transcript)
+        records = self._part.store_aggregate(self.cohort, _select_arrays(result, self._part), facts)
+        if not is_unfinished:
+            self._part.transcript.clear()
+            records += self._record_snapshots(result, now)
+        weights = self._participation.parts.get("weights")
         if isinstance(weights, SecureWeights):
             return weights.name, [*records, weights.store_weights(_select_arrays(result, weights))]
-        return statistics.name, records
+        return self._part.name, records
+
+    def _record_snapshots(self, result: Finished, now: float) -> list[HoldState]:
+        """Record whose snapshots the finished aggregate holds, and its total if that is carried."""
+        if self._permit is None or self._participation.task.wait_for_absent is None:
+            return []
+        listed = {}
+        if self._permit.carry is not None:
+            listed = {snapshot.peer: snapshot for snapshot in self._permit.carry.total}
+        for member in self.cohort.members:
+            origin = self._origins.get(member, 0) if member in self._permit.protected else 0
+            listed[member] = StandingSnapshot(member, self._session[:16], origin, int(now))
+        total = np.asarray(result.arrays[TOTAL], dtype=np.int64) if self.is_carried else None
+        return self._part.attendance.complete(self.epoch, tuple(listed[peer] for peer in sorted(listed)), total)
 
 
 def _select_arrays(result: Finished, part: SecurePart) -> Arrays:

@@ -126,6 +126,8 @@ class TaskLifecycle(Extension):
         if verb == "declare" and isinstance(known, Participation):
             problem = self._check_cluster(known, arguments["cluster"])
             return _refuse(problem) if problem else self._declare(known, arguments["cluster"], now)
+        if verb == "start" and (ended := self.context.exchanges.secagg.end_wait(known.task_id)):
+            return ended  # Any member can end the wait for absent devices, because the author may be among them.
         if task.author != self.context.me:
             return _refuse(f"only {self.context.view.name(PeerId(task.author))}, the author of {task.name}, can {verb} it")
         changes = {"is_started": True} if verb == "start" else {"is_closed": True, "successor": arguments.get("successor")}

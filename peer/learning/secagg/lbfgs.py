@@ -141,6 +141,8 @@ class FederatedLBFGS:
         self._pairs: deque[tuple[Floats, Floats, float]] = deque(maxlen=MEMORY)
         """The curvature pairs: each step, the resulting change in gradient, and their dot product."""
         self._rounds, self._rows = 0, 0.0
+        self.has_moved = False
+        """True once the best weights differ from the initial ones."""
 
     @property
     def point(self) -> dict[str, Floats]:
@@ -157,7 +159,8 @@ class FederatedLBFGS:
 
         Raises NothingLearned if the sums cover no rows.
         """
-        self._rounds, self._rows = self._rounds + 1, mean_row_count(aggregate)
+        self._rounds += 1
+        self._rows = mean_row_count(aggregate)
         point = self._weights + self._step
         gradient = _flatten({name: aggregate[f"slope/{name}"] for name in self._shapes}) / self._rows + self._penalty * point
         loss = float(aggregate["loss"]) / self._rows + _dot(self._penalty * point, point) / 2.0
@@ -166,6 +169,7 @@ class FederatedLBFGS:
             gradient_change = gradient - self._gradient
             if (curvature := _dot(self._step, gradient_change)) > 0.0:
                 self._pairs.append((self._step, gradient_change, curvature))
+            self.has_moved |= bool(self._step.any())
             self._weights, self._loss, self._gradient = point, loss, gradient
             self._step = self._compute_step()
         else:  # Insufficient decrease: backtrack by quadratic interpolation, to at most about half the step.

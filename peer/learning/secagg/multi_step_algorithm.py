@@ -31,6 +31,10 @@ class StepFailed(Exception):
     """A multi-step secure aggregation algorithm cannot continue. The message is reported as the reason for aborting."""
 
 
+class Interrupted(StepFailed):
+    """No further total will arrive. An algorithm can catch this at a `yield` and return the model that it has so far."""
+
+
 @dataclass(frozen=True, slots=True, eq=False)
 class Step:
     """One device's input to one secure sum.
@@ -47,6 +51,10 @@ class Step:
         JSON values for the owner's status display. They stay on the device.
     rho
         The step's cost in zero-concentrated differential privacy, or None for an exact sum.
+    keep
+        Integer arrays for the core to retain before it sends the vector. They stay on the device.
+    is_replayable
+        False for a sum that is no part of the algorithm, so that a resumed run does not replay its total.
     """
 
     values: FixedPointVector
@@ -54,6 +62,8 @@ class Step:
     part: str = "statistics"
     progress: Mapping[str, Any] = field(default_factory=dict)
     rho: float | None = None
+    keep: Mapping[str, FixedPointVector] = field(default_factory=dict)
+    is_replayable: bool = True
 
 
 R = TypeVar("R")
@@ -119,5 +129,11 @@ class AlgorithmRuns:
         self._runs[session] = algorithm
         if len(self._runs) > self._max_runs:
             del self._runs[next(iter(self._runs))]
-        fields = {"point": step.point, "part": step.part, "progress": dict(step.progress), "rho": step.rho}
-        return {"values": step.values}, {"session": session, "step": fields}
+        fields = {
+            "point": step.point,
+            "part": step.part,
+            "progress": dict(step.progress),
+            "rho": step.rho,
+            "is_replayable": step.is_replayable,
+        }
+        return {"values": step.values, **step.keep}, {"session": session, "step": fields}

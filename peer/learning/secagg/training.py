@@ -29,21 +29,30 @@ from ..models.base import CohortInfo, TrainedParts
 from ..stats.pooled_moments import NothingLearned
 from ..stats.standardization import pool_column_moments
 from ..stats.sufficient_statistics import MOMENTS, Floats, uses_moments
+from .carried_statistics import update_carried_total
 from .lbfgs import FederatedLBFGS, initial_iterate, prepare_objective
-from .multi_step_algorithm import Algorithm, JobOutput, Step, StepFailed
+from .multi_step_algorithm import Algorithm, Interrupted, JobOutput, Step, StepFailed
+from .resumption import finish_early, resume
 
 
-def run_training_job(task: Task, rows: Rows, settings: Mapping[str, Any], committed: Arrays) -> Algorithm[JobOutput]:
+def run_training_job(task: Task, rows: Rows, settings: Mapping[str, Any], arrays: Arrays) -> Algorithm[JobOutput]:
     """Train a task's model by secure aggregation, with differential privacy if the task has an epsilon.
 
+    `arrays` holds the job's input: a carried total, the totals of an interrupted run, or the committed statistics of a 0.2.0 task.
     Return the model's arrays under names such as "weights/coef", and empty metadata.
     """
     cohort = CohortInfo(settings["size"], settings["index"], settings.get("is_protected", False))
+    if "carry" in settings:
+        return (yield from update_carried_total(task, rows, settings["carry"], arrays))
     if task.epsilon is not None:
         parts = yield from train_privately(task, rows, cohort, settings["spent"])
+    elif "resume" in settings:
+        parts = yield from resume(train(task, rows, cohort), cohort, settings["resume"], arrays)
+    elif settings.get("is_interrupted"):
+        parts = finish_early(train(task, rows, cohort), arrays)
     else:
-        parts = yield from train(task, rows, cohort, committed or None)
-    return {f"{part}/{name}": array for part, arrays in parts.items() for name, array in arrays.items()}, {}
+        parts = yield from train(task, rows, cohort, arrays or None)
+    return {f"{part}/{name}": array for part, named in parts.items() for name, array in named.items()}, {}
 
 
 def train(task: Task, rows: Rows, cohort: CohortInfo, committed: Arrays | None = None) -> Algorithm[TrainedParts]:
@@ -72,13 +81,21 @@ def _train_from_statistics(task: Task, rows: Rows, cohort: CohortInfo, committed
         sums = FixedPointSums(task, cohort.size, cohort.size * (task.thresholds.max_rows or DEFAULT_MAX_ROWS))
     statistics = yield from sums.average_statistics(committed or compute_statistics(task, rows, scaling), scaling)
     while (iterate := kind.next_step(task, statistics)) is not None:
-        statistics = yield from sums.average_statistics(compute_statistics(task, rows, scaling | iterate), scaling | iterate)
+        try:
+            statistics = yield from sums.average_statistics(compute_statistics(task, rows, scaling | iterate), scaling | iterate)
+        except Interrupted:
+            break
     if not KINDS[task.model].is_trained:
         return {"statistics": statistics}
     optimizer, evaluate = FederatedLBFGS(task, initial_iterate(task, statistics)), prepare_objective(task, rows, statistics)
     while True:
         point = optimizer.point
-        gradient = yield from sums.add("slopes", evaluate(point), point)
+        try:
+            gradient = yield from sums.add("slopes", evaluate(point), point)
+        except Interrupted:
+            if not optimizer.has_moved:
+                raise
+            return {"statistics": statistics, "weights": optimizer.best}
         if not optimizer.update(gradient):
             return {"statistics": statistics, "weights": optimizer.best}
 

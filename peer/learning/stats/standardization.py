@@ -13,6 +13,7 @@ from typing import Final
 
 import numpy as np
 
+from protocol.secagg.masking import FixedPointVector
 from protocol.tasks import Task
 from protocol.tensors import Arrays
 
@@ -45,7 +46,17 @@ def compute_column_moments(task: Task, rows: Rows) -> Floats:
 
 def pool_column_moments(task: Task, rows: Rows) -> Algorithm[tuple[float, Floats]]:
     """Securely compute the total sample weight, and each unbounded column's count, mean and standard deviation, over all devices."""
-    total = yield Step(encode_wide([float(rows.weights.sum()), *_compute_local_sums(task, rows)]))
+    total = yield Step(encode_column_sums(task, rows))
+    return decode_column_sums(task, total)
+
+
+def encode_column_sums(task: Task, rows: Rows) -> FixedPointVector:
+    """Encode the sample weight and each unbounded column's count, sum and sum of squares as wide integers."""
+    return encode_wide([float(rows.weights.sum()), *_compute_local_sums(task, rows)])
+
+
+def decode_column_sums(task: Task, total: FixedPointVector) -> tuple[float, Floats]:
+    """Convert a sum of `encode_column_sums` vectors to the total sample weight and the moments of the columns."""
     weight, *power_sums = decode_wide(total)
     return float(weight), _arrange(task, power_sums)
 
@@ -92,8 +103,14 @@ def convert_to_common_units(task: Task, parts: Sequence[Arrays]) -> list[Arrays]
     """Rescale the sufficient statistics of separately standardized device groups to one standardization, so that they can be added."""
     if MOMENTS not in parts[0]:
         return list(parts)
-    common = {MOMENTS: _merge_moments([part[MOMENTS] for part in parts])}
-    return [{**part, **_convert(task, part, common), **common} for part in parts]
+    common = _merge_moments([part[MOMENTS] for part in parts])
+    return [convert_units(task, part, common) for part in parts]
+
+
+def convert_units(task: Task, statistics: Arrays, moments: Floats) -> Arrays:
+    """Return sufficient statistics as if the columns had been standardized with `moments`."""
+    scaling = {MOMENTS: moments}
+    return {**statistics, **_convert(task, statistics, scaling), **scaling}
 
 
 def _convert(task: Task, old: Arrays, new: Arrays) -> dict[str, Floats]:

@@ -21,7 +21,7 @@ from protocol.tasks import Task
 from protocol.tree_settings import TreeSettings, count_outputs
 
 from ..encoded_dataset import Rows
-from ..secagg.multi_step_algorithm import Algorithm, sum_arrays
+from ..secagg.multi_step_algorithm import Algorithm, Interrupted, sum_arrays
 from ..stats.sufficient_statistics import Floats
 from .binning import BinnedRows, Ints, bin_rows
 from .features import list_features
@@ -112,7 +112,12 @@ class _Booster:
             labels = (f"{tree.round}/{tree.output}/{number}" for tree in trees)
             layouts = [HistogramLayout(self._binned, sample_features(self._binned.sizes, settings, label)) for label in labels]
             progress = {"round": min(number + 1, settings.size), "rounds": settings.size}
-            loss, *totals = yield from sum_arrays(self._compute_inputs(trees, layouts), self._history.digest(), progress)
+            try:
+                loss, *totals = yield from sum_arrays(self._compute_inputs(trees, layouts), self._history.digest(), progress)
+            except Interrupted:
+                if not self._splits:
+                    raise
+                return self._splits
             if number <= self._min_rounds:
                 checkpoints.clear()
             checkpoints.append((int(loss), number, len(self._splits)))

@@ -109,6 +109,23 @@ class CustomProgress(ResponseModel, frozen=True):
     history: list[RoundSummary]
 
 
+class Contributor(ResponseModel, frozen=True):
+    """A device whose rows are in a model. `as_of` is the Unix time at which it contributed them, if that is known."""
+
+    name: str
+    as_of: int | None
+    is_online: bool
+
+
+class Coverage(ResponseModel, frozen=True):
+    """The devices whose rows a securely aggregated model holds or lacks. `summary` is None if all are online and in a finished model."""
+
+    devices: list[Contributor]
+    missing: list[str]
+    is_unfinished: bool
+    summary: str | None
+
+
 class BlockedCause(ResponseModel, frozen=True):
     """The reason why a task's model cannot be updated, such as the risk of a differencing attack.
 
@@ -198,6 +215,7 @@ class TaskStatus(ResponseModel, frozen=True):
     blocked: BlockedCause | None
     approval: PendingApproval | None
     contributors: list[str] | None
+    coverage: Coverage | None
     is_included: bool | None
     is_current: bool | None
     snapshot: SnapshotStatus | None

@@ -134,7 +134,7 @@ DISCOVERY_MUTANTS = (
     Mutant("ignores-network-tag", CANDIDATES, ' and entries.get("n") == tag', "", ("3.9.2",)),
     Mutant(
         "no-exponential-backoff",
-        "peer/core/overlay/partial_view.py",
+        "peer/core/overlay/neighbour.py",
         "MIN_BACKOFF_S * 2.0**self.failures",
         "MIN_BACKOFF_S",
         ("3.9.3",),

@@ -57,7 +57,11 @@ MASKED = (
 
 ENTERED = (
     Mutant(
-        "ignores-sums-capability", SUMMING, "return link.hello is not None and SUMS in link.hello.capabilities", "return True", ("4.23.1",)
+        "ignores-sums-capability",
+        "peer/core/secagg/session_frames.py",
+        "return link.hello is not None and capability in link.hello.capabilities",
+        "return True",
+        ("4.23.1",),
     ),
     Mutant(
         "reuses-key-across-cohorts",
@@ -145,8 +149,8 @@ SHARED = (
     Mutant(
         "sends-input-to-non-members",
         REQUESTS,
-        "if masked_input is None or partner not in collector.roster.members:",
-        "if masked_input is None:",
+        "if partner not in collector.roster.members:",
+        "if False:",
         ("5.9.10",),
     ),
     Mutant("drops-previous-request", REQUESTS, "if previous is not None else []", "if False else []", ("5.9.10",)),

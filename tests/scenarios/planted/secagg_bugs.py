@@ -71,10 +71,10 @@ def count_rows_as_new_until_the_total_is_there(patch: pytest.MonkeyPatch) -> Non
         self.invalidate_cache()
         return records
 
-    def remember(self: SecureStatistics, roster: Any, mean: Any) -> list[Any]:
+    def remember(self: SecureStatistics, roster: Any, mean: Any, facts: Any) -> list[Any]:
         self.contributions._entries.append(self.contributions.late)
         self.contributions.invalidate_cache()
-        return added(self, roster, mean)
+        return added(self, roster, mean, facts)
 
     patch.setattr(ContributionHistory, "record_contribution", patched)
     patch.setattr(SecureStatistics, "store_aggregate", remember)

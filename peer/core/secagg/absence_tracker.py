@@ -1,0 +1,108 @@
+"""The local inputs with which one task's planner treats absent and surplus devices (`protocol/secagg/absence_planning.py`)."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final
+
+from protocol.identity import PeerId
+from protocol.secagg.absence_planning import ABSENT, rank_devices
+from protocol.secagg.attendance import AbsenceTerms, Wait
+from protocol.secagg.differencing_protection import Decision
+
+from ..overlay.neighbour import is_unresponsive
+from ..persisted_records import HoldState
+from ..tasks.participation import Participation
+from .statistics import SecureStatistics
+
+if TYPE_CHECKING:
+    from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
+
+RANKING_INTERVAL_S: Final = 0.5
+"""Seconds for which the choice of a cohort's candidates is cached, because the planner's inputs are rebuilt after every event."""
+
+MESH_SIZE: Final = 24
+"""Number of devices up to which everybody is connected to everybody anyway, so that no link needs special care."""
+
+
+class AbsenceTracker:
+    """Times the wait of one task's pending update, and chooses the devices that its next cohort can hold."""
+
+    def __init__(self, ledger: LedgerCoordinator, participation: Participation, part: SecureStatistics) -> None:
+        self._ledger = ledger
+        self._task = participation.task
+        self._scope = participation.task_id
+        self._part = part
+        self._surplus: frozenset[PeerId] = frozenset()
+        self._ranked_at = -math.inf
+        self._ranked_group = part.group
+        self.partners: frozenset[PeerId] = frozenset()
+        """The candidates for the next cohort, if this device is one of them and the task is large. Their links must stay open."""
+
+    @property
+    def wait_s(self) -> int:
+        """The seconds for which an update waits for absent devices. A card without that setting does not wait."""
+        return self._task.wait_for_absent or 0
+
+    def get_wait(self) -> Wait | None:
+        """Return the wait of the pending update, or None if it has not begun."""
+        state = self._ledger.scopes.get(self._scope)
+        wait = self._part.attendance.current.wait
+        if state is None or wait is None or wait.after != state.latest:
+            return None
+        return wait
+
+    def build_terms(self, max_members: int, now: float, *, is_ready: bool) -> AbsenceTerms:
+        """Return the planner's inputs for the current time."""
+        if not is_ready:
+            self.partners = frozenset()
+        elif now >= self._ranked_at + RANKING_INTERVAL_S or self._ranked_group != self._part.group:
+            self._rank(max_members, now)
+        wait = self.get_wait()
+        return AbsenceTerms(
+            attendance=self._part.attendance.current if self._task.wait_for_absent is not None else None,
+            carries_totals=self._task.carries_totals,
+            is_wait_over=not self.wait_s or (wait is not None and now >= wait.since + self.wait_s),
+            surplus=self._surplus,
+            is_surplus=self._ledger.context.me in self._surplus,
+        )
+
+    def update_wait(self, now: float) -> list[HoldState]:
+        """Begin the wait when an update first lacks absent devices, and adopt the earliest beginning that any member reports."""
+        state = self._ledger.scopes[self._scope]
+        wait = self.get_wait()
+        if state.decision.cause == ABSENT:
+            beginnings = [wait.since if wait is not None else int(now)]
+            for offer in self._ledger.offers[self._scope].values():
+                reported = offer.attendance.wait if offer.attendance is not None else None
+                if reported is not None and reported.after == state.latest:
+                    beginnings.append(reported.since)
+            return self._part.attendance.set_wait(Wait(state.latest, min(beginnings)))
+        if wait is not None and state.decision == Decision() and state.status == "ready":
+            return self._part.attendance.set_wait(None)  # No update is due any more, so the next one gets its full wait.
+        return []
+
+    def end_wait(self) -> list[HoldState]:
+        """End the wait on the owner's request. Return the records to persist, or [] if no update is waiting."""
+        wait = self.get_wait()
+        if wait is None:
+            return []
+        return self._part.attendance.set_wait(Wait(wait.after, 0))
+
+    def _rank(self, max_members: int, now: float) -> None:
+        offers = self._ledger.offers.get(self._scope, {})
+        if len(offers) <= min(MESH_SIZE, max_members):
+            return
+        self._ranked_at = now
+        self._ranked_group = self._part.group
+        reachable = [peer for peer in rank_devices(offers, self._part.group) if self._is_reachable(peer)]
+        self._surplus = frozenset(reachable[max_members:])
+        me = self._ledger.context.me
+        self.partners = frozenset() if me in self._surplus else frozenset(reachable[:max_members]) - {me}
+
+    def _is_reachable(self, peer: PeerId) -> bool:
+        context = self._ledger.context
+        if peer == context.me:
+            return True
+        neighbour = context.view.neighbours.get(peer)
+        return neighbour is not None and (bool(neighbour.links) or not is_unresponsive(neighbour))

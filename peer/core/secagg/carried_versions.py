@@ -1,0 +1,64 @@
+"""The ledger's record of versions into which this device was carried while it was offline (SPEC 20.2).
+
+A version normally lists a member that has not recorded it only after an interruption. That member may then enter the version with its
+current rows or renounce it. A carried member must do neither, because the version already holds its earlier snapshot.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from protocol.identity import PeerId
+from protocol.secagg.absence_planning import find_origins
+from protocol.secagg.participation_records import Version
+
+from ..events import TaskId
+
+if TYPE_CHECKING:
+    from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
+    from ..disclosure_ledger.dataset_history import Dataset
+
+
+def list_carried(ledger: LedgerCoordinator, version: Version) -> set[PeerId]:
+    """Return the members that were carried into a version. If no offer tells, return all that may have been."""
+    origins = find_origins(version, ledger.offers)
+    if origins is not None:
+        return {peer for peer, origin in origins.items() if origin != version.number}
+    known = ledger.context.table.supported.get(TaskId(version.scope))
+    if known is not None and not known.task.carries_totals:
+        return set()
+    offers = ledger.offers.get(version.scope, {}).values()
+    if known is None and all(offer.attendance is None for offer in offers):
+        return set()
+    return set(version.members).difference(version.fresh_members)
+
+
+def record_carried_versions(ledger: LedgerCoordinator, dataset: Dataset) -> frozenset[bytes]:
+    """Record this device's standing snapshot in each version that carried it, so that other tasks can repeat the version.
+
+    Return the ids of the versions that carried or may have carried this device and that it could not record.
+    """
+    me = ledger.context.me
+    unrecorded = set()
+    versions = [version for version in ledger.graph.get_versions(me + dataset.id) if version.id not in dataset.versions]
+    for version in sorted(versions, key=lambda version: version.number):
+        if me not in list_carried(ledger, version):
+            continue
+        view = _find_standing_view(ledger, dataset, version)
+        if view is not None and version.number > dataset.record.highest:
+            ledger.datasets.add_release(version.scope, view, version)
+        else:
+            unrecorded.add(version.id)
+    return frozenset(unrecorded)
+
+
+def _find_standing_view(ledger: LedgerCoordinator, dataset: Dataset, version: Version) -> str | None:
+    """Return the id of the rows that a version carried for this device, or None if they are unknown."""
+    origins = find_origins(version, ledger.offers)
+    if origins is None:
+        return None
+    origin = origins[ledger.context.me]
+    for release in reversed(dataset.releases):
+        if release.scope == version.scope and release.version is not None and release.version.number == origin:
+            return release.view
+    return None

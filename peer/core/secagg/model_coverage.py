@@ -1,0 +1,168 @@
+"""The part of a secure task's status that says whose rows the model holds and as of when, and why an update waits for others."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from protocol.identity import PeerId
+from protocol.secagg.absence_planning import ABSENT
+from protocol.secagg.differencing_protection import ACTIVE
+from protocol.secagg.groups import are_in_group
+
+from ..disclosure_ledger.blocking_reasons import join_names
+from ..tasks.participation import Participation
+from ..tasks.references import format_reference
+from .statistics import SecureStatistics
+
+if TYPE_CHECKING:
+    from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
+    from .absence_tracker import AbsenceTracker
+
+MAX_NAMED: Final = 5
+"""Number of devices that one sentence names. The status lists all of them."""
+
+
+class CoverageReporter:
+    """Describes one task's contributors as JSON values for `chinwag status`, `chinwag watch` and the web page."""
+
+    def __init__(self, ledger: LedgerCoordinator, participation: Participation, tracker: AbsenceTracker, now: float) -> None:
+        assert isinstance(participation.statistics, SecureStatistics)
+        self._ledger = ledger
+        self._participation = participation
+        self._part = participation.statistics
+        self._tracker = tracker
+        self._now = now
+        self._offers = ledger.offers.get(participation.task_id, {})
+        self._facts = self._part.result.facts if self._part.result is not None else {}
+
+    def describe(self, status: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the status fields to add or replace."""
+        times = self._find_contributors()
+        changes = self._describe_wait(status)
+        if not times:
+            return changes
+        changes["coverage"] = self._describe_coverage(times)
+        if "unfinished_after" in self._facts:
+            changes["contributors"] = self._list_names(times)
+        if self._is_carried():
+            changes["is_current"] = self._ledger.scopes[self._participation.task_id].is_current
+        return changes
+
+    def _is_carried(self) -> bool:
+        """Return True if the latest total holds the snapshot that this device contributed last, whichever session computed it."""
+        me = self._ledger.context.me
+        own = self._part.attendance.current.find_snapshot(me)
+        number, _ = self._ledger.get_latest(self._participation.task_id)
+        latest = [offer.attendance for offer in self._offers.values() if offer.number == number and offer.attendance is not None]
+        standing = [attendance.find_snapshot(me) for attendance in latest]
+        return own is not None and any(snapshot is not None and snapshot.session == own.session for snapshot in standing)
+
+    def _find_contributors(self) -> dict[PeerId, int | None]:
+        """Return the devices whose rows the model holds, each with the Unix time at which it contributed them if that is known."""
+        if "unfinished_after" in self._facts:
+            return {PeerId(bytes.fromhex(peer)): self._facts["at"] for peer in self._facts["contributors"]}
+        number, members = self._ledger.get_latest(self._participation.task_id)
+        times: dict[PeerId, int | None] = dict.fromkeys(members)
+        for offer in self._offers.values():
+            if offer.attendance is not None and (offer.number, offer.members) == (number, members):
+                times |= {snapshot.peer: snapshot.at for snapshot in offer.attendance.total}
+        return times
+
+    def _describe_coverage(self, times: Mapping[PeerId, int | None]) -> dict[str, Any]:
+        view = self._ledger.context.view
+        offline = self._select_offline(times)
+        devices: list[dict[str, Any]] = [
+            {"name": view.name(peer), "as_of": at, "is_online": peer not in offline} for peer, at in times.items()
+        ]
+        missing = self._find_missing(times)
+        return {
+            "devices": sorted(devices, key=lambda device: device["name"]),
+            "missing": self._list_names(missing),
+            "is_unfinished": "unfinished_after" in self._facts,
+            "summary": self._summarize({peer: times[peer] for peer in offline}, missing),
+        }
+
+    def _select_offline(self, peers: Iterable[PeerId]) -> list[PeerId]:
+        return [peer for peer in peers if peer not in self._ledger.graph.online]
+
+    def _find_missing(self, contributors: Mapping[PeerId, int | None]) -> set[PeerId]:
+        """Return the devices that take part in the task but whose rows the model lacks."""
+        taking_part = {peer for peer, offer in self._offers.items() if offer.status in ACTIVE}
+        taking_part = {peer for peer in taking_part if are_in_group(self._part.group, [peer])}
+        return taking_part - contributors.keys() - set(self._ledger.absences.revoked)
+
+    def _summarize(self, offline: Mapping[PeerId, int | None], missing: set[PeerId]) -> str | None:
+        """Return a sentence about everything that keeps the model from holding everybody's present rows, or None if nothing does."""
+        clauses = []
+        if "unfinished_after" in self._facts:
+            clauses.append(f"the model is unfinished, because training was interrupted after {self._facts['unfinished_after']} steps")
+        if offline:
+            times = [at for at in offline.values() if at is not None]
+            clause = f"the model holds the rows of {self._name_some(offline)} (offline)"
+            if times:
+                qualifier = "up to " if len(set(times)) > 1 else ""
+                clause += f" as of {qualifier}{format_duration(self._now - min(times))} ago"
+            clauses.append(clause)
+        if missing:
+            clauses.append(f"the model lacks the rows of {self._name_some(missing)}")
+        return "; ".join(clauses) or None
+
+    def _describe_wait(self, status: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the explanation of a blocked task if absent devices are the cause, or else {}."""
+        blocked = status["blocked"]
+        if blocked is None:
+            return {}
+        task = self._participation.task
+        peers = self._ledger.scopes[self._participation.task_id].decision.peers
+        if blocked["cause"] == ABSENT:
+            names = self._name_some(peers)
+            if task.carries_totals:
+                why = f"the next update needs the latest total, which is on {names} (offline)"
+            else:
+                why = f"the next update would lose the rows of {names} (offline)"
+            return self._describe_bounded_wait(status, why, blocked["devices"])
+        if blocked["cause"] == "offline" and len(self._part.transcript) and task.updates == "batched":
+            names = self._name_some(peers)
+            why = (
+                f"training was interrupted and continues when {names} (offline) is back. Sums without it could expose its data, "
+                f"so until then no task can use these rows, unless {task.quorum} devices each add {task.thresholds.min_rows} new ones"
+            )
+            return _replace_block(status, {**blocked, "why": why})
+        return {}
+
+    def _describe_bounded_wait(self, status: Mapping[str, Any], why: str, devices: list[str]) -> dict[str, Any]:
+        """Return the status fields of an update that waits for absent devices, with the remaining time and the command that ends it."""
+        wait = self._tracker.get_wait()
+        since = wait.since if wait is not None else self._now
+        remaining_s = max(since + self._tracker.wait_s - self._now, 0)
+        task = self._participation.task
+        command = f"chinwag task start {format_reference(task.name, self._participation.task_id)}"
+        why += f", so it waits for up to {format_duration(remaining_s)} more"
+        return _replace_block(status, {"cause": ABSENT, "devices": devices, "tasks": [], "why": why, "next": command})
+
+    def _list_names(self, peers: Iterable[PeerId]) -> list[str]:
+        return sorted(self._ledger.context.view.name(peer) for peer in peers)
+
+    def _name_some(self, peers: Iterable[PeerId]) -> str:
+        names = self._list_names(peers)
+        if len(names) > MAX_NAMED:
+            names[MAX_NAMED - 1 :] = [f"{len(names) - MAX_NAMED + 1} others"]
+        return join_names(names)
+
+
+def _replace_block(status: Mapping[str, Any], blocked: dict[str, Any]) -> dict[str, Any]:
+    if status["state"] not in ("blocked", "running"):
+        return {"blocked": blocked}
+    return {"state": "blocked", "blocked": blocked, "why": blocked["why"], "next": blocked["next"]}
+
+
+def format_duration(seconds: float) -> str:
+    """Format a duration in whole minutes, hours or days, rounded up to the minute."""
+    minutes = max(math.ceil(seconds / 60), 1)
+    if minutes < 120:
+        return f"{minutes} min"
+    if minutes < 48 * 60:
+        return f"{round(minutes / 60)} h"
+    return f"{round(minutes / 1440)} days"

@@ -1,0 +1,105 @@
+"""The update of a carried total, for models that are fitted from one sum (SPEC 20.1).
+
+A device's *snapshot* is an integer vector: the wide column sums, followed by its sufficient statistics. A total is the sum of one
+snapshot per device. Each member contributes its new snapshot minus its standing one, and the holder also adds the previous total. The
+arithmetic is exact, so a replaced snapshot leaves no trace, however many updates follow.
+
+Statistics are additive only in common units. A total therefore keeps the scaling of the session that started it from zero.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import numpy as np
+
+from protocol.secagg.masking import FixedPointVector, hash_arrays
+from protocol.tasks import Task
+from protocol.tensors import Arrays
+
+from ..encoded_dataset import Rows
+from ..local_statistics import StateRefused, compute_statistics, secagg_layout, validate
+from ..stats.standardization import convert_units, decode_column_sums, encode_column_sums
+from ..stats.sufficient_statistics import MOMENTS, Floats
+from .multi_step_algorithm import Algorithm, JobOutput, Step, StepFailed
+
+TOTAL: Final = "carried/total"
+"""The name of a carried total among a job's arrays. The bits of its scaling precede the sum of the snapshots."""
+
+SNAPSHOT: Final = "carried/snapshot"
+"""The name of this device's snapshot: the standing one in a job's input, and the new one in its output."""
+
+LIMB_UNITS: Final = (2.0**32, 2.0**-24, 2.0**-80)
+"""The value of 1 in each limb of a statistic. The range covers rows that lie 1e9 deviations outside the scaling, or 1e6 times closer."""
+
+MAX_LIMB: Final = 2.0**55
+
+
+def update_carried_total(task: Task, rows: Rows, settings: Mapping[str, Any], arrays: Arrays) -> Algorithm[JobOutput]:
+    """Replace the members' snapshots in a carried total, and return the model's statistics together with the new total.
+
+    Parameters
+    ----------
+    settings : mapping
+        `devices` counts the snapshots in the new total. `is_from_zero` is true if there is no previous total.
+    arrays : mapping
+        `TOTAL` if this device is the holder, and `SNAPSHOT` if the previous total lists this device.
+    """
+    manifest = secagg_layout(task, "statistics")
+    column_sums = encode_column_sums(task, rows)
+    scaling_size = 3 * (len(task.columns) + 1)
+    first_size = scaling_size + len(column_sums)
+
+    offset = np.zeros(first_size + len(LIMB_UNITS) * manifest.pieces[-1][2], np.int64)
+    if TOTAL in arrays:
+        offset += np.asarray(arrays[TOTAL], np.int64)
+    if SNAPSHOT in arrays:
+        offset[scaling_size:] -= np.asarray(arrays[SNAPSHOT], np.int64)
+
+    first_input = np.concatenate([np.zeros(scaling_size, np.int64), column_sums])
+    first_total = yield Step(first_input + offset[:first_size])
+    _, moments = decode_column_sums(task, first_total[scaling_size:])
+    scaling = moments if settings["is_from_zero"] else first_total[:scaling_size].view(np.float64).reshape(moments.shape)
+    if not np.isfinite(scaling).all():
+        raise StepFailed("the scaling of the carried total is not finite")
+
+    local = compute_statistics(task, rows, {MOMENTS: scaling})
+    limbs = encode_limbs(np.concatenate([np.ravel(local[spec.name]) for spec in manifest.tensors]))
+    snapshot = np.concatenate([column_sums, limbs])
+    second_total = yield Step(limbs + offset[first_size:], hash_arrays({MOMENTS: scaling}), keep={SNAPSHOT: snapshot})
+
+    mean = decode_limbs(second_total) / settings["devices"]
+    statistics: Arrays = {
+        **local,
+        **{spec.name: mean[start:end].reshape(spec.shape) for spec, start, end in manifest.pieces},
+        "starter": np.array(1.0 / settings["devices"]),
+    }
+    if task.may_have_groups and not settings["is_from_zero"]:
+        # The models that can have groups are those whose statistics can change units. The others are defined by their scaling.
+        statistics = convert_units(task, statistics, moments)
+    try:
+        validate(task, "statistics", statistics)
+    except StateRefused as error:
+        raise StepFailed(str(error)) from None
+    total = np.concatenate([scaling.ravel().view(np.int64), first_total[scaling_size:], second_total])
+    return {TOTAL: total, **{f"statistics/{name}": array for name, array in statistics.items()}}, {}
+
+
+def encode_limbs(values: Floats) -> FixedPointVector:
+    """Encode floats (n,) as signed limbs (3 n,), with all the most significant limbs first. Raises StepFailed if one is too large."""
+    if not np.abs(values).max() < MAX_LIMB * LIMB_UNITS[0]:
+        raise StepFailed("a sum over this device's rows is too large for secure aggregation")
+    limbs = []
+    rest = values
+    for unit in LIMB_UNITS:
+        limb = np.rint(rest / unit)
+        limbs.append(limb)
+        rest = rest - limb * unit
+    return np.concatenate(limbs).astype(np.int64)
+
+
+def decode_limbs(total: FixedPointVector) -> Floats:
+    """Convert a sum of `encode_limbs` vectors to floats."""
+    high, middle, low = total.reshape(len(LIMB_UNITS), -1).astype(np.float64)
+    return np.asarray(high * LIMB_UNITS[0] + middle * LIMB_UNITS[1] + low * LIMB_UNITS[2])

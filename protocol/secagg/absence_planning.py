@@ -1,0 +1,216 @@
+"""Planning of aggregates in a task whose devices come and go (SPEC 20). This module performs no I/O.
+
+The release rule (`differencing_protection.py`) plans among the devices that are ready. This module prepares its inputs and reviews its
+decision, so that a device that is switched off stays in the model:
+
+- For a model fitted from one sum, an absent device is presented as ready with the snapshot that stands in the latest total. The rule
+  therefore lists it in the version and protects it like any other member.
+- For any other model, a plan that omits an absent contributor is withheld for a bounded time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Final
+
+from ..identity import PeerId
+from .attendance import AbsenceTerms, Attendance, Carry, StandingSnapshot
+from .differencing_protection import ACTIVE, Absences, Decision, Plan, ReleasePlanner, Terms, find_latest
+from .groups import are_in_group
+from .participation_records import Offer, Version
+from .privacy_waivers import WaiverGraph
+
+ABSENT: Final = "absent"
+"""The cause of a decision that waits, for a bounded time, for devices whose rows the update would lose."""
+
+Offers = Mapping[PeerId, Offer]
+OffersByScope = Mapping[bytes, Offers]
+
+
+def plan_aggregate(terms: Terms, offers: OffersByScope, graph: WaiverGraph, absences: Absences, now: float) -> Decision:
+    """Decide which secure aggregation of a task or study may run now. `offers` holds the offers for all scopes."""
+    if terms.absence is None:
+        return ReleasePlanner(terms, offers[terms.scope], graph, absences).decide(now)
+    if terms.absence.is_surplus:
+        return Decision()
+    return _AbsencePlanner(terms, terms.absence, offers, graph, absences, now).decide()
+
+
+def find_origins(version: Version, offers: OffersByScope) -> dict[PeerId, int] | None:
+    """Return the origin of each member's snapshot in a version, or None if no known offer lists them."""
+    for offer in offers.get(version.scope, {}).values():
+        if offer.attendance is None:
+            continue
+        for listed in offer.attendance.versions:
+            if listed.version == version.id and len(listed.origins) == len(version.members):
+                return dict(zip(version.members, listed.origins, strict=True))
+    return None
+
+
+def rank_devices(offers: Offers, group: str) -> list[PeerId]:
+    """Return the active devices of a group in the order in which they get a place in its next cohort.
+
+    If they exceed the size of a cohort, no device can stay connected to all of them. The order must therefore not depend on who is
+    connected to whom. It favours the contributors of the latest aggregate, and then the lowest ids.
+    """
+    in_group = {peer: offer for peer, offer in offers.items() if are_in_group(group, [peer])}
+    included = set(find_latest(in_group.values())[1])
+    active = [peer for peer, offer in in_group.items() if offer.status in ACTIVE]
+    return sorted(active, key=lambda peer: (peer not in included, peer))
+
+
+class _AbsencePlanner:
+    """Makes one decision for one task."""
+
+    def __init__(self, terms: Terms, local: AbsenceTerms, offers: OffersByScope, graph: WaiverGraph, absences: Absences, now: float):
+        self._local = local
+        self._all_offers = offers
+        self._graph = graph
+        self._absences = absences
+        self._now = now
+        # The planner must not wait for surplus devices, because dialling them would evict the links that the cohort needs.
+        self._offers = {peer: offer for peer, offer in offers[terms.scope].items() if peer not in local.surplus}
+        self._terms = replace(terms, expected=tuple(peer for peer in terms.expected if peer not in local.surplus))
+        self._group = {
+            peer: offer for peer, offer in self._offers.items() if are_in_group(terms.group, [peer]) and peer not in absences.revoked
+        }
+        self._latest, self._included = find_latest(self._group.values())
+        if any(offer.attendance is not None and offer.attendance.has_started for offer in self._group.values()):
+            # The first run has begun, so a member that disappears in the middle of it is not awaited for another day.
+            self._terms = replace(self._terms, expected=())
+
+    def decide(self) -> Decision:
+        if self._local.carries_totals:
+            return self._decide_with_carry()
+        decision = self._apply_rule(self._offers)
+        if decision.plan is None or self._local.is_wait_over or self._has_departures(self._included):
+            return decision
+        omitted = [peer for peer in self._included if peer not in decision.plan.roles and self._is_switched_off(peer)]
+        if omitted:
+            return Decision(cause=ABSENT, peers=tuple(omitted))
+        return decision
+
+    def _apply_rule(self, offers: Offers, carried: frozenset[PeerId] = frozenset()) -> Decision:
+        decision = ReleasePlanner(self._terms, offers, self._graph, self._absences, carried).decide(self._now)
+        if decision.cause != "start":
+            return decision
+        # If the same rows already bind the task to an offline device, `task start` would only swap one wait for another.
+        started = ReleasePlanner(replace(self._terms, expected=()), offers, self._graph, self._absences, carried).decide(self._now)
+        return started if started.cause == "offline" and started.earlier else decision
+
+    def _is_switched_off(self, peer: PeerId) -> bool:
+        """Return True if a device is offline but meant to contribute when it was last heard."""
+        offer = self._offers.get(peer)
+        if peer in self._graph.online or offer is None or offer.status not in ACTIVE:
+            return False
+        return self._graph.resolve(peer + self._terms.scope) not in self._graph.abandoned
+
+    def _has_departures(self, peers: tuple[PeerId, ...]) -> bool:
+        """Return True if one of the devices has left, was revoked or now belongs to another group. Removing it never waits."""
+        if not are_in_group(self._terms.group, peers) or not self._absences.revoked.isdisjoint(peers):
+            return True
+        return any(peer in self._offers and self._offers[peer].status == "left" for peer in peers)
+
+    # Carried totals
+
+    def _decide_with_carry(self) -> Decision:
+        total, holders = self._choose_total()
+        if not total:
+            return self._apply_rule(self._offers)
+        offers = self._relate_offers(total)
+        listed = tuple(snapshot.peer for snapshot in total)
+        absent = self._find_carried(total)
+        if not absent or self._has_departures(listed):
+            # With everybody present, starting from zero gives the same total and also renews the scaling.
+            return self._apply_rule(offers)
+        stand_ins = {snapshot.peer: self._make_stand_in(snapshot, listed) for snapshot in total if snapshot.peer in absent}
+        decision = self._apply_rule({**offers, **stand_ins}, absent)
+        plan = decision.plan
+        if plan is None:
+            return decision
+        if not plan.roles.keys() >= set(listed):
+            # A listed device is paused or was given up. Its snapshot cannot be subtracted without it.
+            return self._apply_rule(offers)
+        return self._add_carry(decision, plan, total, holders, absent)
+
+    def _add_carry(
+        self, decision: Decision, plan: Plan, total: tuple[StandingSnapshot, ...], holders: list[PeerId], absent: frozenset[PeerId]
+    ) -> Decision:
+        """Turn a plan that lists absent devices into one that carries them, or explain which devices it lacks."""
+        present = plan.roles.keys() - absent
+        if len(present) < self._terms.quorum:
+            return Decision(cause="offline", peers=tuple(sorted(absent)))
+        present_holders = present.intersection(holders)
+        if not present_holders:
+            return Decision(cause=ABSENT, peers=tuple(holders))
+        carry = Carry(total, min(present_holders), absent)
+        return replace(decision, plan=replace(plan, carry=carry))
+
+    def _choose_total(self) -> tuple[tuple[StandingSnapshot, ...], list[PeerId]]:
+        """Return the total to update and the devices that hold it.
+
+        This is the newest total that any device reports. Once the wait for its holders is over, it is the newest that is online.
+        """
+        ranks = {}
+        for peer, offer in self._group.items():
+            if offer.attendance is not None and offer.attendance.total:
+                sessions = [snapshot.peer + snapshot.session for snapshot in offer.attendance.total]
+                ranks[peer] = (offer.number, sessions)
+        if self._local.is_wait_over:
+            ranks = {peer: rank for peer, rank in ranks.items() if peer in self._graph.online}
+        if not ranks:
+            return (), []
+        newest = max(ranks.values())
+        holders = sorted(peer for peer, rank in ranks.items() if rank == newest)
+        return _get_attendance(self._group[holders[0]]).total, holders
+
+    def _relate_offers(self, total: tuple[StandingSnapshot, ...]) -> dict[PeerId, Offer]:
+        """Restate the offers relative to `total`. A device that slept through its update is current if its snapshot was carried."""
+        sessions = {snapshot.peer: snapshot.session for snapshot in total}
+        related = dict(self._offers)
+        for peer, offer in self._group.items():
+            own = _get_attendance(offer).find_snapshot(peer)
+            is_standing = own is not None and own.session == sessions.get(peer)
+            is_current = offer.is_current if is_standing else None
+            related[peer] = replace(offer, number=self._latest, members=tuple(sessions), is_current=is_current)
+        return related
+
+    def _find_carried(self, total: tuple[StandingSnapshot, ...]) -> frozenset[PeerId]:
+        """Return the listed devices that must stay in the total without contributing.
+
+        A device that was restored from a backup may lack its standing snapshot. It is carried too, until all the others are present
+        and a total starts from zero.
+        """
+        offline = set()
+        restored = set()
+        for snapshot in total:
+            offer = self._offers.get(snapshot.peer)
+            if offer is None or self._is_switched_off(snapshot.peer):
+                offline.add(snapshot.peer)
+            elif offer.status == "ready" and snapshot.session not in _get_attendance(offer).kept:
+                restored.add(snapshot.peer)
+        if not offline:
+            return frozenset()
+        return frozenset(offline | restored)
+
+    def _make_stand_in(self, snapshot: StandingSnapshot, listed: tuple[PeerId, ...]) -> Offer:
+        """Return the offer that a carried device would make if its rows were still those of its standing snapshot."""
+        input_ = self._graph.resolve(snapshot.peer + self._terms.scope)
+        unchanged = [version.id for version in self._graph.get_versions(input_) if self._stands_in(snapshot, version)]
+        return Offer(self._terms.scope, "ready", self._latest, listed, is_current=True, unchanged=tuple(unchanged))
+
+    def _stands_in(self, snapshot: StandingSnapshot, version: Version) -> bool:
+        """Return True if a version holds exactly this snapshot. Repeating it with any other would expose their difference."""
+        if not snapshot.origin or version.number < snapshot.origin:
+            return False
+        origins = find_origins(version, self._all_offers)
+        if origins is not None:
+            return origins[snapshot.peer] == snapshot.origin
+        # A device enters one version per number, but an interrupted version that it never entered can have the same number.
+        account = self._graph.accounts.get(self._graph.resolve(snapshot.peer + version.scope))
+        return version.number == snapshot.origin and account is not None and version in account.versions
+
+
+def _get_attendance(offer: Offer) -> Attendance:
+    return offer.attendance or Attendance((), (), ())
