@@ -24,6 +24,7 @@ from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
 from protocol.model_registry import KINDS
 from protocol.multi_model_tasks import draft_submodels
+from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.stored_statistics import MAX_CONTRIBUTORS, MAX_STATISTICS_BYTES, may_store_statistics
 from protocol.task_drafts import draft_private_task, replace_task
 from protocol.tasks import MAX_EXPECTED, Settings, Task, Thresholds
@@ -322,6 +323,7 @@ def _build_card(cell: Cell, task: Task, plans: Sequence[PeerPlan]) -> Task | Non
         task,
         privacy="sums",
         updates=protocol.updates,
+        wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S if protocol.wait_for_absent is None else protocol.wait_for_absent,
         thresholds=Thresholds(protocol.min_rows, max(protocol.min_peers, task.quorum)),
         expected=tuple(sorted(make_member_identity(k).peer for k in present[:MAX_EXPECTED])) or None,
     )

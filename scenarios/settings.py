@@ -15,6 +15,7 @@ from peer.drafting.options import NO_CLUSTERS, Clusters, DraftError, TaskOptions
 from peer.drafting.rules import apply_rules
 from peer.home.toml import Table
 from protocol.model_registry import KINDS, MODELS
+from protocol.secagg.attendance import MAX_WAIT_FOR_ABSENT_S
 
 from .sim.inputs_and_results import ATTACK_KINDS
 
@@ -109,6 +110,7 @@ class Attack(Table, frozen=True):
 SETTING_NAMES: Final = {
     "open": 'privacy = "open" (instead of privacy = "sums")',
     "secure": 'privacy = "sums"',
+    "wait": "wait_for_absent",
     "robust": 'rounds = "robust"',
     "auto_bins": 'bins = "auto"',
     **{name: name for name in ("epsilon", "updates", "min_rows", "clusters")},
@@ -139,6 +141,10 @@ class Protocol(Table, frozen=True):
     ] = None
     privacy: Annotated[Literal["open", "sums"], Meta(description="open: gossip averaging; sums: secure aggregation")] = "open"
     updates: Annotated[UpdatePolicy, Meta(description="update policy of secure aggregation")] = "batched"
+    wait_for_absent: Annotated[
+        Annotated[int, Meta(ge=0, le=MAX_WAIT_FOR_ABSENT_S)] | None,
+        Meta(description="seconds for which a secure update waits for offline contributors; 3 days if not set"),
+    ] = None
     rounds: Annotated[Literal["gossip", "robust"], Meta(description="round protocol of an open task")] = "gossip"
     absent: Annotated[
         Literal["auto", "kept", "forgotten"], Meta(description="an offline peer's rows in an open task; auto keeps them under [churn]")
@@ -171,6 +177,7 @@ class Protocol(Table, frozen=True):
             privacy=self.privacy,
             updates=self.updates if self.privacy == "sums" else None,
             epsilon=self.epsilon,
+            wait_for_absent=self.wait_for_absent,
             min_rows=self.min_rows,
             clusters=Clusters(self.clusters, is_pruned=True) if self.clusters > 1 else NO_CLUSTERS,
         )

@@ -104,6 +104,7 @@ def _set_options(schema: NewTask, options: TaskOptions) -> NewTask:
         is_evaluated=options.is_evaluated or None,
         epsilon=options.epsilon,
         min_version=options.min_version,
+        wait_for_absent=options.wait_for_absent,
         extra_targets=options.extra_targets or None,
         optional_columns=options.optional_columns or None,
     )

@@ -76,6 +76,8 @@ class TaskOptions:
     min_peers: int | None = None
     expected: tuple[str, ...] | None = None
     """The ids of the devices that the first model waits for."""
+    wait_for_absent: int | None = None
+    """The seconds for which an update waits for contributors that are offline."""
     min_version: str | None = None
     ends: int | None = None
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from protocol.model_registry import KINDS
 from protocol.multi_model_tasks import SUBMODELS
+from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.secagg.cohort import MAX_COHORT_SIZE
 from protocol.stored_statistics import MAX_CONTRIBUTORS, STORED_STATISTICS, may_store_statistics
 from protocol.tasks import DEFAULT_COLLUDERS, DERIVED_COLUMNS, DIFFERENTIAL_PRIVACY, LEDGER, MAX_EXPECTED, MIN_VERSION, PER_SITE
@@ -150,7 +151,7 @@ def _plan_secure_task(
     request = replace(request, privacy="sums")
     older = [member for member in members if member.is_capable and not member.is_current]
     needs_policy = options.updates is not None or options.expected is not None or propose or request.has_submodels
-    if older and not needs_policy:
+    if older and not needs_policy and request.wait_for_absent is None:
         return _plan_task_without_policy(request, options.min_peers, members)
 
     current = [member for member in members if member.is_current]
@@ -160,6 +161,8 @@ def _plan_secure_task(
         warnings += cluster_warnings
     thresholds = replace(request.thresholds, min_peers=options.min_peers or _count_required_devices(request))
     request = replace(request, updates=updates, is_extensible=propose is not False, thresholds=thresholds)
+    request, absence_warnings = _keep_absent_devices(request, current)
+    warnings += absence_warnings
     if options.is_interactive:
         request = _propose_auto_bins(request, current)
     able = _list_able_members(request, current)
@@ -196,6 +199,16 @@ def _list_able_members(request: NewTask, members: Sequence[Member]) -> list[Memb
     if request.updates == PER_SITE:
         required.add(PER_SITE)
     return [member for member in members if required <= set(member.capabilities)]
+
+
+def _keep_absent_devices(request: NewTask, members: Sequence[Member]) -> tuple[NewTask, list[str]]:
+    """Set the default wait, which also keeps the rows of offline devices in the model, or warn of the members that cannot do that."""
+    if request.wait_for_absent is not None or not members:
+        return request, []
+    lacking = [member for member in members if ABSENT_DEVICES not in member.capabilities]
+    if not lacking:
+        return replace(request, wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S), []
+    return request, [f"Updates of this task can omit devices that are offline, because Chinwag is too old on {_join(lacking)}."]
 
 
 def _propose_auto_bins(request: NewTask, members: Sequence[Member]) -> NewTask:

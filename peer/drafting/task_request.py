@@ -113,6 +113,7 @@ class NewTask(RequestModel, frozen=True):
     extra_targets: tuple[NewTarget, ...] | None = None
     optional_columns: bool | None = None
     stores_statistics: bool | None = None
+    wait_for_absent: int | None = None
 
     @property
     def has_submodels(self) -> bool:

@@ -150,6 +150,7 @@ def _read_options(chosen: Mapping[str, Any]) -> TaskOptions:
         max_rows=chosen["max_rows"],
         min_peers=chosen["min_peers"],
         expected=chosen["expect"] or None,
+        wait_for_absent=chosen["wait_for_absent"],
         min_version=chosen["min_version"],
         ends=chosen["ends"],
         clusters=clusters,

@@ -12,7 +12,7 @@ import click
 
 from ...privacy.accounting import MAX_EPSILON, MIN_EPSILON
 from ..datasets.options import ColumnValueParam, column_type_option, value_map_option
-from .parameter_types import BinsParam, EndDateParam, HiddenLayersParam, ModelParam, PrivacyParam
+from .parameter_types import BinsParam, EndDateParam, HiddenLayersParam, ModelParam, PrivacyParam, WaitParam
 
 Decorator = Callable[[Any], Any]
 
@@ -130,6 +130,12 @@ SITE_OPTIONS: Final = (
         "--min-peers",
         type=POSITIVE,
         help="Start once this many devices take part, and never use fewer (default: 2; with secure aggregation, 3 and the expected ones).",
+    ),
+    click.option(
+        "--wait-for-absent",
+        type=WaitParam(),
+        help="How long an update waits for contributors that are offline (default: 3d). Models fitted from one sum keep their rows "
+        "without waiting.",
     ),
     click.option("--min-rows", type=POSITIVE, default=20, show_default=True, help="Rows that a device needs to contribute."),
     click.option("--max-rows", type=POSITIVE, help="With secure aggregation, the most rows per device (default: no limit)."),

@@ -73,6 +73,22 @@ class BinsParam(click.IntRange):
         return super().convert(value, param, ctx)
 
 
+class WaitParam(click.ParamType):  # type: ignore[type-arg]
+    """A click parameter type that converts 0 or a duration such as 30m, 12h or 3d to seconds."""
+
+    name = "DURATION"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        from protocol.secagg.attendance import MAX_WAIT_FOR_ABSENT_S
+
+        from ..membership import DurationOption
+
+        seconds = 0 if value == "0" else DurationOption().convert(value, param, ctx)
+        if seconds > MAX_WAIT_FOR_ABSENT_S:
+            self.fail(f"{value!r} is longer than {MAX_WAIT_FOR_ABSENT_S // 86_400}d", param, ctx)
+        return seconds
+
+
 class EndDateParam(click.ParamType):  # type: ignore[type-arg]
     """A click parameter type that converts an ISO date to the Unix time at which that day ends locally."""
 

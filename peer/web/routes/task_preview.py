@@ -60,6 +60,7 @@ class PlanRequest(RequestModel, frozen=True):
     extra_targets: Annotated[tuple[str, ...], msgspec.Meta(max_length=MAX_TARGETS - 1)] = ()
     optional_columns: bool = False
     noise: NoiseRequest | None = None
+    wait_for_absent: int | None = None
     is_interactive: bool = False
 
 
@@ -126,6 +127,7 @@ async def _build_draft(daemon: Daemon, params: PlanRequest, status: Mapping[str,
     """Build a task from the options in the request and the defaults of this device. Raises DraftError or ConfigError."""
     options = TaskOptions(
         is_interactive=params.is_interactive,
+        wait_for_absent=params.wait_for_absent,
         privacy=params.privacy,
         updates=params.updates,
         min_peers=params.min_peers,

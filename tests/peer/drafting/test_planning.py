@@ -12,8 +12,8 @@ from peer.drafting.task_request import NewColumn, NewTask
 REQUEST = NewTask("risk", (NewColumn("age"),), "lda")
 
 MEMBERS = {
-    "online": {"capabilities": ("per-site",)},
-    "offline": {"capabilities": ("per-site",), "is_online": False},
+    "online": {"capabilities": ("per-site", "absent-devices")},
+    "offline": {"capabilities": ("per-site", "absent-devices"), "is_online": False},
     "0.3": {"version": "0.3.0"},
     "0.2": {"is_current": False},
     "0.1": {"is_current": False, "is_capable": False},
@@ -72,7 +72,16 @@ def test_only_an_explicit_per_site_policy_excludes_older_members():
     assert "so that D can take part" in by_default.warnings[0]
     explicit = plan("online", "online", "0.3", updates="per-site")
     assert (explicit.request.updates, explicit.request.expected) == ("per-site", tuple("ABC"))
-    assert explicit.warnings == ("Too old to take part in this task until Chinwag is updated there: D.",)
+    assert explicit.warnings[-1] == "Too old to take part in this task until Chinwag is updated there: D."
+
+
+def test_absent_devices_are_kept_by_default_if_every_member_can():
+    assert plan("online", "offline").request.wait_for_absent == 3 * 86_400
+    mixed = plan("online", "0.3")
+    assert (mixed.request.wait_for_absent, mixed.request.expected) == (None, tuple("ABC"))
+    assert mixed.warnings[0].endswith("too old on C.")
+    explicit = plan("online", "online", "0.3", request=replace(REQUEST, wait_for_absent=0))
+    assert (explicit.request.wait_for_absent, explicit.request.expected) == (0, tuple("ABC"))
 
 
 def test_minimum_version_names_outdated_devices_and_stays_private():
