@@ -2,7 +2,8 @@
 
     job              settings                                      result
     studies.columns  source, columns, person                       the encoded column types for a new card
-    studies.check    card, source, map                             rows, notes, origin and label, before the owner accepts
+    studies.preview  card, source, map, spellings                  rows, notes and differing values, before the owner accepts
+    studies.check    card, source, map                             rows, notes, and the facts that the enrolment stores
     studies.read     card, source, map                             the ledger's view of the current rows
     studies.step     those of `QuerySession`                    the next vector, or the answer or error
     studies.delete                                                 nothing; the frozen copies are deleted
@@ -31,6 +32,7 @@ from ..analytics.local_suppression import create_suppressor, explain_local_rule
 from ..analytics.local_table import Frame
 from ..analytics.query_execution import answer_question
 from ..analytics.query_results import StudyError
+from ..analytics.spellings import count_labels, list_unmatched, select_spellings
 from ..home.atomic_files import make_private_folder, write_atomic
 from ..home.datasets import DatasetRegistry
 from ..learning.errors import DataError, describe_os_error
@@ -57,6 +59,13 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
     card = decode(StudyCard, settings["card"])
     if job == "studies.read" and not card.epsilon:
         return {}, {"view": _open_view(task, card, settings)[1]}
+    if job == "studies.preview":
+        frame, notes = read_frame(card, settings["source"], settings["map"])
+        return {}, {
+            "rows": len(frame),
+            "notes": notes,
+            "unmatched": list_unmatched(card.columns, count_labels(frame), settings["spellings"]),
+        }
     return {}, _read_dataset(card, folder, settings)
 
 
@@ -71,7 +80,15 @@ def _read_dataset(card: StudyCard, folder: Path, settings: Mapping[str, Any]) ->
     if card.epsilon:
         _write_copy(folder / origin, frame, keep=())
         notes += describe_shared_budget(DatasetRegistry(home).load(), dataset)
-    return {"rows": len(frame), "notes": notes, "origin": origin, "dataset": dataset.id, "label": source_label(source)}
+    spellings = {} if card.epsilon else select_spellings(card.columns, count_labels(frame), card.min_cell)
+    return {
+        "rows": len(frame),
+        "notes": notes,
+        "origin": origin,
+        "dataset": dataset.id,
+        "label": source_label(source),
+        "spellings": spellings,
+    }
 
 
 def _find_source(settings: Mapping[str, Any]) -> str:

@@ -12,12 +12,16 @@ from typing import ClassVar, Final
 
 from ..messages import DIGEST, MAX_TASK_CARD_BYTES, PEER, XID, Message, register_message
 from ..wire import Bool, Bytes, Choice, Many, Nested, OutOfBounds, Structure, Text, UInt, optional, wire
+from .queries import LABEL, MAX_COLUMNS, NAME
 from .study_definition import MAX_DEVICES, MAX_QUESTIONS
 
 STUDIES: Final = "studies"
 """The HELLO capability."""
 
 MAX_QUEUED: Final = 32
+
+MAX_SPELLINGS: Final = 24
+"""Maximum number of labels that the analyst shows per column. Longer lists are rarely a matter of spelling."""
 
 MAX_ANSWER_BYTES: Final = 3 * 1024 * 1024
 """Maximum size of an answer as JSON. Survival curves with 8,192 exact times take about 1 MB."""
@@ -34,6 +38,24 @@ class StudyOffer(Message):
 
     TYPE: ClassVar[int] = 0xC8
     card: bytes = wire(SIGNED)
+
+
+@dataclass(frozen=True, slots=True)
+class ColumnSpellings(Structure):
+    """The frequent labels of one categorical column in the analyst's file."""
+
+    name: str = wire(NAME)
+    labels: tuple[str, ...] = wire(Many(LABEL, MAX_SPELLINGS, low=1))
+
+
+@register_message
+@dataclass(frozen=True, slots=True)
+class StudySpellings(Message):
+    """Shows a device how the analyst's file spells its categories, so that the owner can map other spellings before accepting."""
+
+    TYPE: ClassVar[int] = 0xE5
+    study: bytes = wire(DIGEST)
+    columns: tuple[ColumnSpellings, ...] = wire(Many(Nested(ColumnSpellings), MAX_COLUMNS))
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from ..datasets.options import ColumnValueParam, resolve_storable_source, select
 from ..output import CommandOutput, align_columns, format_time, get_output, plural
 from ..root_command import Group
 from .display import connect, format_budget, format_columns, format_terms, output_option, print_answer, timeout_option, wait_for_answer
+from .spellings import ask_for_meanings, format_unmatched, suggest_mapping
 
 Pairs = tuple[tuple[str, str], ...]
 
@@ -76,8 +78,8 @@ def new(
         body["default_updates"] = load_default_updates(Home(out.home))
     proposal = control.post("/studies", body | {"dry_run": True}, READ_TIMEOUT_S)
     out.print_info(*format_columns(proposal))
-    for warning in proposal.get("notes", ()):
-        out.note(f"warning: {warning}")
+    for note in proposal.get("notes", ()):
+        out.note(note)
     out.print_info("", *_format_request(out, proposal, body["source"], is_own=True))
     require_consent(out, is_sure, "Create this study?" if no_contribute else "Create this study and contribute your rows?")
     client = connect(out, control.post("/studies", body, READ_TIMEOUT_S)["id"])
@@ -93,7 +95,13 @@ def new(
 @click.argument("name")
 @data_option
 @sheet_option
-@click.option("--map", "mapping", metavar="THEIRS=OURS", multiple=True, help="Name the file's column, or recode: COLUMN:CELL=VALUE.")
+@click.option(
+    "--map",
+    "mapping",
+    metavar="THEIRS=OURS",
+    multiple=True,
+    help="Name the file's column, NA if it has none, or recode: COLUMN:CELL=VALUE.",
+)
 @click.option("--optional", is_flag=True, help="Let questions go on without this device. This waives differencing protection.")
 @click.option("--review", is_flag=True, help="Hold each question until you approve it.")
 @yes_option
@@ -105,10 +113,26 @@ def accept(name: str, source: str | None, sheet: str | None, mapping: tuple[str,
     if not all("=" in text for text in mapping):
         raise click.UsageError("--map takes THEIRS=OURS: the study's column, then this file's.")
     offer = connect(out, name).get()
-    out.print_info(*format_terms(out, offer), *([out.strong(offer["optional_warning"])] if optional and offer["optional_warning"] else []))
+    client = connect(out, offer["id"])
+    entries = dict(text.rsplit("=", 1) for text in mapping)
+    source = _resolve_source(out, source, sheet) or offer["source"]
+    check: dict[str, Any] = {"source": source, "notes": [], "unmatched": []}
+    if "updates" in offer:  # A daemon of release 0.3.0 cannot check a file in advance.
+        check = client.post("/check", {"source": source, "map": entries})
+    out.print_info(*check["notes"])
+    unmatched = check["unmatched"]
+    for line in format_unmatched(unmatched):
+        out.note(line)
+    if unmatched and out.is_terminal and not is_sure:
+        entries |= ask_for_meanings(out, unmatched)
+    elif unmatched:
+        out.note(f"If one is another spelling, map it before the study starts or is refreshed: {suggest_mapping(out, unmatched)}")
+    out.print_info(*_format_request(out, offer, check["source"]))
+    if optional and offer["optional_warning"]:
+        out.print_info(out.strong(offer["optional_warning"]))
     require_consent(out, is_sure, "Contribute your rows to this study?")
-    body = {"source": _resolve_source(out, source, sheet) or offer["source"], "map": dict(text.rsplit("=", 1) for text in mapping)}
-    _print_acceptance(out, connect(out, offer["id"]).post("/accept", body | {"optional": optional, "review": review}), "Accepted")
+    result = client.post("/accept", {"source": source, "map": entries, "optional": optional, "review": review})
+    _print_acceptance(out, result, "Accepted", shown=check["notes"])
 
 
 @study.command(short_help="Fix the cohort and freeze its rows.")
@@ -273,8 +297,8 @@ def _format_request(out: CommandOutput, study: dict[str, Any], source: str | Non
     return format_request(out, study, dataset=Path(source).name if source else None, is_own=is_own)
 
 
-def _print_acceptance(out: CommandOutput, result: dict[str, Any], verb: str) -> None:
-    out.print_info("", *result.get("notes", ()))
+def _print_acceptance(out: CommandOutput, result: dict[str, Any], verb: str, shown: Sequence[str] = ()) -> None:
+    out.print_info("", *(note for note in result.get("notes", ()) if note not in shown))
     out.print_result(result, f"{verb} {result['name']} with {plural(result.get('rows', 0), 'row')} from this device.")
     out.print_info(*filter(None, [result["why"]]))
     out.next(result["next"])

@@ -25,9 +25,21 @@ class CommandRefused(Exception):
     """A command is not possible in the study's current state."""
 
 
-def accept(member: Member, now: Seconds, enrolment: Enrolment, is_optional: bool, disclosure: list[str]) -> list[Action]:
-    """Join a study with a local dataset, and store a signed record of the consent text that the owner was shown."""
+def accept(
+    member: Member,
+    now: Seconds,
+    enrolment: Enrolment,
+    is_optional: bool,
+    disclosure: list[str],
+    spellings: dict[str, list[str]] | None = None,
+) -> list[Action]:
+    """Join a study with a local dataset, and store a signed record of the consent text that the owner was shown.
+
+    The analyst also passes the `spellings` that the other owners may see.
+    """
     log, context, card = member.log, member.context, member.log.card
+    if spellings is not None:
+        log.record.spellings = spellings
     shown: dict[str, Any] = {"name": card.name, "about": card.about, "leaves": " ".join(disclosure), "ends": None}
     shown["columns"] = [{"name": column.name} for column in card.columns]
     grant = SignedGrant.signed(log.id, shown, NO_TERMS, now, context.membership.identity.key, lambda peer: context.view.name(PeerId(peer)))

@@ -7,10 +7,11 @@ from collections.abc import Collection
 from typing import Final
 
 from protocol.identity import PeerId
-from protocol.messages import Message
+from protocol.messages import MAX_CONTROL_BYTES, Message
 from protocol.signed_envelopes import card_id, open_card
-from protocol.studies.messages import STUDIES, StudyAnswer, StudyAsk, StudyOffer, StudyReport, StudyState
+from protocol.studies.messages import STUDIES, ColumnSpellings, StudyAnswer, StudyAsk, StudyOffer, StudyReport, StudySpellings, StudyState
 from protocol.studies.study_definition import QUESTION, STUDY, Question, StudyCard
+from protocol.tasks import PER_SITE
 from protocol.wire import WireError, decode
 
 from ...formatting import escape_unprintable
@@ -40,7 +41,7 @@ class Studies(Extension):
     """
 
     name = STUDIES
-    messages = (StudyOffer, StudyState, StudyReport, StudyAsk, StudyAnswer)
+    messages = (StudyOffer, StudyState, StudyReport, StudyAsk, StudyAnswer, StudySpellings)
 
     def __init__(self, context: NodeContext, saved: Saved) -> None:
         super().__init__(context, saved)
@@ -79,6 +80,11 @@ class Studies(Extension):
                 return self._add_card(card, link.peer)
             case StudyAsk(signed):
                 return self._add_question(signed, link.peer, now)
+            case StudySpellings() if member := self._find_study(message.study, link.peer):
+                spellings = {column.name: list(column.labels) for column in message.columns}
+                if spellings != member.log.record.spellings:
+                    member.log.record.spellings = spellings
+                    return member.log.persist()
             case StudyReport() if message.study in self.analysts:
                 self.members[message.study].is_dirty = True
                 return self.analysts[message.study].on_report(link.peer, message)
@@ -237,6 +243,7 @@ class Studies(Extension):
         for peer, link in {link.peer: link for link in self.links.values() if link.peer is not None}.items():
             if not log.record.is_closed and self._is_new(peer, log.id, StudyOffer, True):
                 actions.append(self.send(link, StudyOffer(log.record.card)))
+            actions += self._send_spellings(member, link, now)
             if (report := analyst.reports.get(peer)) is None:
                 continue
             is_enrolled = report.decision in TAKING_PART
@@ -246,6 +253,24 @@ class Studies(Extension):
             if is_enrolled and not log.record.is_closed:
                 actions += self._send_log(member, link, report, now)
         return actions
+
+    def _send_spellings(self, member: Member, link: Link, now: Seconds) -> list[Action]:
+        """Send a peer the frequent labels in the analyst's file, unless it has them or the owner's terms forbid it."""
+        assert link.peer is not None
+        assert link.hello is not None
+        log = member.log
+        if not member.has_data or not log.record.spellings or PER_SITE not in link.hello.capabilities:
+            return []
+        if not self._is_new(link.peer, log.id, StudySpellings, log.record.spellings):
+            return []
+        columns = tuple(ColumnSpellings(name, tuple(labels)) for name, labels in log.record.spellings.items())
+        message = StudySpellings(log.id, columns)
+        while len(message.encode()) > MAX_CONTROL_BYTES:
+            message = StudySpellings(log.id, message.columns[:-1])
+        if self.context.gate.release_payload(member.consent, "categories", link.peer, message.encode(), now) is not None:
+            del self._sent[link.peer][log.id, StudySpellings]
+            return []
+        return [self.send(link, message)]
 
     def _send_log(self, member: Member, link: Link, report: StudyReport, now: Seconds) -> list[Action]:
         """Send a study participant the next query or answer that is missing from its copy of the study's log, according to its `report`."""

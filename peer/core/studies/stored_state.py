@@ -42,7 +42,8 @@ class Enrolment(msgspec.Struct, frozen=True):
 class StudyRecord(msgspec.Struct):
     """The persisted definition of a federated analytics study, and whether this device's owner has accepted it.
 
-    `versions` maps the id of each snapshot of the study's data to the devices that contributed to it.
+    `versions` maps the id of each snapshot of the study's data to the devices that contributed to it. `spellings` holds the frequent
+    labels in the analyst's file, by column.
     """
 
     card: bytes
@@ -53,6 +54,7 @@ class StudyRecord(msgspec.Struct):
     version: bytes | None = None
     versions: dict[bytes, tuple[bytes, ...]] = {}
     decisions: dict[bytes, str] = {}
+    spellings: dict[str, list[str]] = {}
 
 
 class Checkpoint(msgspec.Struct, frozen=True):

@@ -33,10 +33,13 @@ from ...core.studies.stored_state import Enrolment
 from ...home.config import load_config
 from ...home.dataset_mappings import UNIT, WantedColumn, describe_saved_mapping
 from ..auth import RequestRefused
+from ..requests import RequestModel
+from ..responses import ResponseModel
 from ..routing import ApiRoute, json_route, parse_query, read_json_body, submit_command
 from ..static import HEADERS
 from ..study_reports import StudyReporter, describe_answer, describe_columns
 from . import study_schemas as schemas
+from .datasets import UnmatchedValue
 from .default_updates import read_default_updates
 
 if TYPE_CHECKING:
@@ -48,6 +51,28 @@ ACCEPTANCE_WAIT_S: Final = 3.0
 """Seconds for which a request to start a study waits for acceptances that may still be in transit."""
 
 
+SPELLINGS_NOTE: Final = (
+    "If this device contributes, all members see its categories that have at least {min_cell} rows, so that they can match the spelling."
+)
+
+
+class StudyCheckRequest(RequestModel, frozen=True):
+    """A request to read a dataset as a study would, without accepting the study."""
+
+    source: str | None = None
+    map: dict[str, str] = msgspec.field(default_factory=dict)
+
+
+class StudyCheck(ResponseModel, frozen=True):
+    """How a study would read a dataset. `map` includes the dataset's saved entries, and `unmatched` lists values that the study lacks."""
+
+    source: str
+    rows: int
+    notes: list[str]
+    map: dict[str, str]
+    unmatched: list[UnmatchedValue]
+
+
 def routes(daemon: Daemon) -> list[ApiRoute]:
     api, summary, entry, path = StudyApi(daemon), schemas.StudySummary, schemas.StudyQuestion, "/studies/{id}/questions"
     acceptance, one = schemas.StudyAcceptance, path + "/{number}"
@@ -55,6 +80,7 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         json_route("GET", "/studies", api.list_studies, schemas.StudyList, command="chinwag study list"),
         json_route("POST", "/studies", api.create, schemas.StudyProposal, takes=schemas.NewStudy, command="chinwag study new"),
         json_route("GET", "/studies/{id}", api.describe, summary, command="chinwag study status"),
+        json_route("POST", "/studies/{id}/check", api.check, StudyCheck, takes=StudyCheckRequest, command="chinwag study accept"),
         json_route("POST", "/studies/{id}/accept", api.accept, schemas.StudyAccepted, takes=acceptance, command="chinwag study accept"),
         json_route("POST", "/studies/{id}/leave", api.leave, summary, command="chinwag study leave"),
         json_route("POST", "/studies/{id}/start", api.start, entry, takes=schemas.StudyStart, command="chinwag study start"),
@@ -125,10 +151,24 @@ class StudyApi:
         if not params.dry_run:
             await submit_command(self._daemon, ExtensionCommand(Studies.name, "create", {"card": signed}))
         fields = {"id": card_id(signed).hex(), "name": card.name, "about": card.about, "columns": describe_columns(card.columns)}
+        if card.epsilon is None and any(not column.is_numeric and column.levels is None for column in card.columns):
+            notes.append(SPELLINGS_NOTE.format(min_cell=card.min_cell))
         fields |= {"updates": card.update_policy, "notes": notes}
         analyst = self._studies.context.view.name(identity.peer)
         disclosure = list_disclosures(card, analyst)
         return fields | {"disclosure": disclosure, "form": build_study_form(card, analyst, disclosure).to_dict()}
+
+    async def check(self, request: Request) -> Mapping[str, Any]:
+        """Read a dataset as a study would, and list the values that the analyst spells differently. This shares nothing."""
+        params = await read_json_body(request, StudyCheckRequest)
+        study = self._find_open_study(request)
+        source = self._choose_source(params.source)
+        mapping = self._complete_mapping(study, source, params.map)
+        spellings = study.log.record.spellings if study.analyst is None else {}
+        settings = {"card": study.log.card.encode(), "source": source, "map": mapping, "spellings": spellings}
+        report = await self._daemon.read_file("studies.preview", settings)
+        notes = [*describe_saved_mapping(mapping, params.map), *report["notes"]]
+        return {"source": source, "rows": report["rows"], "notes": notes, "map": mapping, "unmatched": report["unmatched"]}
 
     async def accept(self, request: Request) -> Mapping[str, Any]:
         """Contribute a dataset to a study, after checking that it has the study's columns."""
@@ -142,7 +182,10 @@ class StudyApi:
         enrolment = Enrolment(source, mapping, report["origin"], report["label"], params.review, report["dataset"])
         self._daemon.datasets.remember_mapping(source, params.map | mapping, [column.name for column in log.card.columns])
         disclosure = study.disclosure + [OPTIONAL_WARNING] * (params.optional and not log.card.epsilon and not log.card.is_per_site)
-        await self._submit(study, "accept", enrolment=enrolment, is_optional=params.optional, disclosure=disclosure)
+        spellings = report["spellings"] if study.analyst is not None else None
+        if spellings:
+            disclosure.append(SPELLINGS_NOTE.format(min_cell=log.card.min_cell))
+        await self._submit(study, "accept", enrolment=enrolment, is_optional=params.optional, disclosure=disclosure, spellings=spellings)
         problem = study.member.find_budget_problem(study.member.get_unspent())
         notes = [f"The dataset's budget does not cover the whole study. {problem} To raise it: {problem.next}"] if problem else []
         return study.describe() | {

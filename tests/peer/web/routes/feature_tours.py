@@ -89,6 +89,7 @@ async def tour_study_routes(folder):
 
         async def accept(daemon, source):
             await until(daemon, lambda response: bool(response["studies"]), "/studies")
+            assert (await post(daemon, f"{study}/check", {"source": source}))["unmatched"] == []
             await post(daemon, f"{study}/accept", {"source": source, "review": daemon is reviewer})
 
         await post(analyst, "/studies", {"terms": {"name": "ages", "columns": ["age"]}, "source": sources[0]})

@@ -1,0 +1,55 @@
+"""Comparison of a site's categories with the analyst's, so that differing spellings are fixed before anything is released."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import numpy as np
+
+from protocol.studies.messages import MAX_SPELLINGS
+from protocol.studies.queries import StudyColumn
+
+from ..tabular.class_label_mapping import category_key
+from .local_table import Frame
+
+MAX_LISTED: Final = 12
+"""Number of differing values shown per column, most frequent first."""
+
+
+def count_labels(frame: Frame) -> dict[str, dict[str, int]]:
+    """Return the number of rows with each label, most frequent first, for each categorical column."""
+    counted = {}
+    for name, labels in frame.labels.items():
+        codes = frame.values[name]
+        counts = np.bincount(codes[~np.isnan(codes)].astype(np.int64), minlength=len(labels))
+        counted[name] = {labels[index]: int(counts[index]) for index in np.argsort(-counts, kind="stable")}
+    return counted
+
+
+def select_spellings(columns: Sequence[StudyColumn], counts: Mapping[str, Mapping[str, int]], min_cell: int) -> dict[str, list[str]]:
+    """Return the analyst's labels that may be shown to the other owners: those with at least `min_cell` rows.
+
+    A column with many labels may hold identifiers, and one with a single label usually names the site, so neither is included.
+    """
+    spellings = {}
+    for column in columns:
+        labels = counts.get(column.name, {})
+        frequent = sorted(label for label, rows in labels.items() if rows >= min_cell)
+        if column.levels is None and len(frequent) > 1 and len(labels) <= MAX_SPELLINGS:
+            spellings[column.name] = frequent
+    return spellings
+
+
+def list_unmatched(
+    columns: Sequence[StudyColumn], counts: Mapping[str, Mapping[str, int]], spellings: Mapping[str, Sequence[str]]
+) -> list[dict[str, Any]]:
+    """List the local labels that neither the card nor the analyst's `spellings` have, each with the labels that it could stand for."""
+    unmatched = []
+    for column in columns:
+        choices = list(column.levels or spellings.get(column.name, ()))
+        known = {category_key(choice) for choice in choices}
+        differing = [(label, rows) for label, rows in counts.get(column.name, {}).items() if choices and category_key(label) not in known]
+        for label, rows in differing[:MAX_LISTED]:
+            unmatched.append({"column": column.name, "value": label, "rows": rows, "choices": choices})
+    return unmatched

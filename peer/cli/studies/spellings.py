@@ -1,0 +1,41 @@
+"""The part of `chinwag study accept` that shows the values that the study spells differently, and asks what they mean."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import click
+
+from ..output import CommandOutput, plural
+
+Unmatched = Sequence[Mapping[str, Any]]
+
+
+def format_unmatched(unmatched: Unmatched) -> list[str]:
+    """Return one line per column that compares this file's differing values with the study's."""
+    lines = []
+    for column in dict.fromkeys(entry["column"] for entry in unmatched):
+        entries = [entry for entry in unmatched if entry["column"] == column]
+        own = ", ".join(f"{entry['value']} ({plural(entry['rows'], 'row')})" for entry in entries)
+        lines.append(f"{column}: this file has {own}, but the study has {', '.join(entries[0]['choices'])}.")
+    return lines
+
+
+def ask_for_meanings(out: CommandOutput, unmatched: Unmatched) -> dict[str, str]:
+    """Ask which of the study's values each differing one stands for, and return the answers as mapping entries."""
+    mapping = {}
+    for entry in unmatched:
+        choices = entry["choices"]
+        numbered = "   ".join(f"{number} {choice}" for number, choice in enumerate(choices, start=1))
+        out.note(f"What does {entry['value']} mean in {entry['column']}?   {numbered}   0 a category of its own")
+        number = click.prompt("Choose", type=click.IntRange(0, len(choices)), default=0, err=True)
+        if number:
+            mapping[f"{entry['column']}:{entry['value']}"] = choices[number - 1]
+    return mapping
+
+
+def suggest_mapping(out: CommandOutput, unmatched: Unmatched) -> str:
+    """Return the current command with a --map option for the first differing value."""
+    first = unmatched[0]
+    return out.settings.extend_command("--map", f"{first['column']}:{first['value']}=VALUE")
