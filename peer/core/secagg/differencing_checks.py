@@ -128,6 +128,8 @@ class LedgerTasks:
             report |= {"state": state, "why": prefix + blocked["why"], "next": blocked["next"]}
         elif approval is not None:
             report |= {"why": "the devices in this task are waiting for your approval", "next": approval["next"]}
+        elif status["state"] == "running" and (report["snapshot"] or {}).get("waiting_rows"):
+            report["why"] = f"new rows wait for more, so that no update reveals single rows: {report['snapshot']['waiting_rows']:,} so far"
         elif status["state"] == "running" and not status["why"]:
             report["why"] = self._describe_large_task(participation, report)
         elif status["state"] == "listening" and participation.has_rows:
