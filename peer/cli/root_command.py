@@ -159,6 +159,8 @@ class Root(Group):
         known = self.list_commands(ctx)
         if args and args[0] not in known and not args[0].startswith("-"):
             near = difflib.get_close_matches(args[0], known, n=1)
+            if args[0] in ("accept", "decline", "new", "revise", "show"):
+                near = [f"task {args[0]}"]
             raise UnknownCommand(args[0], near[0] if near else None)
         return super().resolve_command(ctx, args)
 

@@ -102,7 +102,7 @@ def _profile_table(
     if unknown := [*unknown, *(key for key in overrides if not any(key.startswith(f"{name}:") for name in table.names))]:
         shown = ", ".join(table.names[:12]) + (" …" if len(table.names) > 12 else "")
         hint = "".join(f" Did you mean {quote_cell(name)}?" for name in get_close_matches(unknown[0], table.names, 1))
-        raise DataError(f"{source_label(source)} has no column {unknown[0]}; it has {shown}.{hint}")
+        raise DataError(f"{source_label(source)} has no column {unknown[0]}; it has {shown}.{hint}", "check the name of the column")
     table, profilers, first_block = _scan_columns(table, target, kinds, on_progress, overrides)
     rows = profilers[0].rows
     has_timestamps = any(t.has_timestamps for t in profilers)
@@ -281,7 +281,10 @@ def _build_target(report: DataReport, model: str, more_classes: Collection[str],
     target_column = next(c for c in report.columns if c.name == report.target)
     if KINDS[model].does == "estimates":
         if target_column.kind != "number":
-            raise DataError(f"{model} predicts a number, and the column {target_column.name} of {name} holds text.")
+            raise DataError(
+                f"{model} predicts a number, and the column {target_column.name} of {name} holds text.",
+                "choose a classifier with --model, or another --target",
+            )
         return Target(target_column.name, ())
     known = {fold_label(text) for text in report.classes}
     more = {fold_label(text): text for text in map(class_key, more_classes) if fold_label(text) not in known}

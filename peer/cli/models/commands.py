@@ -52,10 +52,13 @@ def use_model(task: str, **choices: Any) -> None:
     from ...daemon.data_sources import DataSources
     from ...home.config import Home, TaskTable, load_config
     from ...web.requests import ServingChoice
-    from ..tasks.display import load_saved_task
+    from ..tasks.display import has_saved_task, load_saved_task
     from .loader import find_published_result, load_stored_model, open_model_servers
 
     out = get_output()
+    if task in VARIANTS and choices["use"] is None and not has_saved_task(out.home, task):
+        choices["use"] = task  # `chinwag model use best` refers to the only task.
+        task = load_saved_task(out.home, None)[1].name
     task_id, card, saved = load_saved_task(out.home, task)
     sources = DataSources(Home(out.home), load_config(Home(out.home)), TaskLineage(saved).list_former)
     before = sources.table(task_id, card.name)

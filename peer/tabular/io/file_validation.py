@@ -63,7 +63,7 @@ def validate_file(source: str) -> tuple[Path, int, ConvertedText | None]:
         path = split_sheet_source(source)[0]
         status = path.stat()
     except FileNotFoundError:
-        raise DataError(f"There is no file {source}.") from None
+        raise DataError(f"There is no file {source}.", "check the name and folder of the file") from None
     except (OSError, ValueError, RuntimeError) as error:
         raise DataError(f"{source} cannot be read: {describe_os_error(error)}.") from None
     if not stat.S_ISREG(status.st_mode):
