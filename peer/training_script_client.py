@@ -5,8 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import time
-from collections.abc import Callable, Mapping
-from contextlib import closing, suppress
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,6 +15,9 @@ TIMEOUT_S: Final = 300.0
 """Socket timeout in seconds. The daemon may be flushing a checkpoint of several gigabytes."""
 
 RETRY_S: Final = 0.25
+
+MAX_IDLE_S: Final = 2.0
+"""Seconds after which an idle connection is not used again. The daemon closes it after five, and an upload would then be lost."""
 
 ATTACH_TRIES: Final = 12
 """The number of attempts to attach. The daemon needs a moment to notice that a previous script has gone."""
@@ -30,14 +32,19 @@ class ScriptClient:
     """
 
     def __init__(self, home: Path, task_id: str, on_wait: Callable[[str], None]) -> None:
-        self._home, self._path, self._on_wait = home, f"{API}/tasks/{task_id}", on_wait
+        self._home = home
+        self._path = f"{API}/tasks/{task_id}"
+        self._on_wait = on_wait
         self._control: Control | None = None
         self._attachment: tuple[http.client.HTTPConnection, http.client.HTTPResponse] | None = None
+        self._connection: http.client.HTTPConnection | None = None
+        self._used_at = 0.0
         self.card = b""
-        self._connect().close()
+        self._connect()
 
     def close(self) -> None:
         """Disconnect the training script from the daemon, so that other devices stop waiting for its updates."""
+        self._drop_connection()
         for resource in self._attachment or ():
             resource.close()
         self._attachment = None
@@ -47,35 +54,61 @@ class ScriptClient:
 
         Any new model weights are written into `weights`.
         """
-        while True:
-            with suppress(*CONNECTION_ERRORS), closing(self._connect()) as connection:
-                response = self._request(connection, "GET", f"/turn?have={have}" + (f"&last={last}" if last is not None else ""))
-                turn: dict[str, Any] = json.loads(_read_line(response))
-                if turn["action"] == "attach":
-                    self.close()
-                elif not turn["has_weights"] or response.readinto(weights.cast("B")) == weights.nbytes:
-                    response.read()
-                    return turn
+        return self.ask(f"/turn?have={have}" + (f"&last={last}" if last is not None else ""), weights)
+
+    def ask(self, route: str, weights: memoryview | None = None) -> dict[str, Any]:
+        """Repeat a GET request until the daemon answers it with an instruction, and return the instruction."""
+        while (instruction := self._try_request("GET", route, (), weights)) is None:
             time.sleep(RETRY_S)
+        return instruction
 
-    def upload(self, route: str, header: Mapping[str, Any], values: memoryview) -> None:
-        """Upload tensors from the training script to the daemon.
+    def upload(self, route: str, header: Mapping[str, Any], *values: bytes | memoryview) -> dict[str, Any] | None:
+        """Upload tensors from the training script to the daemon, and return its answer.
 
-        A failed upload is not retried, because it may already have been applied.
+        A failed upload gives None. It is not retried, because it may already have been applied.
         """
-        with suppress(*CONNECTION_ERRORS), closing(self._connect()) as connection:
-            self._request(connection, "POST", route, json.dumps(header).encode() + b"\n", values.cast("B")).read()
+        pieces = [memoryview(piece).cast("B") for piece in values if len(piece)]
+        return self._try_request("POST", route, (json.dumps(header).encode() + b"\n", *pieces), None)
+
+    def _try_request(
+        self, method: str, route: str, body: Sequence[bytes | memoryview], weights: memoryview | None
+    ) -> dict[str, Any] | None:
+        """Return the JSON line of the response, or None if the connection fails or the script must attach again."""
+        connection = self._connect()
+        # The connection is kept only if the whole response is read, so that a failure cannot leave it in an unknown state.
+        self._connection = None
+        try:
+            response = self._request(connection, method, route, *body)
+            answer: dict[str, Any] = json.loads(response.readline(MAX_RESPONSE_BYTES))
+            if answer.get("has_weights") and (weights is None or response.readinto(weights.cast("B")) != weights.nbytes):
+                return None
+            response.read()
+            self._connection = connection
+        except (*CONNECTION_ERRORS, json.JSONDecodeError):
+            return None
+        finally:
+            if self._connection is None:
+                connection.close()
+        self._used_at = time.monotonic()
+        if answer.get("action") == "attach":
+            self.close()
+            return None
+        return answer
+
+    def _drop_connection(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+        self._connection = None
 
     def _connect(self) -> http.client.HTTPConnection:
-        """Open an HTTP connection to the daemon, first waiting for it to start and registering the training script if necessary."""
-        while True:
+        """Return an HTTP connection to the daemon, first waiting for it to start and registering the training script if necessary."""
+        if time.monotonic() - self._used_at > MAX_IDLE_S:
+            self._drop_connection()
+        while self._connection is None:
             try:
-                control = Control.of(self._home)
-                if control != self._control or self._attachment is None:
-                    self._attach(control)
-                connection = http.client.HTTPConnection(control.host, control.port, timeout=TIMEOUT_S)
-                connection.connect()
-                return connection
+                self._connection = self._open_connection()
+                self._used_at = time.monotonic()
+                break
             except ControlError as error:
                 if error.exit != Exit.NOT_RUNNING or not self._home.exists():
                     raise
@@ -83,6 +116,15 @@ class ScriptClient:
                 pass
             self._on_wait("the daemon is not running; training continues after: chinwag start")
             time.sleep(RETRY_S)
+        return self._connection
+
+    def _open_connection(self) -> http.client.HTTPConnection:
+        control = Control.of(self._home)
+        if control != self._control or self._attachment is None:
+            self._attach(control)
+        connection = http.client.HTTPConnection(control.host, control.port, timeout=TIMEOUT_S)
+        connection.connect()
+        return connection
 
     def _attach(self, control: Control, tries: int = ATTACH_TRIES) -> None:
         self.close()

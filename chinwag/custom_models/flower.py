@@ -1,36 +1,37 @@
-"""Runs an unmodified Flower `ClientApp` or `NumPyClient` as the training script of a custom task.
+"""Runs only the client of a Flower app, as the training script of an ordinary custom task. `flower_apps` runs whole apps.
 
-The app receives the messages that Flower's FedAvg strategy would send. If the project has a `ServerApp`, it supplies the initial weights
-and the training configuration, but it takes no part in the rounds.
+The client receives the messages that Flower's FedAvg strategy would send. If the project has a `ServerApp`, it supplies the initial
+weights and the configuration, but it takes no part in the rounds.
 """
 
 from __future__ import annotations
 
 import inspect
+import logging
 import math
-import time
-import tomllib
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from pathlib import Path
-from pkgutil import resolve_name
 from typing import Any, Final
 
 import numpy as np
 import safetensors.numpy
-from flwr.app import Array, ArrayRecord, ConfigRecord, Context, Message, Metadata, RecordDict
-from flwr.client import Client, NumPyClient
-from flwr.clientapp import ClientApp
+from flwr.app import Array, ArrayRecord, ConfigRecord, Context, RecordDict
 from flwr.common import Code, EvaluateIns, FitIns, GetParametersIns, ndarrays_to_parameters, parameters_to_ndarrays
-from flwr.common.config import flatten_dict, parse_config_args
 from flwr.compat.common import recorddict_compat as legacy
-from flwr.supercore.task_identity import TaskIdentity
 from numpy.typing import NDArray
 
 from peer.api_client import Exit
 from protocol.custom_models.messages import MAX_METRICS, MAX_ROSTER
 
+from .flower_apps import adaptations
+from .flower_apps.base_grid import BaseGrid
+from .flower_apps.dry_run import make_plan
+from .flower_apps.local_node import LocalNode, create_server_context
+from .flower_apps.project import Project, parse_config
+from .flower_apps.replies import read_tensors
+from .flower_apps.strategies import Driver, find_driver
 from .model_adapters import ModelError
+from .task_lookup import Reporter
 from .training_loop import participate
 
 Tensors = dict[str, NDArray[Any]]
@@ -66,21 +67,13 @@ class Reply:
         return {prefix + name.removeprefix(prefix): (value, self.examples) for name, value in numbers.items() if name != EXAMPLES_KEY}
 
 
-class FlowerNode:
-    """An in-process replacement for a Flower SuperNode, which loads a client app and calls it for training and evaluation.
+class FlowerNode(LocalNode):
+    """Calls a project's client for training and evaluation."""
 
-    The run configuration is read from pyproject.toml in the working directory.
-    """
-
-    def __init__(self, reference: str, node_id: int, run_config: Iterable[str], node_config: Iterable[str]) -> None:
-        path = Path("pyproject.toml")
-        project = tomllib.loads(path.read_text("utf-8") if path.exists() else "").get("tool", {}).get("flwr", {}).get("app", {})
-        config = flatten_dict(project.get("config")) | _parse_config(run_config)
-        self.context = Context(1, node_id, _parse_config(node_config), RecordDict(), config)
-        TaskIdentity.run_id, TaskIdentity.node_id, TaskIdentity.task_id = 1, node_id, 1
-        self._app = _wrap_client(_load_object(reference))
-        self._server: str | None = project.get("components", {}).get("serverapp")
-        self.uses_lists = self._app._call is not None
+    def __init__(self, project: Project, node_id: int) -> None:
+        super().__init__(project, node_id)
+        self.project = project
+        self.uses_lists = self.app._call is not None
         """True for a `NumPyClient`, which exchanges unnamed arrays."""
 
     def make_plan(self, initial: str | None) -> ServerPlan:
@@ -88,11 +81,12 @@ class FlowerNode:
 
         The weights come from `initial`, the project's ServerApp or the client's `get_parameters`, in that order of preference.
         """
+        context = create_server_context(self.project)
         if initial is not None:
-            return ServerPlan(_load_initial_weights(initial))
-        plan = _inspect_server(_load_object(self._server), self.context) if self._server else ServerPlan()
+            return ServerPlan(_load_initial_weights(self.project, initial))
+        plan = _inspect_server(self.project.load(self.project.server), context) if self.project.server else ServerPlan()
         if not plan.tensors and self.uses_lists:
-            reply = self._deliver("get_parameters", legacy.getparametersins_to_recorddict(GetParametersIns({})), 0)
+            reply = self.deliver("get_parameters", legacy.getparametersins_to_recorddict(GetParametersIns({})), "0")
             plan.tensors = _name_arrays(parameters_to_ndarrays(legacy.recorddict_to_getparametersres(reply, False).parameters))
         if not plan.tensors:
             raise ModelError(
@@ -107,10 +101,10 @@ class FlowerNode:
         """
         if self.uses_lists:
             return self._call_with_lists(kind, tensors, config, number)
-        if f"{kind}.default" not in self._app._registered_funcs:
+        if f"{kind}.default" not in self.app._registered_funcs:
             return None
         arrays = ArrayRecord({name: Array(array) for name, array in tensors.items()})
-        content = self._deliver(kind, RecordDict({"arrays": arrays, "config": ConfigRecord(config)}), number)
+        content = self.deliver(kind, RecordDict({"arrays": arrays, "config": ConfigRecord(config)}), str(number))
         metrics = {name: value for record in content.metric_records.values() for name, value in record.items()}
         if EXAMPLES_KEY not in metrics:
             raise ModelError(f"The app's {kind} reply has no metric {EXAMPLES_KEY!r}, which is needed to weight it.")
@@ -120,22 +114,15 @@ class FlowerNode:
         parameters = ndarrays_to_parameters(list(tensors.values()))
         if kind == "evaluate":
             request = legacy.evaluateins_to_recorddict(EvaluateIns(parameters, config), False)
-            result = legacy.recorddict_to_evaluateres(self._deliver(kind, request, number))
+            result = legacy.recorddict_to_evaluateres(self.deliver(kind, request, str(number)))
             return Reply({}, result.num_examples, {"loss": result.loss, **result.metrics}) if result.status.code == Code.OK else None
         result = legacy.recorddict_to_fitres(
-            self._deliver(kind, legacy.fitins_to_recorddict(FitIns(parameters, config), False), number), False
+            self.deliver(kind, legacy.fitins_to_recorddict(FitIns(parameters, config), False), str(number)), False
         )
         arrays = parameters_to_ndarrays(result.parameters)
         if len(arrays) != len(tensors):
             raise ModelError(f"The client's fit returned {len(arrays)} arrays, but the model has {len(tensors)}.")
         return Reply(dict(zip(tensors, arrays, strict=True)), result.num_examples, result.metrics)
-
-    def _deliver(self, kind: str, content: Any, number: int) -> Any:
-        metadata = Metadata(1, f"{kind}-{number}", 0, self.context.node_id, "", str(number), time.time(), 30 * 86_400, kind)
-        reply = self._app(Message(content=content, metadata=metadata), self.context)
-        if reply.has_error():
-            raise ModelError(f"The Flower app answered a {kind} message with an error: {reply.error.reason}", exit=Exit.FAILED)
-        return reply.content
 
 
 def run_flower(task: str, node: FlowerNode, initial: str | None, train_config: Iterable[str], **options: Any) -> dict[str, Any]:
@@ -143,7 +130,7 @@ def run_flower(task: str, node: FlowerNode, initial: str | None, train_config: I
 
     Return the per-round history and the final model's metrics on local data. `options` are passed to `chinwag.participate`.
     """
-    plan, overrides = node.make_plan(initial), _parse_config(train_config)
+    plan, overrides = node.make_plan(initial), parse_config(train_config)
     model, number = plan.tensors, 0
 
     def call(kind: str, number: int) -> Reply | None:
@@ -170,76 +157,91 @@ def run_flower(task: str, node: FlowerNode, initial: str | None, train_config: I
         }
 
 
-class _FirstMessage(BaseException):
-    """Raised to abort a Flower ServerApp and capture its first outgoing message, which contains the initial weights.
+def check_replacement(
+    project: Project, settings: Mapping[str, Any], reasons: Iterable[str], reporter: Reporter, *, has_initial: bool
+) -> None:
+    """Say what takes the place of the project's ServerApp. Raises ModelError if it is something that the user has not asked for.
 
-    It derives from BaseException to bypass the app's `except Exception` handlers.
+    `reasons` names the options because of which the ServerApp does not run.
     """
+    options = ", ".join(reasons)
+    try:
+        plan = make_plan(project, wants_masks=True, is_probed=False)
+    except ModelError as error:
+        if not has_initial or error.exit == Exit.REFUSED:
+            raise
+        # --initial is the way to use the client on a device on which the ServerApp cannot start.
+        reporter.warn(f"with {options}, the ServerApp does not run, and Chinwag's own rounds replace all of it")
+        return
+    if plan.clipping is not None and plan.clipping.noise_multiplier > 0 and "noise_multiplier" not in settings:
+        problem = f"With {options}, the ServerApp does not run, so the app would lose its differential privacy."
+        raise ModelError(problem, "omit that to run the whole app, or add --clip-norm and --noise-multiplier", Exit.REFUSED)
+    if not plan.is_plain_mean and not settings.keys() & {"optimizer", "protocol"}:
+        problem = f"With {options}, the ServerApp does not run, so the plain mean would replace {plan.strategy or 'its aggregation'}."
+        raise ModelError(problem, "omit that to run the whole app, or name the replacement with --optimizer", Exit.REFUSED)
+    replacement = settings.get("optimizer") or settings.get("protocol") or "fedavg"
+    reporter.warn(
+        f"with {options}, the ServerApp does not run: {replacement} replaces {plan.strategy or 'its aggregation'}, and the app's "
+        "sampling, schedules, central evaluation and output files are left out"
+    )
 
 
-class _CapturingGrid:
+class _FirstMessage(BaseException):
+    """Raised to abort a Flower ServerApp at its first message. It derives from BaseException to bypass `except Exception` handlers."""
+
+    def __init__(self, content: Any, driver: Driver | None) -> None:
+        self.content = content
+        self.driver = driver
+
+
+class _CapturingGrid(BaseGrid):
     def get_node_ids(self) -> list[int]:
         return list(range(2, 2 + MAX_ROSTER))
 
-    def send_and_receive(self, messages: Iterable[Any], **_: Any) -> None:
-        raise _FirstMessage(next(iter(messages)).content)
-
-    push_messages = send_and_receive
+    def exchange(self, messages: list[Any]) -> list[Any]:
+        raise _FirstMessage(messages[0].content, find_driver())
 
 
 def _inspect_server(server: Any, context: Any) -> ServerPlan:
-    """Read the initial weights and the configuration from a strategy's attributes, or from the first message that a ServerApp sends."""
-    context = Context(1, 0, {}, RecordDict(), context.run_config)
-    if server._main is None:
-        components = server._server_fn(context) if server._server_fn else None
-        strategy, settings = (components.strategy, components.config) if components else (server._strategy, server._config)
-        parameters = getattr(strategy, "initial_parameters", None)
-        hooks = {"train": getattr(strategy, "on_fit_config_fn", None), "evaluate": getattr(strategy, "on_evaluate_config_fn", None)}
-        tensors = _name_arrays(parameters_to_ndarrays(parameters)) if parameters else {}
-        return ServerPlan(tensors, lambda kind, n: hook(n) if (hook := hooks[kind]) else {}, getattr(settings, "num_rounds", None))
+    """Read the initial weights and the configuration from the first message that a ServerApp sends, and from its strategy."""
+    adaptations.send_rounds_together()
+    adaptations.replace_secure_aggregation(lambda message: None)
+    logger = logging.getLogger("flwr")
+    was_disabled = logger.disabled
+    logger.disabled = True  # The log would announce a strategy that is not going to run.
     try:
-        server(_CapturingGrid(), context)
+        server(_CapturingGrid(), Context(1, 0, {}, RecordDict(), context.run_config))
     except _FirstMessage as first:
-        config = {name: value for record in first.args[0].config_records.values() for name, value in record.items()}
-        return ServerPlan(_read_arrays(first.args[0]), lambda kind, number: config)
+        return _read_plan(first.content, first.driver)
+    finally:
+        logger.disabled = was_disabled
     return ServerPlan()
 
 
-def _wrap_client(source: Any) -> Any:
-    """Return a ClientApp for an app, a client, a client class or a `client_fn`."""
-    if isinstance(source, ClientApp):
-        return source
-    if callable(source) and all(p.default is not p.empty for p in inspect.signature(source).parameters.values()):
-        source = source()
-    if isinstance(source, NumPyClient | Client):
-        return ClientApp(client_fn=lambda context: source.to_client())
-    if not inspect.isfunction(source):
-        raise ModelError("--flower needs a ClientApp, a client_fn, a NumPyClient, or a client class without arguments.", exit=Exit.USAGE)
-    return ClientApp(client_fn=source)
+def _read_plan(content: Any, driver: Driver | None) -> ServerPlan:
+    train_config = {name: value for record in content.config_records.values() for name, value in record.items()}
+    if driver is None:
+        return ServerPlan(_read_arrays(content), lambda kind, number: train_config)
+    if not driver.is_legacy:
+        configs = {"train": train_config, "evaluate": dict(driver.variables.get("evaluate_config") or {})}
+        return ServerPlan(_read_arrays(content), lambda kind, number: configs[kind], driver.rounds)
+    strategy = driver.layers[-1]
+
+    def configure(kind: str, number: int) -> Mapping[str, Any]:
+        hook = getattr(strategy, "on_fit_config_fn" if kind == "train" else "on_evaluate_config_fn", None)
+        return (train_config if kind == "train" else {}) | (hook(number) if hook else {})
+
+    return ServerPlan(_name_arrays(read_tensors(content).values()), configure, driver.rounds)
 
 
-def _load_object(reference: str) -> Any:
-    try:
-        return resolve_name(reference)
-    except (ImportError, AttributeError, ValueError) as error:
-        raise ModelError(f"Cannot load {reference}: {error}.", "write MODULE:NAME, and run this in the app's folder", Exit.USAGE) from None
-
-
-def _load_initial_weights(reference: str) -> Tensors:
+def _load_initial_weights(project: Project, reference: str) -> Tensors:
     if reference.endswith(".safetensors"):
         return dict(sorted(safetensors.numpy.load_file(reference).items()))
-    source = _load_object(reference)
+    source = project.load(reference)
     model: Any = source() if inspect.isclass(source) or inspect.isfunction(source) else source
     if hasattr(model, "state_dict"):
         return {name: tensor.cpu().numpy() for name, tensor in model.state_dict().items()}
     return {name: np.array(array) for name, array in model.items()} if isinstance(model, Mapping) else _name_arrays(model)
-
-
-def _parse_config(texts: Iterable[str]) -> dict[str, Any]:
-    try:
-        return {name: value for text in texts for name, value in parse_config_args([text]).items()}
-    except ValueError as error:
-        raise ModelError(f"Invalid configuration: {error}", exit=Exit.USAGE) from None
 
 
 def _read_arrays(content: Any) -> Tensors:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 from typing import IO, Any
 
 from msgspec.structs import replace
@@ -18,7 +20,8 @@ from peer.cli import subprocesses
 from peer.demo.peer_processes import READY_TIMEOUT_S, DemoNetwork, DemoPeer
 from peer.home.config import Config, Home, load_config, save_config
 
-from .training_loop import SETTINGS_VARIABLE
+from .folder_copies import copy_folder
+from .task_lookup import SETTINGS_VARIABLE
 
 
 @contextmanager
@@ -42,20 +45,27 @@ def start_local_peers(count: int) -> Iterator[list[DemoPeer]]:
         yield network.peers
 
 
-def run_scripts(peers: Sequence[DemoPeer], command: Sequence[str], settings: Mapping[str, Any], echo: Callable[[str], None]) -> None:
+def run_scripts(
+    peers: Sequence[DemoPeer], command: Sequence[str], settings: Mapping[str, Any], echo: Callable[[str], None], *, isolate: bool = False
+) -> None:
     """Run one copy of a training command per local peer, and pass the output to `echo`. Raises ControlError if a copy fails.
 
     Every peer automatically joins the federated tasks that the command creates. In the arguments, `{partition}` stands for the peer's
-    index and `{partitions}` for the number of peers.
+    index and `{partitions}` for the number of peers. With `isolate`, only the first copy runs in the working directory, and the
+    others in disposable copies of it, so that they do not write to the same files.
     """
     with ExitStack() as stack:
-        scripts = [stack.enter_context(_start_script(peers, index, command, settings, echo)) for index in range(len(peers))]
+        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="chinwag-rehearsal-")))
+        scripts = []
+        for index in range(len(peers)):
+            folder = copy_folder(Path.cwd(), scratch / str(index)) if isolate and index else None
+            scripts.append(stack.enter_context(_start_script(peers, index, command, settings, echo, folder)))
         while None in (codes := [script.poll() for script in scripts]) and not any(codes):
             known_tasks = [accept_offers(Control.of(peer.home)) for peer in peers]
             time.sleep(1.0 if all(known_tasks) else 0.2)
-    for peer, code in zip(peers, codes, strict=True):
+    for index, code in enumerate(codes):
         if code:
-            raise ControlError(f"The script of {peer.name} exited with code {code}; see its output above.", None, Exit.FAILED)
+            raise ControlError(f"The script of peer-{index} exited with code {code}; see its output above.", None, Exit.FAILED)
 
 
 def accept_offers(control: Control) -> list[str]:
@@ -69,7 +79,12 @@ def accept_offers(control: Control) -> list[str]:
 
 @contextmanager
 def _start_script(
-    peers: Sequence[DemoPeer], index: int, command: Sequence[str], settings: Mapping[str, Any], echo: Callable[[str], None]
+    peers: Sequence[DemoPeer],
+    index: int,
+    command: Sequence[str],
+    settings: Mapping[str, Any],
+    echo: Callable[[str], None],
+    folder: Path | None,
 ) -> Iterator[subprocess.Popen[str]]:
     variables = {
         "CHINWAG_HOME": str(peers[index].home),
@@ -81,12 +96,12 @@ def _start_script(
     }
     arguments = [word.replace("{partition}", str(index)).replace("{partitions}", str(len(peers))) for word in command]
     streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    script = subprocess.Popen(arguments, env=subprocesses.environment(**variables), text=True, errors="replace", **streams)
+    script = subprocess.Popen(arguments, cwd=folder, env=subprocesses.environment(**variables), text=True, errors="replace", **streams)
 
     def relay(output: IO[str]) -> None:
         with output:
             for line in output:
-                echo(f"{peers[index].name} | {line.rstrip()}")
+                echo(f"peer-{index} | {line.rstrip()}")
 
     reader = threading.Thread(target=relay, args=(script.stdout,), daemon=True)
     reader.start()

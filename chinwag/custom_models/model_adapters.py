@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 
 from peer.api_client import ControlError, Exit
 from protocol.custom_models.task_definition import CustomTask, SharedTensor
+from protocol.custom_models.tensor_groups import hash_grouped, is_grouped
 from protocol.wire import WireError
 
 FLOAT_TYPES: Final = {"float16": "F16", "bfloat16": "BF16", "float32": "F32", "float64": "F64"}
@@ -60,6 +61,9 @@ class ModelAdapter:
                 self.shared.append(_describe_tensor(name, tensor, is_buffer=is_buffer))
         if not self.shared:
             raise ModelError("The model has no floating-point tensor to share. Check `local` and `requires_grad`.")
+        self._known_names = set(tensors)
+        self._frozen_versions = {name: tensors[name]._version for name in self._frozen}
+        self._frozen_digest: bytes | None = None
 
     def hash_frozen(self) -> bytes:
         """Return a SHA-256 digest of the model's non-trainable parameters and class labels, used to check that they match on all
@@ -76,6 +80,13 @@ class ModelAdapter:
 
         The names and shapes of the tensors to be averaged, and the values of non-trainable parameters, must match. Precision may differ.
         """
+        self._frozen_digest = self.hash_frozen()
+        if is_grouped(task.tensors):
+            if hash_grouped(self.shared, self._frozen_digest) != task.frozen:
+                raise ModelError(
+                    f"The names or shapes of this model's tensors, or its frozen parameters, differ from those of the task {task.name!r}."
+                )
+            return
         ours, theirs = ({tensor.name: tensor.shape for tensor in tensors} for tensors in (self.shared, task.tensors))
         for name, shape in theirs.items():
             if name not in ours:
@@ -84,13 +95,36 @@ class ModelAdapter:
             _check_shape(name, ours[name], shape)
         if extra := sorted(ours.keys() - theirs.keys()):
             raise ModelError(f"The task {task.name!r} does not share the tensor {extra[0]!r}. Freeze it or list it in local=[...].")
-        if self.hash_frozen() != task.frozen:
+        if self._frozen_digest != task.frozen:
             if hasattr(self._model, "classes_"):
                 raise ModelError(f"This estimator's classes differ from those of the task {task.name!r}. Pass the same classes everywhere.")
             raise ModelError(
                 f"The frozen parameters ({', '.join(self._frozen[:3]) or 'none here'}) differ from those of the task {task.name!r}. They "
                 "are never sent, so load the same pretrained weights or use the same seed on every device, or list them in local=[...]."
             )
+
+    def check_unshared(self) -> None:
+        """Raise ModelError if training has changed a parameter that the task does not share. Each device would end with its own model."""
+        if not self.is_module:
+            return
+        parameters = dict(self._model.named_parameters(remove_duplicate=False))
+        if added := [name for name, tensor in parameters.items() if tensor.requires_grad and name not in self._known_names]:
+            raise ModelError(f"The parameter {added[0]!r} was added after participate(), so it is not shared. Add it before the call.")
+        # PyTorch counts in-place changes, so the frozen values are hashed again only if there is a reason.
+        frozen = {name: parameters[name] for name in self._frozen if name in parameters}
+        touched = [name for name, tensor in frozen.items() if tensor.requires_grad or tensor._version != self._frozen_versions[name]]
+        if touched and self.hash_frozen() != self._frozen_digest:
+            raise ModelError(
+                f"The parameter {touched[0]!r} was frozen when participate() was called, so it is not shared, but training has changed it. "
+                "To unfreeze a layer later, leave it trainable for that call and freeze it afterwards."
+            )
+        self._frozen_versions |= {name: frozen[name]._version for name in touched}
+
+    def read_change(self, before: Mapping[str, NDArray[Any]], change: Mapping[str, NDArray[Any]]) -> None:
+        """Write the difference between the model's tensors and the arrays in `before` into `change`."""
+        with np.errstate(over="ignore", invalid="ignore"):
+            for name, (tensor, view) in zip(change, self._pair(change), strict=True):
+                np.subtract(_to_numpy(tensor), before[name], out=view, dtype=view.dtype)
 
     def read_into(self, views: Mapping[str, NDArray[Any]]) -> None:
         """Copy the model's tensors into arrays of the same names and shapes."""

@@ -3,35 +3,38 @@
 from __future__ import annotations
 
 import hashlib
-import json
 import operator
 import os
-import sys
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import numpy as np
-import safetensors.numpy
 
-from peer.api_client import Control, ControlError, Exit, check_task_supported
-from peer.formatting import escape_unprintable
-from peer.home.atomic_files import make_private_folder, write_atomic
+from peer.api_client import Control, ControlError, Exit
 from peer.home.config import Home
-from peer.home.model_checkpoints import locate_checkpoint, read_checkpoint
-from peer.learning.custom_models.weight_updates import Layout, encode_delta
+from peer.home.model_checkpoints import read_checkpoint
+from peer.learning.custom_models.weight_updates import Delta, Layout, encode_delta
+from peer.privacy.accounting import DELTA
+from peer.privacy.device_level import compute_epsilon, compute_unit, privatize_update
 from peer.training_script_client import RETRY_S, ScriptClient
+from protocol.custom_models import tensor_groups
 from protocol.custom_models.messages import MAX_EXAMPLES, MAX_MAGNITUDE, MAX_METRICS
-from protocol.custom_models.task_builder import check_settings, draft_custom_task
+from protocol.custom_models.task_builder import draft_custom_task, list_settings
 from protocol.custom_models.task_definition import CustomTask, compute_min_quorum, open_custom_task
 from protocol.wire import WireError
 
 from .model_adapters import ModelAdapter, ModelError, initialize_estimator
+from .stored_tensors import restore_local_layers, save_local_layers, save_tensor_list
+from .task_lookup import SETTINGS_VARIABLE as SETTINGS_VARIABLE
+from .task_lookup import Reporter, count_members, create_task, find_card, resolve_settings
 
-SETTINGS_VARIABLE: Final = "CHINWAG_SETTINGS"
-"""Environment variable with a JSON object, through which `chinwag rehearse` overrides a script's settings."""
+RoundCallback = Callable[[dict[str, Any]], object]
+
+PRIVACY_SETTINGS = ("protocol", "quorum", "colluders", "fixed_roster", "clip_norm", "noise_multiplier")
+"""The settings in which a script must not differ from an existing task."""
 
 
 def participate(
@@ -44,6 +47,8 @@ def participate(
     cluster: str | None = None,
     timeout: float | None = None,
     verbose: bool = True,
+    extend: bool = False,
+    on_round: RoundCallback | None = None,
     n_features: int | None = None,
     classes: Sequence[Any] | None = None,
     **settings: Any,
@@ -73,10 +78,15 @@ def participate(
         The maximum number of seconds to wait for a round. By default there is no limit.
     verbose : bool
         If True, report progress and the reasons for waiting on standard error.
+    extend : bool
+        If True and `run.rounds` asks for more rounds than the task has, continue from its final weights. The author's script creates a
+        new task of the same name, which the other owners must accept.
+    on_round : callable
+        Called once for each completed round with a dict of its `round`, `devices`, `examples` and averaged `metrics`.
     n_features, classes
         The shapes for an unfitted scikit-learn estimator.
     **settings
-        The protocol, thresholds and stopping rule of a new task; see docs/guides/custom-models.md.
+        The protocol, thresholds and stopping rule of a new task; see docs/reference/custom-models.md.
 
     Raises
     ------
@@ -87,14 +97,11 @@ def participate(
     """
     initialize_estimator(model, n_features, classes)
     adapter = ModelAdapter(model, [local] if isinstance(local, str) else local)
-    settings |= json.loads(os.environ.get(SETTINGS_VARIABLE, "{}"))
-    create = settings.pop("create", create)
-    try:
-        checked = check_settings(settings)
-    except WireError as error:
-        raise ModelError(f"Invalid setting: {error}.") from None
+    checked, create = resolve_settings(settings, create=create)
     folder = Home.find(None if home is None else Path(home)).path
-    return TrainingRun(task, adapter, folder, checked, create=create, cluster=cluster, timeout=timeout, verbose=verbose)
+    return TrainingRun(
+        task, adapter, folder, checked, create=create, cluster=cluster, timeout=timeout, verbose=verbose, extend=extend, on_round=on_round
+    )
 
 
 class Round:
@@ -103,9 +110,10 @@ class Round:
     `number` counts from 1, and `metrics` holds the previous round's metrics, averaged over the devices.
     """
 
-    def __init__(self, run: TrainingRun, turn: Mapping[str, Any]) -> None:
-        self._run, self._turn = run, turn
-        self.number: int = turn["round"] + 1
+    def __init__(self, run: TrainingRun, turn: Mapping[str, Any], earlier_rounds: int = 0) -> None:
+        self._run = run
+        self._turn = turn
+        self.number: int = earlier_rounds + turn["round"] + 1
         self.metrics: dict[str, float] = turn["metrics"]
         self.is_retry: bool = not turn["has_weights"]
         """True if the round is repeated after a dropout. The model then keeps its local weights, so that the new update differs."""
@@ -135,17 +143,27 @@ class TrainingRun:
 
     def __init__(
         self, name: str, adapter: ModelAdapter, home: Path, settings: dict[str, Any], *, create: bool, cluster: str | None,
-        timeout: float | None, verbose: bool,
+        timeout: float | None, verbose: bool, extend: bool = False, on_round: RoundCallback | None = None,
     ) -> None:  # fmt: skip
-        self._name, self._adapter, self._home, self._settings = name, adapter, home, settings
-        self._may_create, self._cluster, self._timeout, self._is_verbose = create, cluster, timeout, verbose
+        self._name = name
+        self._adapter = adapter
+        self._home = home
+        self._settings = settings
+        self._may_create = create
+        self._may_extend = extend
+        self._cluster = cluster
+        self._on_round = on_round
+        self._reporter = Reporter(name, verbose=verbose, timeout=timeout)
         self._layout = Layout(adapter.shared)
+        """The model's tensors in the flat weights. `_card_layout` differs from it if the card lists groups of tensors."""
+        self._card_layout = self._layout
         self._shared, self._change = np.empty((2, self._layout.size), np.float32)
         self._client: ScriptClient | None = None
         self._task: CustomTask
-        self._task_id = self._version = self._last_message = ""
-        self._waiting_since = time.monotonic()
-        if (card := self._find_card()) is not None:
+        self._task_id = ""
+        self._version = ""
+        self._announced_round = 0
+        if (card := find_card(home, name)) is not None:
             self._attach(card["id"])
 
     def __enter__(self) -> TrainingRun:
@@ -165,31 +183,34 @@ class TrainingRun:
         rounds if it creates the task. Round numbers are skipped when the device resumes, is late or is not sampled.
         """
         count = self._settings.get("rounds", count)
-        self._waiting_since = time.monotonic()
+        self._reporter.start_waiting()
         while self._client is None:
-            if (card := self._find_card()) is not None or self._may_create:
-                self._attach(card["id"] if card else self._create_task(count))
+            if (card := find_card(self._home, self._name)) is not None:
+                self._attach(card["id"])
+            elif self._may_create:
+                self._attach(self._create_task(self._choose_settings(count)))
             else:
-                self._wait("waiting for another device to create the task")
+                self._reporter.wait("waiting for another device to create the task")
                 time.sleep(RETRY_S)
-        while (turn := self._wait_for_turn(self._client, count))["action"] == "train":
-            if turn["notice"]:
-                self._report(turn["notice"])
-            current = Round(self, turn)
-            yield current
-            if current.state == "open":
-                raise ModelError(f"Round {current.number} ended without a call to round.submit(examples=...).")
-            if current.state == "refused":
-                self._version = ""
+        while True:
+            turn = self._wait_for_turn(count)
+            if turn["action"] == "train":
+                yield from self._run_round(turn)
+            elif not self._continue_task(turn, count):
+                break
         if turn["state"] == "left":
             raise ControlError(f"This device has left the task {self._name!r}.", "chinwag task accept TASK", Exit.REFUSED)
-        self._report(turn["why"] if turn["state"] == "ended" else f"this script stops after round {count}")
+        self._reporter.report(turn["why"] if turn["state"] == "ended" else f"this script stops after round {count}")
 
     @property
     def history(self) -> list[dict[str, Any]]:
         """One dict per completed round, with its round number, device count, example count and averaged metrics."""
-        tasks = Control.of(self._home).get("/status")["tasks"]
-        return [entry for task in tasks if task["id"] == self._task_id for entry in task["custom"]["history"]]
+        return list(self._read_status().get("history", ()))
+
+    @property
+    def epsilon(self) -> float | None:
+        """The privacy loss of this device so far, at a delta of 1e-6, or None if the task does not use differential privacy."""
+        return self._read_status().get("epsilon")
 
     def load_best(self) -> int:
         """Load this device's best checkpoint of the global model and return its round number.
@@ -201,7 +222,7 @@ class TrainingRun:
             raise ModelError("There is no best checkpoint. It needs a task with monitor=NAME and a completed round.")
         self._adapter.write(self._layout.split(checkpoint.state[0]))
         self._version = ""
-        return checkpoint.progress.round
+        return self._earlier_rounds + checkpoint.progress.round
 
     def send_update(self, header: dict[str, Any]) -> None:
         """Send the local model update (current weights minus global weights) to the daemon for aggregation.
@@ -211,50 +232,58 @@ class TrainingRun:
         assert self._client is not None
         if (monitor := self._task.training.monitor) is not None and monitor not in header["metrics"]:
             raise ModelError(f"The task monitors the metric {monitor!r}, so every round must submit it.")
-        self._adapter.read_into(self._layout.split(self._change))
-        self._change -= self._shared
-        try:
-            delta = encode_delta(self._layout, self._change, self._task.training.bits)
-        except ValueError as error:
-            raise ModelError(f"{error}, so nothing was sent. Check the data, or lower the learning rate.") from None
-        if self._adapter.local:
-            make_private_folder(self._local_path.parent)
-            write_atomic(self._local_path, safetensors.numpy.save(self._adapter.copy_local()))
-        self._waiting_since = time.monotonic()
+        self._adapter.check_unshared()
+        self._adapter.read_change(self._layout.split(self._shared), self._layout.split(self._change))
+        if header["examples"] and not self._change[:1024].any() and not self._change.any():
+            self._reporter.warn("the update is all zeros; check that the optimizer trains the model that was passed to participate()")
+        delta = self._encode_change()
+        save_local_layers(self._home, self._task_id, self._adapter)
+        self._reporter.start_waiting()
         self._client.upload("/update", header | {"scales": delta.scales.tolist()}, delta.words.data)
 
-    def _find_card(self) -> dict[str, Any] | None:
-        cards: list[dict[str, Any]] = Control.of(self._home).get("/tasks")["tasks"]
-        matches = [card for card in cards if card["name"] == self._name and not card["is_closed"]]
-        matches = matches or [card for card in cards if len(self._name) >= 6 and card["id"].startswith(self._name)]
-        matches = [card for card in matches if card["decision"] != "left"] or matches
-        if len(matches) > 1:
-            ids = ", ".join(f"{card['id'][:8]} by {card['author_name']}" for card in matches)
-            raise ModelError(f"Several tasks are called {self._name!r}: {ids}. Pass an id, or run `chinwag leave ID` for the others.")
-        for card in matches:
-            check_task_supported(card)
-            if "custom" not in card:
-                raise ModelError(f"The task {self._name!r} trains the built-in model {card['model']}. Choose another name.")
-        return matches[0] if matches else None
-
-    def _create_task(self, rounds: int | None) -> str:
-        control, settings = Control.of(self._home), self._settings | {"rounds": rounds}
-        # Sleeping members count too, so that a task does not lose its masking because of the moment at which it was created.
-        is_pair = control.get("/status")["known_peers"] + 1 < compute_min_quorum(1, 0)
-        if settings.setdefault("protocol", "gossip" if is_pair else "synchronous") == "synchronous" and self._adapter.is_module:
-            settings.setdefault("optimizer", "momentum")
+    def _encode_change(self) -> Delta:
         try:
-            draft_custom_task(self._name, self._adapter.shared, settings)
+            if self._task.training.is_private or self._card_layout is not self._layout:
+                self._layout.measure_peaks(self._change)
+            if not self._task.training.is_private:
+                return encode_delta(self._card_layout, self._change, self._task.training.bits)
+        except ValueError as error:
+            raise ModelError(f"{error}, so nothing was sent. Check the data, or lower the learning rate.") from None
+        return Delta(privatize_update(self._task, self._change, os.urandom), np.full(len(self._task.tensors), compute_unit(self._task)))
+
+    def _read_status(self) -> dict[str, Any]:
+        tasks = Control.of(self._home).get("/status")["tasks"]
+        return next((task["custom"] for task in tasks if task["id"] == self._task_id), {})
+
+    # Creating and joining a task
+
+    def _choose_settings(self, rounds: int | None) -> dict[str, Any]:
+        settings = self._settings | {"rounds": rounds}
+        is_pair = count_members(self._home) < compute_min_quorum(1, 0) and "noise_multiplier" not in settings
+        settings.setdefault("protocol", "gossip" if is_pair else "synchronous")
+        if settings["protocol"] == "synchronous" and self._adapter.is_module:
+            settings.setdefault("optimizer", "auto")
+        return settings
+
+    def _create_task(self, settings: dict[str, Any]) -> str:
+        tensors = self._adapter.shared
+        frozen = self._adapter.hash_frozen()
+        if not tensor_groups.fits_on_card(tensors):
+            self._layout = Layout(tensor_groups.sort_by_role(tensors))
+            frozen = tensor_groups.hash_grouped(tensors, frozen)
+            tensors = tensor_groups.group_tensors(tensors)
+        try:
+            draft_custom_task(self._name, tensors, settings | ({"optimizer": None} if settings.get("optimizer") == "auto" else {}))
         except WireError as error:
             raise ModelError(f"The task cannot be created: {error}.") from None
-        digests = {"initial": self._read_initial_weights(), "frozen": self._adapter.hash_frozen().hex()}
-        tensors = [asdict(tensor) for tensor in self._adapter.shared]
-        task_id: str = control.post("/custom-tasks", {"name": self._name, "tensors": tensors, "settings": settings, **digests})["id"]
-        control.post(f"/tasks/{task_id}/accept", {"cluster": self._cluster})
-        card = next(card for card in control.get("/tasks")["tasks"] if card["id"] == task_id)
-        self._report(f"created the task with the {settings['protocol']} protocol. This device sends: {card['leaves']}")
-        self._report(f"the other owners take part with: chinwag task accept {task_id[:8]}")
-        return task_id
+        request = {
+            "name": self._name,
+            "tensors": [asdict(tensor) for tensor in tensors],
+            "settings": settings,
+            "initial": self._read_initial_weights(),
+            "frozen": frozen.hex(),
+        }
+        return create_task(self._home, request, self._cluster, self._reporter)
 
     def _read_initial_weights(self) -> str:
         """Record the model's current weights as the initial global weights, and return their SHA-256 digest in hexadecimal."""
@@ -266,61 +295,123 @@ class TrainingRun:
         return hashlib.sha256(self._shared.data).hexdigest()
 
     def _attach(self, task_id: str) -> None:
-        client = ScriptClient(self._home, task_id, self._wait)
+        client = ScriptClient(self._home, task_id, self._reporter.wait)
         task = open_custom_task(client.card)
         assert task is not None, "the daemon has decoded the same card"
+        is_grouped = tensor_groups.is_grouped(task.tensors)
         try:
+            if task.app is not None:
+                raise ModelError(f"The task {task.name!r} runs a whole Flower app.", "chinwag run TASK --flower FOLDER", Exit.USAGE)
             self._adapter.check_against(task)
             self._compare_settings(task)
-            self._task, self._task_id, self._layout = task, task_id, Layout(task.tensors)
+            self._card_layout = Layout(task.tensors)
+            self._layout = Layout(tensor_groups.sort_by_role(self._adapter.shared)) if is_grouped else self._card_layout
             self._version = self._read_initial_weights()
         except ModelError:
             client.close()
             raise
+        self._task = task
+        self._task_id = task_id
         self._client = client
-        if self._adapter.local and self._local_path.exists():
-            current, stored = self._adapter.copy_local(), safetensors.numpy.load_file(self._local_path)
-            self._adapter.write({name: array for name, array in stored.items() if name in current and current[name].shape == array.shape})
+        restore_local_layers(self._home, [task_id, *self._list_predecessors()], self._adapter)
+        if is_grouped:
+            save_tensor_list(self._home, task_id, self._layout.tensors)
+        if task.training.is_private:
+            self._reporter.report(f"epsilon will be {compute_epsilon(task):.3g} at delta {DELTA:g} for this device's data as a whole")
 
     def _compare_settings(self, task: CustomTask) -> None:
         """Warn about script settings that differ from those of the existing task. Raises ModelError if one affects privacy."""
-        limits = {"quorum": task.quorum, "colluders": task.thresholds.colluders, "min_examples": task.thresholds.min_rows}
-        for name, value in {"protocol": task.protocol, **limits, **asdict(task.training)}.items():
-            if self._settings.get(name, value) == value or name == "rounds":
+        for name, value in list_settings(task).items():
+            if self._settings.get(name, value) == value or name in ("rounds", "about"):
                 continue
-            if name in ("protocol", "quorum", "colluders", "fixed_roster"):
+            if name in PRIVACY_SETTINGS:
                 raise ModelError(f"The task {task.name!r} already exists with {name}={value!r}. Omit the setting, or choose another name.")
-            self._report(f"the existing task has {name}={value!r}, so this script's value is ignored")
+            self._reporter.report(f"the existing task has {name}={value!r}, so this script's value is ignored")
+
+    # Giving a finished task more rounds
 
     @property
-    def _local_path(self) -> Path:
-        return locate_checkpoint(self._home, bytes.fromhex(self._task_id), "local")
+    def _earlier_rounds(self) -> int:
+        return self._task.training.earlier_rounds or 0
 
-    def _wait_for_turn(self, client: ScriptClient, last: int | None) -> dict[str, Any]:
-        self._waiting_since = time.monotonic()
-        while (turn := client.poll(self._version, last, self._change.data))["action"] not in ("train", "stop"):
-            if turn["action"] == "seed":
-                client.upload("/initial-weights", {}, self._shared.data)
+    def _list_predecessors(self) -> list[str]:
+        """Return the ids of the tasks that the current one continues, latest first."""
+        if not self._earlier_rounds:
+            return []
+        cards = Control.of(self._home).get("/tasks")["tasks"]
+        namesakes = [
+            card for card in cards if "custom" in card and (card["name"], card["author"]) == (self._task.name, self._task.author.hex())
+        ]
+        return [card["id"] for card in sorted(namesakes, key=lambda card: -card["custom"]["earlier_rounds"])]
+
+    def _continue_task(self, turn: Mapping[str, Any], count: int | None) -> bool:
+        """Move on to a task that continues the finished one up to round `count`, and return True. Return False if there is none.
+
+        More rounds disclose more, so they are a new task to which the other owners must consent.
+        """
+        completed = self._earlier_rounds + turn.get("round", 0)
+        if turn["state"] != "ended" or count is None or count <= self._earlier_rounds + self._task.training.rounds:
+            return False
+        if not self._may_extend:
+            self._reporter.warn(f"the task has ended after round {completed}; for {count} rounds, pass extend=True on every device")
+            return False
+        control = Control.of(self._home)
+        finished_id = self._task_id
+        self.close()
+        while (card := find_card(self._home, self._task.name)) is None or card["id"] == finished_id:
+            if control.get("/status")["peer"] == self._task.author.hex():
+                self._name = self._task.name
+                self._cluster = self._read_status()["cluster"]
+                self._create_task(
+                    list_settings(self._task) | self._settings | {"rounds": count - completed, "earlier_rounds": completed or None}
+                )
+                control.post(f"/tasks/{finished_id}/close")
             else:
-                self._wait((turn["why"] or "waiting for the other devices") + (f"; run: {turn['next']}" if turn["next"] else ""))
+                self._reporter.wait("waiting for the task's author to add more rounds")
+                time.sleep(RETRY_S)
+        self._attach(card["id"])
+        return True
+
+    # Rounds
+
+    def _run_round(self, turn: Mapping[str, Any]) -> Iterator[Round]:
+        if turn["notice"]:
+            self._reporter.report(turn["notice"])
+        current = Round(self, turn, self._earlier_rounds)
+        yield current
+        if current.state == "open":
+            raise ModelError(f"Round {current.number} ended without a call to round.submit(examples=...).")
+        if current.state == "refused":
+            self._version = ""
+
+    def _wait_for_turn(self, count: int | None) -> dict[str, Any]:
+        assert self._client is not None
+        last = None if count is None else max(count - self._earlier_rounds, 0)
+        self._reporter.start_waiting()
+        while (turn := self._client.poll(self._version, last, self._change.data))["action"] not in ("train", "stop"):
+            if turn["action"] == "seed":
+                self._client.upload("/initial-weights", {}, self._shared.data)
+            else:
+                self._reporter.wait_for_daemon(turn)
         if turn["has_weights"]:
             self._shared, self._change = self._change, self._shared  # An interrupted download must not damage the old weights.
             self._adapter.write(self._layout.split(self._shared))
             self._version = turn["version"]
             if turn["round"]:
-                metrics = "".join(f"  {name} {value:.4g}" for name, value in turn["metrics"].items())
-                self._report(f"round {turn['round']} of {self._task.training.rounds}{metrics}")
+                self._announce_round(self._earlier_rounds + turn["round"], turn)
         return turn
 
-    def _wait(self, reason: str) -> None:
-        if self._timeout is not None and time.monotonic() - self._waiting_since > self._timeout:
-            raise ControlError(f"No round started within {self._timeout:g} s: {reason}.", "chinwag status", Exit.TIMEOUT)
-        self._report(reason)
-
-    def _report(self, message: str) -> None:
-        if self._is_verbose and message != self._last_message:
-            sys.stderr.write(escape_unprintable(f"{self._name}: {message}") + "\n")
-        self._last_message = message
+    def _announce_round(self, number: int, turn: Mapping[str, Any]) -> None:
+        metrics = "".join(f"  {name} {value:.4g}" for name, value in turn["metrics"].items())
+        self._reporter.report(f"round {number} of {self._earlier_rounds + self._task.training.rounds}{metrics}")
+        if self._on_round is None or number <= self._announced_round:
+            return
+        summaries = [{"round": number, "devices": turn["devices"], "examples": turn["examples"], "metrics": dict(turn["metrics"])}]
+        if number > self._announced_round + 1:
+            summaries[:0] = [entry for entry in self.history if self._announced_round < entry["round"] < number]
+        self._announced_round = number
+        for summary in summaries:
+            self._on_round(summary)
 
 
 def _convert_metrics(metrics: Mapping[str, Any], examples: int) -> dict[str, tuple[float, int]]:

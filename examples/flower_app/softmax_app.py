@@ -2,8 +2,8 @@
 
 Run one of these commands in this folder:
 
-    chinwag rehearse --peers 3 --flower softmax_app:client
-    chinwag run sensors --flower softmax_app:client --node-config 'partition-id=0'
+    chinwag rehearse --peers 3 --flower .
+    chinwag run sensors --flower . --node-config 'partition-id=0'
 """
 
 import numpy as np

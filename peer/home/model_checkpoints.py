@@ -18,9 +18,9 @@ from protocol.custom_models.messages import Progress
 from protocol.wire import decode
 
 from ..core.custom_models.checkpoints import Checkpoint, StoreCheckpoint
+from .app_steps import FOLDER, load_last_step
 from .atomic_files import TEMPORARY_SUFFIX, make_private_folder, write_atomic
 
-FOLDER: Final = "checkpoints"
 HEADER: Final = struct.Struct("<III")
 
 
@@ -58,7 +58,8 @@ def load_checkpoints(home: Path, tasks: Collection[bytes]) -> dict[bytes, Checkp
     for path in (home / FOLDER).glob("*"):
         if path.name.partition(".")[0] not in known or (path.suffix == TEMPORARY_SUFFIX and ".local" not in path.suffixes):
             path.unlink(missing_ok=True)
-    return {task: checkpoint for task in tasks if (checkpoint := read_checkpoint(home, task)) is not None}
+    checkpoints = {task: read_checkpoint(home, task) or load_last_step(home, task) for task in tasks}
+    return {task: checkpoint for task, checkpoint in checkpoints.items() if checkpoint is not None}
 
 
 def erase_checkpoints(home: Path, task: bytes) -> None:

@@ -26,6 +26,12 @@ MAX_EXAMPLES: Final = 2**40
 MAX_MAGNITUDE: Final = 1e15
 """Maximum magnitude of a weight, an update or a metric. Its square is still finite in single precision."""
 
+MAX_STEP_BYTES: Final = 2**30
+"""Maximum size of all replies in one step of a replicated app, or of their masked sum. Every member holds them in memory."""
+
+MAX_STEP_NUMBERS: Final = 16_384
+"""Maximum number of tensors, and of metric values, in a masked reply. Each takes 56 bytes or more in the step's first secure sum."""
+
 METRIC_NAME: Final = Text(40)
 CLUSTER_NAME: Final = Text(32, low=0)
 
@@ -35,12 +41,35 @@ class Roster(Structure):
     """A proposal of which devices take part in a synchronous training round and which metrics they average."""
 
     nonce: bytes = wire(XID)
-    members: tuple[bytes, ...] = wire(Many(PEER, MAX_ROSTER, low=3))
+    members: tuple[bytes, ...] = wire(Many(PEER, MAX_ROSTER, low=2))
     metrics: tuple[str, ...] = wire(Many(METRIC_NAME, MAX_METRICS))
 
     def validate(self) -> None:
         if any(a >= b for a, b in itertools.pairwise(self.members)):
             raise OutOfBounds("Roster.members: not ascending")
+
+
+@dataclass(frozen=True, slots=True)
+class StepOffer(Structure):
+    """What a device has prepared for the next step of a replicated app (SPEC 14.7).
+
+    `request` is a digest of the step's messages, on which all devices must agree. `reply` is the SHA-256 of the `size` bytes that the
+    others may download, and is absent if the device has no reply. A masked reply also has `numbers`, `tensors` and `values` to be summed.
+    `spent_with` is a digest of the contributors of an abandoned attempt in which the reply may already have left.
+    """
+
+    request: bytes = wire(DIGEST)
+    size: int = wire(UInt(0, MAX_STEP_BYTES))
+    numbers: int = wire(UInt(0, MAX_STEP_NUMBERS))
+    tensors: int = wire(UInt(0, MAX_STEP_NUMBERS))
+    values: int = wire(UInt(0, MAX_STEP_BYTES // 4))
+    reply: bytes | None = optional(DIGEST)
+    spent_with: bytes | None = optional(DIGEST)
+
+    @property
+    def is_masked(self) -> bool:
+        """True if the reply is to be summed. Its first number is then its weight."""
+        return self.numbers > 0
 
 
 @register_message
@@ -65,6 +94,7 @@ class RunStatus(Message):
     metrics: tuple[str, ...] = wire(Many(METRIC_NAME, MAX_METRICS))
     digest: bytes | None = optional(DIGEST)
     roster: Roster | None = optional(Nested(Roster))
+    offer: StepOffer | None = optional(Nested(StepOffer))
 
 
 @register_message

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Mapping, Sequence
+from dataclasses import asdict
 from typing import Any, Final
 
 from ..tasks import DEFAULT_COLLUDERS, Column, Target, Thresholds
@@ -15,6 +16,8 @@ SETTING_TYPES: Final[Mapping[str, type]] = {
     **dict.fromkeys(("about", "protocol", "weighting", "optimizer", "monitor", "mode"), str),
     **dict.fromkeys(("rounds", "quorum", "min_devices", "min_examples", "colluders", "attackers", "bits", "patience"), int),
     **dict.fromkeys(("deadline", "fraction", "learning_rate", "momentum", "decay", "target"), float),
+    **dict.fromkeys(("clip_norm", "noise_multiplier"), float),
+    "earlier_rounds": int,
     "fixed_roster": bool,
 }
 
@@ -40,16 +43,29 @@ def check_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     return checked
 
 
+def list_settings(task: CustomTask) -> dict[str, Any]:
+    """Return the settings from which `draft_custom_task` would build the same task."""
+    thresholds = {"quorum": task.quorum, "colluders": task.thresholds.colluders, "min_examples": task.thresholds.min_rows}
+    return {"about": task.about, "protocol": task.protocol, **thresholds, **asdict(task.training)}
+
+
 def draft_custom_task(name: str, tensors: Sequence[SharedTensor], settings: Mapping[str, Any], **fields: Any) -> CustomTask:
     """Build the unsigned definition of a custom-model task from its tensors and settings, filling in defaults. Raises WireError.
 
-    `fields` sets the digests, network, author and creation time, which default to zero.
+    `fields` sets the digests, network, author and creation time, which default to zero. For a replicated app, it also sets `app` and
+    `privacy`.
     """
     chosen = check_settings(settings)
-    protocol, about = chosen.pop("protocol", "synchronous"), chosen.pop("about", "")
-    colluders = chosen.pop("colluders", DEFAULT_COLLUDERS if protocol == "synchronous" else None)
-    quorum = chosen.pop("quorum", compute_min_quorum(colluders, chosen.setdefault("attackers", int(protocol == "robust"))))
+    about = chosen.pop("about", "")
+    protocol = chosen.pop("protocol", "synchronous")
+    privacy = fields.pop("privacy", "sums" if protocol == "synchronous" else "open")
+    colluders = chosen.pop("colluders", DEFAULT_COLLUDERS if privacy == "sums" else None)
+    chosen.setdefault("attackers", int(protocol == "robust"))
+    quorum = chosen.pop("quorum", compute_min_quorum(colluders, chosen["attackers"]))
     thresholds = Thresholds(min_rows=chosen.pop("min_examples", 1), min_peers=quorum, colluders=colluders)
+    if "noise_multiplier" in chosen:
+        chosen.setdefault("weighting", "device")
+        chosen.setdefault("bits", 32)
     is_adam = chosen.setdefault("optimizer", "fedavg") == "fedadam"
     defaults: dict[str, Any] = {
         "rounds": 10,
@@ -74,7 +90,7 @@ def draft_custom_task(name: str, tensors: Sequence[SharedTensor], settings: Mapp
         alpha=0.0,
         protocol=protocol,
         encoding="f32",
-        privacy="sums" if protocol == "synchronous" else "open",
+        privacy=privacy,
         thresholds=thresholds,
         tensors=tuple(tensors),
         training=RoundSettings(**defaults | chosen),

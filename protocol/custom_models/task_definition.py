@@ -18,7 +18,10 @@ from .messages import CUSTOM, MAX_ROSTER, MAX_ROUNDS, METRIC_NAME
 
 PROTOCOLS: Final = ("gossip", "synchronous", "robust")
 
-OPTIMIZER_SLOTS: Final = {"fedavg": 0, "momentum": 1, "fedadam": 2}
+APP: Final = "app"
+"""The protocol of a replicated app, whose own code decides what is sent and how it is aggregated (SPEC 14.7)."""
+
+OPTIMIZER_SLOTS: Final = {"fedavg": 0, "momentum": 1, "fedadam": 2, "momentum-restart": 1}
 """The number of state values that each outer optimizer keeps per parameter."""
 
 MAX_PARAMETERS: Final = 250_000_000
@@ -49,7 +52,7 @@ class SharedTensor(Structure):
 class RoundSettings(Structure):
     """The federated training settings of a user-defined model, such as rounds, device sampling, optimizer and early stopping.
 
-    `docs/guides/custom-models.md` explains each field.
+    `docs/reference/custom-models.md` explains each field.
     """
 
     rounds: int = wire(UInt(1, MAX_ROUNDS))
@@ -68,14 +71,34 @@ class RoundSettings(Structure):
     monitor: str | None = optional(METRIC_NAME)
     patience: int | None = optional(UInt(1, MAX_ROUNDS))
     target: float | None = optional(Float())
+    clip_norm: float | None = optional(Float(1e-9, 1e9))
+    noise_multiplier: float | None = optional(Float(0.001, 20.0))
+    earlier_rounds: int | None = optional(UInt(1, MAX_ROUNDS))
+
+    @property
+    def is_private(self) -> bool:
+        """True if updates are clipped and noised for differential privacy."""
+        return self.noise_multiplier is not None
 
     def validate(self) -> None:
+        if self.is_private != (self.clip_norm is not None):
+            raise OutOfBounds("differential privacy needs both clip_norm and noise_multiplier")
+        if self.is_private and (self.weighting, self.bits) != ("device", 32):
+            raise OutOfBounds("differential privacy needs 32-bit words, and weighting by device to bound each device's influence")
         if self.bits not in (16, 32):
             raise OutOfBounds("bits must be 16 or 32")
         if self.monitor is None and (self.patience, self.target) != (None, None):
             raise OutOfBounds("patience and target need monitor, the name of a submitted metric")
         if self.fixed_roster and self.fraction < 1.0:
             raise OutOfBounds("a fixed roster cannot be sampled")
+
+
+@dataclass(frozen=True, slots=True)
+class AppSettings(Structure):
+    """The settings of a replicated app. `seed` seeds every copy of its coordinating program, and each step needs `min_nodes` devices."""
+
+    seed: int = wire(UInt(0, 2**32 - 1))
+    min_nodes: int = wire(UInt(2, MAX_ROSTER))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -93,7 +116,7 @@ class CustomTask(Structure):
     target: Target = wire(Nested(Target))
     model: str = wire(Choice((CUSTOM,)))
     alpha: float = wire(Float(0.0, 0.0))
-    protocol: str = wire(Choice(PROTOCOLS))
+    protocol: str = wire(Choice((*PROTOCOLS, APP)))
     encoding: str = wire(Choice(("f32",)))
     privacy: str = wire(Choice(PRIVACY))
     thresholds: Thresholds = wire(Nested(Thresholds))
@@ -105,6 +128,7 @@ class CustomTask(Structure):
     initial: bytes = wire(DIGEST)
     frozen: bytes = wire(DIGEST)
     training: RoundSettings = wire(Nested(RoundSettings))
+    app: AppSettings | None = optional(Nested(AppSettings))
 
     def validate(self) -> None:
         if len({tensor.name for tensor in self.tensors}) < len(self.tensors):
@@ -117,8 +141,14 @@ class CustomTask(Structure):
 
     def _check_protocol(self) -> None:
         settings, is_synchronous = self.training, self.protocol == "synchronous"
-        if is_synchronous != (self.privacy == "sums") or is_synchronous != (self.thresholds.colluders is not None):
+        if (self.protocol == APP) != (self.app is not None):
+            raise OutOfBounds("the app protocol and its settings belong together")
+        if self.is_masked != (self.thresholds.colluders is not None) or (self.app is None and is_synchronous != self.is_masked):
             raise OutOfBounds("secure aggregation and colluders belong to the synchronous protocol")
+        if settings.is_private and not self.is_masked:
+            raise OutOfBounds("differential privacy needs secure aggregation, and therefore the synchronous protocol")
+        if self.app is not None and not self.quorum <= self.app.min_nodes <= settings.min_devices:
+            raise OutOfBounds(f"the app needs {self.app.min_nodes} devices, which must lie between quorum and min_devices")
         if not is_synchronous and (settings.optimizer, settings.learning_rate, settings.decay) != ("fedavg", 1.0, 0.0):
             raise OutOfBounds("optimizer, learning_rate and decay need the synchronous protocol")
         if not is_synchronous and (settings.fraction < 1.0 or settings.fixed_roster):
@@ -134,6 +164,11 @@ class CustomTask(Structure):
     def size(self) -> int:
         """The total number of model parameters and buffer values that devices exchange."""
         return sum(tensor.size for tensor in self.tensors)
+
+    @property
+    def is_masked(self) -> bool:
+        """True if the devices' updates are combined by secure aggregation."""
+        return self.privacy == "sums"
 
     @property
     def quorum(self) -> int:

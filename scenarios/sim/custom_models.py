@@ -23,7 +23,7 @@ from peer.learning.custom_models.weight_updates import Update, Weights, encode_d
 from peer.learning.encoded_dataset import Rows
 from protocol.custom_models.messages import CUSTOM
 from protocol.custom_models.task_builder import draft_custom_task
-from protocol.custom_models.task_definition import OPTIMIZER_SLOTS, SharedTensor
+from protocol.custom_models.task_definition import OPTIMIZER_SLOTS, CustomTask, SharedTensor
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.tasks import TASK
 
@@ -57,13 +57,16 @@ class CustomSimulation(Simulation):
         super().__init__(World(plans, Rows(np.zeros((1, 1)), np.zeros(1)), model="ridge", **conditions), seed)
         self._scripts, self._initial, author = scripts, initial, self.hosts[0].identity
         fields = {"initial": hashlib.sha256(initial.data).digest(), "network": author.network, "author": author.peer}
-        self.definition = draft_custom_task("custom", [SharedTensor("weights", "F32", initial.shape)], settings, **fields)
+        self.definition = self._draft_task([SharedTensor("weights", "F32", initial.shape)], settings, fields)
         self.card = sign_card(TASK, self.definition.encode(), author.key)
         self.task_id = ev.TaskId(card_id(self.card))
         self._failures: dict[str, Violation] = {}
         self._hashes: dict[bytes, bytes] = {}
         self._spent: dict[int, tuple[Update, bytes]] = {}
         """The last update of each host from which data has left, and its session."""
+
+    def _draft_task(self, tensors: Sequence[SharedTensor], settings: Mapping[str, Any], fields: Mapping[str, Any]) -> CustomTask:
+        return draft_custom_task("custom", tensors, settings, **fields)
 
     def run(self) -> Outcome:
         outcome = super().run()
@@ -77,7 +80,7 @@ class CustomSimulation(Simulation):
         super().start(host)
         host.outgoing = lambda data: self._check_outgoing(host, data)
         self.command(host, "accept", self._scripts[host.number].cluster)
-        if host.number == 0 or self._scripts[host.number].cluster:
+        if self.definition.app is None and (host.number == 0 or self._scripts[host.number].cluster):
             slots = np.zeros((OPTIMIZER_SLOTS[self.definition.training.optimizer], len(self._initial)), np.float32)
             self.command(host, "seed", np.vstack([self._initial, slots]))
         self.command(host, "attach", True)

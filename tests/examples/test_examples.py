@@ -58,7 +58,8 @@ def test_flower_example_is_rehearsed():
     assert result.returncode == 0, result.stderr
     history = json.loads(result.stdout)["tasks"][0]["custom"]["history"]
     assert [(entry["devices"], entry["examples"]) for entry in history] == [(3, 900)] * 3
-    assert history[0]["metrics"]["eval_accuracy"] < 0.4 < 0.9 < history[-1]["metrics"]["eval_accuracy"]
+    assert history[0]["metrics"]["loss"] > history[-1]["metrics"]["loss"]
+    assert history[-1]["metrics"]["eval_accuracy"] > 0.9
 
 
 NUMPY_CLIENT = """
@@ -125,3 +126,13 @@ def test_module_with_buffers_half_precision_and_frozen_tied_and_local_layers(pee
     assert modules[2][2].weight.dtype == torch.bfloat16
     with pytest.raises(ValueError, match=r"frozen parameters \(0.bias, 0.weight\) differ"):
         chinwag.participate("module", make_module(torch.float32, seed=1), local=["4"], home=peers[0].home)
+
+
+def test_tensorboard_example_logs_every_round(peers, tmp_path, monkeypatch):
+    from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
+
+    monkeypatch.chdir(tmp_path)
+    run_python(peers, EXAMPLES / "tensorboard_metrics.py")
+    losses = EventAccumulator("runs/device-1").Reload().Scalars("loss")
+    assert [event.step for event in losses] == list(range(1, 11))
+    assert losses[-1].value < losses[0].value

@@ -5,11 +5,13 @@ from dataclasses import replace
 import numpy as np
 
 from peer.core.events import Received
-from protocol.custom_models.messages import ModelRefusal, ModelRequest, Progress, Roster, RunStatus, RunWithdrawal
+from protocol.custom_models.app_steps import StepRequest
+from protocol.custom_models.messages import ModelRefusal, ModelRequest, Progress, Roster, RunStatus, RunWithdrawal, StepOffer
 from protocol.custom_models.task_definition import PROTOCOLS
 from protocol.frames import encode_frame, message_frame
 from protocol.messages import CHUNK_TYPE
 from scenarios.sim.custom_models import CustomSimulation, Script
+from tests.peer.core.custom_models.app_simulation import AppSimulation
 
 from .input_provider import InputProvider
 
@@ -21,6 +23,8 @@ def fuzz_custom_models(data):
     provider, scripts = InputProvider(data), [Script(lambda weights: (weights + 1, {"loss": 1.0}), seconds=0.01)] * 3
     settings = {"protocol": provider.choose(PROTOCOLS), "rounds": 2, "deadline": 0.1, "monitor": "loss"}
     simulation = CustomSimulation(scripts, np.zeros(3, np.float32), settings, seconds=0.5)
+    if provider.draw_int(1):
+        simulation = AppSimulation(scripts, is_masked=bool(provider.draw_int(1)), steps=6, seconds=0.5)
     for _ in range(min(len(data) // 8, MAX_STEPS)):
         simulation.queue.at(0.01 + provider.draw_int(255) / 1000, inject_frame, (simulation, provider))
     # A member that announces a false checkpoint can make weights differ, but must not break the other invariants.
@@ -34,7 +38,7 @@ def inject_frame(simulation, provider):
         return
     link = provider.choose(list(channel.links.values()))
     xid = provider.choose([bytes(16), *(xid for link_id, xid in channel.extension.expected_bytes if link_id == link.id)])
-    match provider.draw_int(4):
+    match provider.draw_int(6):
         case 0:
             frame = encode_frame(CHUNK_TYPE, xid + provider.take(12).ljust(provider.choose([12, 20, 1]), b"\0"))
         case 1:
@@ -44,6 +48,12 @@ def inject_frame(simulation, provider):
             frame = message_frame(replace(channel.peers[link.peer], phase="ready", roster=roster, round=provider.draw_int(3)))
         case 3:
             frame = message_frame(ModelRequest(xid, simulation.task_id, provider.choose(["checkpoint", "update"]), provider.draw_int(3)))
+        case 4:
+            frame = message_frame(StepRequest(xid, simulation.task_id, provider.draw_int(3), provider.draw_int(12)))
+        case 5:
+            status = channel.peers[link.peer]
+            offer = StepOffer(bytes(32), *(provider.draw_int(3) for _ in range(4)), provider.choose([None, bytes(32)]))
+            frame = message_frame(replace(status, phase="ready", offer=offer, round=provider.choose([status.round, 9])))
         case _:
             message = provider.draw_message((RunStatus, RunWithdrawal)) or ModelRefusal(xid, simulation.task_id)
             frame = message_frame(replace(message, task=simulation.task_id))

@@ -11,16 +11,19 @@ from dataclasses import replace
 from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from protocol.custom_models.messages import MAX_EXAMPLES, MAX_MAGNITUDE, Progress, Roster, RoundSummary
 from protocol.custom_models.reduce_scatter import MaskStream, OutgoingChunk, ReduceScatter, ReductionFailed
 from protocol.exchange import Refusal
+from protocol.frames import chunk_frame
 from protocol.identity import PeerId
 from protocol.secagg.masking import FixedPointVector
 
-from ...learning.custom_models.weight_updates import Delta, Requantizer, Update
+from ...learning.custom_models.weight_updates import Delta, Layout, Requantizer, Update
 from ...learning.secagg.wide_range_sums import decode_wide, encode_wide
-from ..events import Action, Seconds
+from ...privacy.device_level import compute_unit
+from ..events import Action, Seconds, Send
 from .base import RoundProtocol
 from .checkpoints import record_round
 
@@ -29,13 +32,16 @@ KEY_TIMEOUT_S: Final = 10.0
 
 
 class Aggregation:
-    """One device's state in an attempt to securely aggregate a round's model updates. It ends with either `result` or `failure`."""
+    """One device's state in an attempt to securely aggregate a round's model updates. It ends with either `result` or `failure`.
 
-    def __init__(self, owner: RoundProtocol, roster: Roster, update: Update, now: Seconds) -> None:
+    `context` is any further data on which the members must agree. It enters the session id.
+    """
+
+    def __init__(self, owner: RoundProtocol, roster: Roster, update: Update, now: Seconds, context: bytes = b"") -> None:
         assert owner.run.checkpoint is not None
         self._owner, self.roster, self._update, self._before = owner, roster, update, owner.run.checkpoint.progress
         self._channel, self._sums = owner.channel, owner.channel.context.exchanges.sums
-        self.session = hashlib.sha256(b"chinwag round\0" + owner.run.task_id + update.base + roster.encode()).digest()
+        self.session = hashlib.sha256(b"chinwag round\0" + owner.run.task_id + update.base + roster.encode() + context).digest()
         self.members = [PeerId(member) for member in roster.members]
         self._links = {member: self._channel.links[member] for member in self.members if member != owner.me}
         self._reduction = ReduceScatter(owner.me, self.members, update.delta.words)
@@ -50,6 +56,10 @@ class Aggregation:
     def result(self) -> tuple[Progress, Delta] | None:
         """The updated training history and the mean model update, or None until secure aggregation is complete."""
         return self._pending if self._reduction.is_complete else None
+
+    @property
+    def is_complete(self) -> bool:
+        return self.result is not None
 
     def open(self, now: Seconds) -> list[Action]:
         """Start this round's secure aggregation by agreeing on pairwise masking keys with the other members."""
@@ -71,40 +81,68 @@ class Aggregation:
         departed = []
         for member, link in self._links.items():
             status = self._channel.received.get(link.id) if member in self._channel.peers else None
+            has_moved_on = status is not None and status.round > self._before.round
             if status is not None and status.roster == self.roster:
                 self._joined.add(member)
-            elif self._reduction.needs(member) and (status is None or member in self._joined or status.round > self._before.round):
+            elif self._needs(member, has_moved_on) and (status is None or member in self._joined or has_moved_on):
                 departed.append(member)
         return departed
 
+    def _needs(self, member: PeerId, has_moved_on: bool) -> bool:
+        """Return True if the attempt cannot be completed without `member`. `has_moved_on` means that it is already in a later round."""
+        return self._reduction.needs(member)
+
     def on_ready(self, now: Seconds) -> list[Action]:
         update = self._update
-        self.is_spent, self.expires_at = True, now + self._owner.settings.deadline
+        self.is_spent = True
+        self.expires_at = now + self._owner.settings.deadline
         metrics = [update.metrics[name] for name in self.roster.metrics]
         values = [update.examples, update.is_retry, *(count for _, count in metrics), *(value * count for value, count in metrics)]
-        return self._sums.contribute(self.session, encode_wide([*values, *(self._weight * update.delta.scales).tolist()]), now)
+        values += (self._weight * update.delta.scales).tolist()
+        return self._owner.record_release(self) + self._sums.contribute(self.session, encode_wide(values), now)
 
     def on_total(self, total: FixedPointVector, now: Seconds) -> list[Action]:
-        owner, delta, n_metrics, n_members = self._owner, self._update.delta, len(self.roster.metrics), len(self.members)
+        owner = self._owner
+        n_metrics = len(self.roster.metrics)
+        n_members = len(self.members)
         values = np.array(decode_wide(total), np.float64)
         (examples, retries), counts, sums, scales = np.split(values, [2, 2 + n_metrics, 2 + 2 * n_metrics])
-        largest = np.iinfo(delta.words.dtype).max
-        units = scales * (largest / (largest - 2 * n_members))  # The margin leaves room for every member to round up.
         weight = examples if owner.settings.weighting == "examples" else n_members
-        is_bounded = np.all(units >= self._weight * delta.scales) and np.all(units * largest <= 2 * MAX_MAGNITUDE * weight)
-        if not (is_bounded and 1 <= examples <= MAX_EXAMPLES and np.all(counts >= 1)):
+        units = self._compute_units(scales, weight, n_members)
+        if units is None or not 1 <= examples <= MAX_EXAMPLES or np.any(counts < 1):
             return self.on_abort("a member contributed impossible values", now)
         means = np.clip(sums / counts, -MAX_MAGNITUDE, MAX_MAGNITUDE).tolist()
         summary = RoundSummary(self._before.round + 1, n_members, round(examples), self.roster.metrics, tuple(means))
         progress = record_round(self._before, summary, owner.settings, is_comparable=not retries)
         progress = replace(progress, digest=self.session, members=self.roster.members if owner.settings.fixed_roster else None)
-        self._pending, self.expires_at = (progress, Delta(delta.words, units / weight)), now + owner.settings.deadline
-        source = Requantizer(owner.layout, delta.words, self._weight * delta.scales / units, owner.random.getrandbits(128))
+        self._pending = (progress, Delta(self._update.delta.words, units / weight))
+        return self._start_reduction(owner.layout, units, now) + owner.save_if_best(progress)
+
+    def _compute_units(self, scales: NDArray[np.float64], weight: float, n_inputs: int) -> NDArray[np.float64] | None:
+        """Return each tensor's unit in the sum, given the summed scales and weights. Return None if a member's input was impossible."""
+        delta = self._update.delta
+        if self._owner.settings.is_private:
+            # Noisy updates share one unit and are added exactly. Rounding them again would not be covered by the privacy analysis.
+            return np.full(len(scales), compute_unit(self._owner.task)) if weight == n_inputs else None
+        largest = np.iinfo(delta.words.dtype).max
+        units = scales * (largest / (largest - 2 * n_inputs))  # The margin leaves room for every member to round up.
+        is_bounded = np.all(units >= self._weight * delta.scales) and np.all(units * largest <= 2 * MAX_MAGNITUDE * weight)
+        return units if is_bounded and weight > 0 else None
+
+    def _start_reduction(self, layout: Layout | None, units: NDArray[np.float64], now: Seconds) -> list[Action]:
+        """Start the masked sum of the updates. Without a `layout`, this device's words are summed as they are."""
+        delta = self._update.delta
+        self.expires_at = now + self._owner.settings.deadline
+        masks = MaskStream(self._sums.get_keys(self.session), self.session)
         try:
-            chunks = self._reduction.start(MaskStream(self._sums.get_keys(self.session), self.session), source.read)
+            if layout is None or self._owner.settings.is_private:
+                chunks = self._reduction.start(masks, lambda start, stop: delta.words[start:stop])
+            else:
+                source = Requantizer(layout, delta.words, self._weight * delta.scales / units, self._owner.random.getrandbits(128))
+                chunks = self._reduction.start(masks, source.read)
         except ReductionFailed as error:
             return self.on_abort(str(error), now)
-        return self._send(chunks, now) + self._sums.close(self.session, now) + owner.save_if_best(progress)
+        return self._send(chunks, now) + self._sums.close(self.session, now)
 
     def on_abort(self, reason: str, now: Seconds) -> list[Action]:
         self.failure, self._owner.due = reason, now
@@ -124,7 +162,7 @@ class Aggregation:
         return self._send(chunks, now)
 
     @property
-    def _weight(self) -> int:
+    def _weight(self) -> float:
         return self._update.examples if self._owner.settings.weighting == "examples" else 1
 
     def _make_xid(self, is_total: bool) -> bytes:
@@ -132,10 +170,15 @@ class Aggregation:
 
     def _send(self, chunks: list[OutgoingChunk], now: Seconds) -> list[Action]:
         actions: list[Action] = []
+        frame = b""
+        previous = None
         for to, is_total, payload in chunks:
             if not self._channel.release(to, "total" if is_total else "update", self.session, payload, now, is_masked=not is_total):
                 return actions + self.on_abort("the grant does not allow it", now)
-            actions += self._channel.extension.send_chunks(self._links[to], self._make_xid(is_total), payload)
+            if payload is not previous:  # A total goes to all members, so they share one frame.
+                frame = chunk_frame(self._make_xid(is_total), payload)
+                previous = payload
+            actions.append(Send(self._links[to].id, frame))
         return actions
 
     def check_egress(self, peer: PeerId, masked_input: bytes, now: Seconds) -> Refusal | None:

@@ -10,9 +10,10 @@ import hashlib
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
-from typing import Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal
 
-from protocol.custom_models.messages import ModelRefusal, ModelRequest, Progress, Roster, RunStatus, RunWithdrawal
+from protocol.custom_models.app_steps import StepRequest
+from protocol.custom_models.messages import CUSTOM, ModelRefusal, ModelRequest, Progress, Roster, RunStatus, RunWithdrawal
 from protocol.identity import PeerId
 from protocol.messages import Message
 
@@ -20,13 +21,17 @@ from ...consent.grants import Grant
 from ...learning.custom_models.weight_updates import Layout, Update, Weights
 from ..events import Action, Notify, Persist, Seconds
 from ..overlay.connection_table import Link
+from ..persisted_records import StoreValue
 from .checkpoints import Checkpoint, StoreCheckpoint
 from .model_transfers import Transfers
 from .peer_messaging import Channel
 from .training_run import CustomRun
 
-MIN_TURN_S: Final = 0.05
-"""Minimum seconds between turns on a device. A round takes about seven messages per link, and a peer accepts 200 per second."""
+if TYPE_CHECKING:
+    from .aggregation import Aggregation
+
+MIN_TURN_S: Final = 0.03
+"""Minimum seconds between turns. A round takes up to nine messages per link, of which four are refunded; a peer accepts 200 a second."""
 
 SAVE_EVERY_S: Final = 5.0
 SAVE_BYTES_PER_S: Final = 5e6
@@ -86,6 +91,14 @@ class RoundProtocol(ABC):
     def _roster(self) -> Roster | None:
         return None
 
+    @property
+    def _deadline_s(self) -> float:
+        return self.settings.deadline
+
+    @property
+    def _round_label(self) -> str:
+        return f"round {(self.settings.earlier_rounds or 0) + self._round + 1}"
+
     # The script
 
     @property
@@ -115,6 +128,13 @@ class RoundProtocol(ABC):
         if self._too_few_examples_in is None and not self._is_ready and not self._is_finished:
             self.update = update
 
+    def record_release(self, attempt: Aggregation) -> list[Action]:
+        """Count an update that is about to enter `attempt` towards the task's privacy loss. The count is stored first."""
+        if not self.settings.is_private:
+            return []
+        self.run.releases += 1
+        return [Persist((StoreValue(CUSTOM, f"releases/{self.run.task_id.hex()}", str(self.run.releases).encode()),))]
+
     def describe_wait(self) -> str | None:
         """Return a status message that says what training is waiting for, or None if there is nothing to report."""
         if self._too_few_examples_in is not None:
@@ -125,7 +145,7 @@ class RoundProtocol(ABC):
             return "the initial weights are missing; if no other device has them, run `chinwag task close` and start again"
         if self.run.checkpoint is None:
             return f"waiting for the initial weights from {self.channel.format_names([self.task.author])}"
-        return f"training round {self._round + 1}" if self.script == "training" else self._waiting_for
+        return f"training {self._round_label}" if self.script == "training" else self._waiting_for
 
     # The network
 
@@ -139,6 +159,8 @@ class RoundProtocol(ABC):
                 self.channel.received.pop(link.id, None)
             case ModelRefusal():
                 self.transfers.on_refusal(link.peer, message, now)
+            case StepRequest():
+                return [self.channel.extension.send(link, ModelRefusal(xid=message.xid, task=message.task))]
             case ModelRequest():
                 self.channel.refresh(now)
                 return self.transfers.serve(link, message, self.run.checkpoint if message.part == "checkpoint" else self.published, now)
@@ -206,7 +228,7 @@ class RoundProtocol(ABC):
         if self.script != "waiting" or self.run.checkpoint is None or is_busy:
             return []
         if not self._is_sampled:
-            self._waiting_for = f"this device is not in the sample of round {self._round + 1}"
+            self._waiting_for = f"this device is not in the sample of {self._round_label}"
         elif not self._has_reached(self.channel.next_update_at, now):
             self._waiting_for = "waiting for the minimum interval that your grant sets"
         elif self._take_slot(now):
@@ -238,7 +260,7 @@ class RoundProtocol(ABC):
         """
         has_passed = self._deadline is not None and self._deadline[0] == stage and now >= self._deadline[1]
         if self._deadline is None or self._deadline[0] != stage or has_passed:
-            self._deadline = stage, now + self.settings.deadline
+            self._deadline = stage, now + self._deadline_s
         self._turn += has_passed and self._is_ready  # Show the others that this device is not the one that hangs.
         self.due = min(self.due, self._deadline[1])
         return has_passed
@@ -256,7 +278,7 @@ class RoundProtocol(ABC):
 
     def _explain_wait(self, n_ready: int, outstanding: Iterable[bytes]) -> None:
         place = f" in cluster {self.run.cluster}" if self.run.cluster else ""
-        reasons = [f"round {self._round + 1} has {n_ready} of the {self._quorum} devices it needs{place}"] if n_ready < self._quorum else []
+        reasons = [f"{self._round_label} has {n_ready} of the {self._quorum} devices it needs{place}"] if n_ready < self._quorum else []
         idle = {peer for peer, status in self.channel.peers.items() if status.phase == "idle"}
         if busy := set(outstanding) - idle:
             reasons.append(f"waiting for {self.channel.format_names(busy)}")

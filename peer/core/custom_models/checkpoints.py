@@ -6,12 +6,14 @@ neighbour has the lost rounds.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from protocol.custom_models.messages import MAX_HISTORY, Progress, RoundSummary
 
 if TYPE_CHECKING:
+    from protocol.custom_models.app_steps import Buffer
     from protocol.custom_models.task_definition import RoundSettings
 
     from ...learning.custom_models.weight_updates import Weights
@@ -40,6 +42,15 @@ class StoreCheckpoint:
     task: bytes
     slot: str
     checkpoint: Checkpoint
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class StoreStep:
+    """A storage request that adds a step of a replicated app. `pieces` is the result of `pack_step`. Step 1 replaces all earlier steps."""
+
+    task: bytes
+    number: int
+    pieces: Sequence[Buffer]
 
 
 def record_round(progress: Progress, summary: RoundSummary, settings: RoundSettings, *, is_comparable: bool = True) -> Progress:

@@ -39,7 +39,9 @@ UPLOAD_IDLE_S: Final = 600.0
 
 
 @dataclass(slots=True)
-class _Transfer:
+class Transfer:
+    """The progress of one upload or download."""
+
     xid: bytes
     link: Link
     part: str
@@ -56,8 +58,8 @@ class Transfers:
 
     def __init__(self, run: CustomRun, channel: Channel, on_model: Callable[[PeerId, str, Checkpoint], bool]) -> None:
         self._run, self._channel, self._on_model = run, channel, on_model
-        self.downloads: dict[PeerId, _Transfer] = {}
-        self._uploads: dict[PeerId, _Transfer] = {}
+        self.downloads: dict[PeerId, Transfer] = {}
+        self._uploads: dict[PeerId, Transfer] = {}
         self._retry_at: dict[PeerId, float] = {}
         self._served: dict[tuple[PeerId, str], Progress] = {}
         self._repeats: LruTable[PeerId, TokenBucket] = LruTable(lambda now: TokenBucket.full(1 / RETRY_S, 8, now))
@@ -81,7 +83,7 @@ class Transfers:
         for peer in [peer for peer, upload in self._uploads.items() if self._has_ended(upload, now)]:
             self._end_upload(peer)
 
-    def _has_ended(self, transfer: _Transfer, now: Seconds) -> bool:
+    def _has_ended(self, transfer: Transfer, now: Seconds) -> bool:
         return now >= transfer.expires_at or transfer.link.peer not in self._channel.peers or transfer.link.id not in self._channel.received
 
     # Downloads
@@ -92,7 +94,7 @@ class Transfers:
         `part` is "checkpoint" for the model of the peer's last completed round, or "update" for its locally trained model.
         """
         xid = self._channel.context.random.randbytes(16)
-        download = self.downloads[peer] = _Transfer(xid, self._channel.links[peer], part, now + self._timeout_s)
+        download = self.downloads[peer] = Transfer(xid, self._channel.links[peer], part, now + self._timeout_s)
         self._channel.expect(peer, xid, MAX_CHUNK_BYTES + 4 * math.prod(self._shape))
         return self._request_window(download)
 
@@ -123,7 +125,7 @@ class Transfers:
     def _shape(self) -> tuple[int, int]:
         return 1 + OPTIMIZER_SLOTS[self._run.definition.training.optimizer], self._run.definition.size
 
-    def _store_chunk(self, download: _Transfer, data: bytes) -> Checkpoint:
+    def _store_chunk(self, download: Transfer, data: bytes) -> Checkpoint:
         if download.model is None:
             progress = decode(Progress, data)
             if progress.round + (download.part == "checkpoint" and not progress.stopped) > self._run.definition.training.rounds:
@@ -137,7 +139,7 @@ class Transfers:
         download.offset += count
         return download.model
 
-    def _request_window(self, download: _Transfer) -> list[Action]:
+    def _request_window(self, download: Transfer) -> list[Action]:
         request = ModelRequest(xid=download.xid, task=self._run.task_id, part=download.part, offset=download.offset)
         return [self._channel.extension.send(download.link, request)]
 
@@ -153,7 +155,7 @@ class Transfers:
         assert peer is not None
         if request.offset == 0 and model is not None and self._may_start(peer, request.part, model, now):
             self._end_upload(peer)
-            self._uploads[peer] = _Transfer(request.xid, link, request.part, now, model)
+            self._uploads[peer] = Transfer(request.xid, link, request.part, now, model)
             model.readers += 1
         upload, refusal = self._uploads.get(peer), extension.send(link, ModelRefusal(xid=request.xid, task=request.task))
         if upload is None or upload.model is None or (upload.xid, upload.offset) != (request.xid, request.offset):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from protocol.custom_models.app_steps import APPS
 from protocol.custom_models.messages import RunStatus, RunWithdrawal
 from protocol.identity import PeerId
 
@@ -34,6 +35,8 @@ class Channel:
         """Rebuild the table of connected peers that train the same model and with which the device's owner allows sharing."""
         gate, links = self.context.gate, self.extension.links
         consent = gate.get_consent(self._run)
+        if self._run.definition.app is not None:  # Other peers could not decode the status of an app.
+            links = {link.id: link for link in links.values() if link.hello is not None and APPS in link.hello.capabilities}
         self._allowed = {link.id for link in links.values() if link.peer and gate.find_denial(consent, link.peer, now) is None}
         self.received = {link: status for link, status in self.received.items() if link in links}
         usable = [links[link] for link, status in self.received.items() if link in self._allowed and status.cluster == self._run.cluster]

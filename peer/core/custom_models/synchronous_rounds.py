@@ -58,14 +58,21 @@ class SynchronousProtocol(RoundProtocol):
             self.update, self.run.notice = None, "a round closed without this device; if that recurs, train fewer steps per round"
             actions.append(self._notify("round.missed"))
         if sources:
-            return actions + (self.transfers.request(self.random.choice(sources), "checkpoint", now) if self._take_slot(now) else [])
+            return actions + (self._catch_up(self.random.choice(sources), now) if self._take_slot(now) else [])
         if (roster := self._find_invitation() or self._propose(now)) is None:
             return actions
-        assert self.update is not None
-        self._attempt, self._complete_since = Aggregation(self, roster, self.update, now), None
+        self._attempt = self._create_attempt(roster, now)
+        self._complete_since = None
         return actions + self._attempt.open(now) + self._check_attempt(self._attempt, now)
 
+    def _create_attempt(self, roster: Roster, now: Seconds) -> Aggregation:
+        assert self.update is not None
+        return Aggregation(self, roster, self.update, now)
+
     # Catching up
+
+    def _catch_up(self, peer: PeerId, now: Seconds) -> list[Action]:
+        return self.transfers.request(peer, "checkpoint", now)
 
     @property
     def _rank(self) -> tuple[bool, int, bytes]:
@@ -171,7 +178,7 @@ class SynchronousProtocol(RoundProtocol):
     # Completing a round
 
     def _check_attempt(self, attempt: Aggregation, now: Seconds) -> list[Action]:
-        if attempt.result is not None:
+        if attempt.is_complete:
             return self._apply_result(attempt, now)
         reason = attempt.failure
         if departed := attempt.list_departed():
@@ -183,10 +190,10 @@ class SynchronousProtocol(RoundProtocol):
         ):
             reason = "another roster was proposed at the same time"
         if reason is None:
-            self._waiting_for = f"aggregating round {self._round + 1} among {len(attempt.members)} devices"
+            self._waiting_for = f"aggregating {self._round_label} among {len(attempt.members)} devices"
             return []
         if attempt.is_spent:
-            self.run.notice = f"round {self._round + 1} was abandoned, because {reason}"
+            self.run.notice = f"{self._round_label} was abandoned, because {reason}"
         # Members that are alive announce a new turn when they give up, which leaves only the silent ones marked.
         peers = self.channel.peers
         self._mark_stragglers(p for p in attempt.members if p in peers and (peers[p].roster == attempt.roster or now >= attempt.expires_at))

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
+from protocol.custom_models.app_steps import StepRequest
 from protocol.custom_models.messages import CUSTOM, ModelRefusal, ModelRequest, RunStatus, RunWithdrawal
 from protocol.identity import PeerId
 from protocol.messages import Message
 
-from ..events import Action, ExtensionCommand, Notify, Persist, Seconds, TaskId
+from ..events import Action, ExtensionCommand, Notify, Persist, Seconds, TaskId, Trained
 from ..overlay.connection_table import Link
 from ..persisted_records import KeepTask, Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
 
 if TYPE_CHECKING:
+    from .app_protocol import AppProtocol
     from .base import RoundProtocol
     from .training_run import CustomRun
 
@@ -24,7 +26,7 @@ class CustomModels(Extension):
     """The subprotocol that trains user-defined models. It routes peer messages and local commands to each task's state machine."""
 
     name = CUSTOM
-    messages = (RunStatus, RunWithdrawal, ModelRequest, ModelRefusal)
+    messages = (RunStatus, RunWithdrawal, ModelRequest, ModelRefusal, StepRequest)
 
     def __init__(self, context: NodeContext, saved: Saved) -> None:
         super().__init__(context, saved)
@@ -32,10 +34,12 @@ class CustomModels(Extension):
         for task, run in self.runs.items():
             run.checkpoint = saved.checkpoints.get(task)
             run.cluster = saved.values.get(CUSTOM, {}).get(f"cluster/{task.hex()}", b"").decode()
+            run.releases = int(saved.values.get(CUSTOM, {}).get(f"releases/{task.hex()}", b"0"))
 
     def get_protocol(self, run: CustomRun) -> RoundProtocol:
         """Return the state machine that runs a custom task's training rounds, creating it on first use."""
         if run.protocol is None:
+            from .app_protocol import AppProtocol
             from .neighbour_averaging import GossipProtocol, RobustProtocol
             from .peer_messaging import Channel
             from .synchronous_rounds import SynchronousProtocol
@@ -44,6 +48,7 @@ class CustomModels(Extension):
                 "gossip": GossipProtocol,
                 "synchronous": SynchronousProtocol,
                 "robust": RobustProtocol,
+                "app": AppProtocol,
             }
             run.protocol = classes[run.definition.protocol](run, Channel(run, self))
         return run.protocol
@@ -56,11 +61,19 @@ class CustomModels(Extension):
     on_link_down = on_link_up
 
     def on_message(self, link: Link, message: Message, now: Seconds) -> list[Action]:
-        assert isinstance(message, RunStatus | RunWithdrawal | ModelRequest | ModelRefusal)
+        assert isinstance(message, RunStatus | RunWithdrawal | ModelRequest | ModelRefusal | StepRequest)
         if (run := self.runs.get(TaskId(message.task))) is not None:
             link.used_at = now
             return self.get_protocol(run).on_message(link, message, now)
+        if isinstance(message, StepRequest):
+            return [self.send(link, ModelRefusal(xid=message.xid, task=message.task))]
         return [self.send(link, ModelRefusal(xid=message.xid, task=message.task))] if isinstance(message, ModelRequest) else []
+
+    def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
+        return self._get_app(self.runs[result.task]).step_transfers.on_job_done(result, now)
+
+    def _get_app(self, run: CustomRun) -> AppProtocol:
+        return cast("AppProtocol", self.get_protocol(run))
 
     def on_chunk(self, link: Link, xid: bytes, data: bytes, now: Seconds) -> list[Action]:
         assert link.peer is not None
@@ -83,6 +96,8 @@ class CustomModels(Extension):
                 protocol.seed(value)
             case "submit":
                 protocol.submit(value, now)
+            case "report" | "finish":
+                self._get_app(run).report(value, is_final=command.verb == "finish")
         return []
 
     def _accept(self, run: CustomRun, cluster: str, now: Seconds) -> list[Action]:

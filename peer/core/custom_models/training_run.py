@@ -5,11 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from protocol.custom_models.task_definition import MAX_PARAMETERS, MAX_ROBUST_PARTNERS, OPTIMIZER_SLOTS, CustomTask
+from protocol.custom_models.task_definition import MAX_PARAMETERS, MAX_ROBUST_PARTNERS, OPTIMIZER_SLOTS, AppSettings, CustomTask
 
 from ...consent.grants import DenialReason
 from ...consent.short_forms import build_custom_form
 from ...formatting import format_bytes
+from ...privacy.accounting import DELTA
+from ...privacy.device_level import compute_epsilon
 from ..tasks.summary import UnsupportedTaskOffer
 from .checkpoints import Checkpoint
 
@@ -33,6 +35,8 @@ class CustomRun(UnsupportedTaskOffer):
     is_closed: bool = False
     notice: str | None = None
     """The reason why this device's last update was not used, until another one is."""
+    releases: int = 0
+    """The number of noisy updates that have left this device, including those of abandoned rounds."""
     bytes_sent: int = 0
     bytes_received: int = 0
 
@@ -50,6 +54,7 @@ class CustomRun(UnsupportedTaskOffer):
             "tensors": len(task.tensors),
             "memory_bytes": estimate_memory(task),
             "terms": describe_terms(task),
+            "earlier_rounds": task.training.earlier_rounds or 0,
         }
         return UnsupportedTaskOffer.describe(self) | {
             "thresholds": {"min_rows": task.thresholds.min_rows, "min_peers": task.quorum},
@@ -70,12 +75,18 @@ class CustomRun(UnsupportedTaskOffer):
         progress = self.checkpoint.progress if self.checkpoint else None
         history = progress.history if progress else ()
         state, reason, command = self.describe_state()
+        settings = self.definition.training
+        earlier = settings.earlier_rounds or 0
+        completed = progress.round if progress else 0
+        if self.definition.app is not None:  # The checkpoint of an app counts steps, and its script reports the rounds.
+            completed = history[-1].round if history else 0
         training = {
-            "round": progress.round if progress else 0,
-            "rounds": self.definition.training.rounds,
+            "round": earlier + completed,
+            "rounds": earlier + max(settings.rounds, completed),
+            "epsilon": compute_epsilon(self.definition, self.releases) if settings.is_private else None,
             "cluster": self.cluster or None,
             "stopped": progress.stopped if progress else None,
-            "history": [{"round": s.round, "devices": s.devices, "examples": s.examples, "metrics": s.metrics} for s in history],
+            "history": [{"round": earlier + s.round, "devices": s.devices, "examples": s.examples, "metrics": s.metrics} for s in history],
         }
         return UnsupportedTaskOffer.status(self) | {
             "state": state,
@@ -114,6 +125,8 @@ class CustomRun(UnsupportedTaskOffer):
 
 def estimate_memory(task: CustomTask) -> int:
     """Return the bytes that the daemon needs for the task's tensors during a round."""
+    if task.app is not None:
+        return 4 * task.size * (3 if task.is_masked else 2 * (task.training.min_devices + 1))
     copies = {"synchronous": 1 + OPTIMIZER_SLOTS[task.training.optimizer], "gossip": 4, "robust": MAX_ROBUST_PARTNERS + 3}
     return task.size * (4 * copies[task.protocol] + task.training.bits // 8)
 
@@ -121,12 +134,16 @@ def estimate_memory(task: CustomTask) -> int:
 def describe_terms(task: CustomTask) -> dict[str, str]:
     """Describe a custom task's model size, resource costs and participation thresholds as labelled phrases for its consent screen."""
     settings = task.training
+    if task.app is not None:
+        return _describe_app_terms(task, task.app)
     traffic = task.size * {"synchronous": settings.bits // 4, "gossip": 4, "robust": 4 * MAX_ROBUST_PARTNERS}[task.protocol]
     protocol = [task.protocol, f"weighted by {settings.weighting}"]
     if task.protocol == "synchronous":
         roster = "a fixed roster" if settings.fixed_roster else f"{settings.fraction:.0%} of the devices per round"
         protocol += [settings.optimizer, f"{settings.bits}-bit words", roster]
     stops = [f"after {settings.rounds:,} rounds"]
+    if settings.earlier_rounds:
+        stops = [f"after {settings.rounds:,} more rounds, which continue the {settings.earlier_rounds:,} of an earlier task"]
     if settings.target is not None:
         stops.append(f"when {settings.monitor} reaches {settings.target:g}")
     if settings.patience is not None:
@@ -142,20 +159,60 @@ def describe_terms(task: CustomTask) -> dict[str, str]:
     }
 
 
+def _describe_app_terms(task: CustomTask, app: AppSettings) -> dict[str, str]:
+    settings = task.training
+    traffic = task.size * (settings.bits // 4 if task.is_masked else 4 * (settings.min_devices - 1))
+    return {
+        "model": f"a Flower app that you run yourself; its first message holds about {task.size:,} values",
+        "protocol": f"every device runs the ServerApp, in the {'masked' if task.is_masked else 'open'} mode",
+        "costs": f"about {format_bytes(estimate_memory(task))} of memory, {format_bytes(traffic)} sent per round, and up to 4 GiB on disk",
+        "requires": f"{settings.min_devices} devices to start, and {app.min_nodes} in each step",
+        "deadline": f"{settings.deadline:g} s for a slow device",
+        "stops": "when the app ends",
+    }
+
+
 def list_disclosures(task: CustomTask) -> list[str]:
     """Describe the data that a participating device discloses, and the limits of its protection."""
-    sentences = [f"Each round, {task.size:,} values that your script trained, its number of examples and the metrics that it submits."]
-    if (colluders := task.thresholds.colluders) is None:
-        sentences.append("They are not masked: other devices see them, and trained weights can reveal training examples.")
-    else:
-        sentences.append(
-            f"They are masked, so others see only totals over {task.quorum} or more devices, from which each can subtract its own part. "
-            f"More than {colluders} of them working together may isolate this device, and the shared model can reveal training examples."
-        )
-        if not task.training.fixed_roster:
-            sentences.append("Comparing rounds with and without this device reveals its number of examples and approximates its update.")
+    closing = "Chinwag cannot check what a script puts into its tensors. No code is sent or received."
+    side_effects = "This device runs the app's ServerApp too, so that code writes its files and contacts its services from here."
+    if task.app is not None and not task.is_masked:
+        return [
+            "Every reply of your Flower app, unmasked, to every device in the task, including those that join later. They store it.",
+            "A reply can contain anything that the app puts there, including raw rows. Chinwag cannot check it.",
+            side_effects,
+        ]
+    if task.app is not None:
+        return [
+            "Each round, the arrays, number of examples and numeric metrics in your Flower app's replies.",
+            *_describe_protection(task),
+            "Others also see the names and shapes in a reply, the training time, and the initial weights if the app asks this device.",
+            side_effects,
+            closing,
+        ]
     return [
-        *sentences,
+        f"Each round, {task.size:,} values that your script trained, its number of examples and the metrics that it submits.",
+        *_describe_protection(task),
         "Others also see the metric names, the training time, and the initial weights if this device is the author or clusters are used.",
-        "Chinwag cannot check what a script puts into its tensors. No code is sent or received.",
+        closing,
     ]
+
+
+def _describe_protection(task: CustomTask) -> list[str]:
+    settings = task.training
+    if not task.is_masked:
+        return ["They are not masked: other devices see them, and trained weights can reveal training examples."]
+    sentences = [
+        f"They are masked, so others see only totals over {task.quorum} or more devices, from which each can subtract its own part. "
+        f"More than {task.thresholds.colluders} of them working together may isolate this device, and the shared model can reveal "
+        "training examples."
+    ]
+    if not settings.fixed_roster:
+        sentences.append("Comparing rounds with and without this device reveals its number of examples and approximates its update.")
+    if settings.is_private:
+        sentences.append(
+            f"Updates are clipped and noised: epsilon {compute_epsilon(task):.3g} at delta {DELTA:g} over this task's {settings.rounds:,} "
+            "rounds, and more if a round is repeated. This protects a device's data as a whole, and needs many devices to leave a "
+            "useful model. Metrics and numbers of examples get no noise."
+        )
+    return sentences

@@ -5,6 +5,7 @@ They use only elementwise IEEE 754 operations in single precision, so all device
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
@@ -24,6 +25,9 @@ def apply_outer_step(layout: Layout, settings: RoundSettings, state: Weights, me
     `state` is updated in place. Its first row holds the weights, and the other rows hold the optimizer's state.
     """
     rate = settings.learning_rate / (1.0 + settings.decay * completed_rounds)
+    if settings.optimizer == "momentum-restart" and not _is_aligned(layout, state[1], mean):
+        state[1] = 0.0
+        settings = replace(settings, momentum=0.0)
     for index, block in layout.iterate_blocks():
         role, weights, change = layout.tensors[index].role, state[0, block], mean.read_block(index, block)
         weights += change if role else rate * _compute_direction(settings, state[1:, block], change)
@@ -31,9 +35,20 @@ def apply_outer_step(layout: Layout, settings: RoundSettings, state: Weights, me
             np.maximum(weights, 0.0, out=weights)
 
 
+def _is_aligned(layout: Layout, velocity: Weights, mean: Delta) -> bool:
+    """Return True if the update has a positive inner product with the velocity (adaptive restart, O'Donoghue and Candès 2015).
+
+    The products are exact in double precision, so the order of summation matters only if they cancel to about one part in 10^13.
+    """
+    product = 0.0
+    for index, block in layout.iterate_blocks():
+        product += float(np.einsum("i,i", velocity[block], mean.read_block(index, block), dtype=np.float64))
+    return product > 0.0
+
+
 def _compute_direction(settings: RoundSettings, slots: Weights, change: Weights) -> Weights:
     beta = settings.momentum
-    if settings.optimizer == "momentum":
+    if settings.optimizer in ("momentum", "momentum-restart"):
         velocity = slots[0]
         velocity *= beta
         velocity += change

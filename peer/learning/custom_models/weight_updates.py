@@ -66,7 +66,10 @@ class Delta:
     scales: NDArray[np.float64]
 
     def read_block(self, index: int, block: slice) -> Weights:
-        return np.asarray(np.multiply(self.words[block], np.float32(self.scales[index]), dtype=np.float32))
+        # Converting first is about twice as fast as multiplying mixed types, which NumPy does through a small buffer.
+        values = self.words[block].astype(np.float32)
+        values *= np.float32(self.scales[index])
+        return values
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +93,8 @@ def encode_delta(layout: Layout, change: Weights, bits: int) -> Delta:
     # The floor keeps the reciprocal finite in single precision, and the margin absorbs its rounding error.
     scales = np.maximum(layout.measure_peaks(change), 1e-25) / (0.999 * np.iinfo(words.dtype).max)
     for index, block in layout.iterate_blocks():
-        words[block] = np.rint(change[block] * np.float32(1 / scales[index]))
+        values = change[block] * np.float32(1 / scales[index])
+        words[block] = np.rint(values, out=values)
     return Delta(words, scales)
 
 
@@ -107,7 +111,8 @@ class Requantizer:
         """Return elements `start` to `stop` of the quantized update, rescaled and stochastically rounded to integers."""
         result = np.empty(stop - start, self._words.dtype)
         for index, block in self._layout.iterate_blocks(start, stop):
-            values = self._words[block] * self._factors[index]
+            values = self._words[block].astype(self._factors.dtype)
+            values *= self._factors[index]
             values += self._dither[: len(values)]
             result[block.start - start : block.stop - start] = np.floor(values, out=values)
         return result

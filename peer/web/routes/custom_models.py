@@ -7,7 +7,7 @@ daemon holds no second copy of a model.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response, StreamingResponse
 
+from protocol.custom_models.app_steps import APPS
 from protocol.custom_models.messages import CLUSTER_NAME, CUSTOM, MAX_EXAMPLES, MAX_MAGNITUDE, MAX_METRICS, METRIC_NAME
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.tasks import TASK
@@ -40,7 +41,7 @@ BINARY: Final = "application/octet-stream"
 POLL_S: Final = 2.0
 """Seconds after which a waiting script gets an answer in any case, so that it can show what the run is waiting for."""
 
-PIECE_VALUES: Final = 1 << 16
+PIECE_VALUES: Final = 1 << 18
 """The number of weights per write to a script."""
 
 Digest = Annotated[str, Meta(pattern="^[0-9a-f]{64}$", max_length=64)]
@@ -59,10 +60,18 @@ class NewTensor(RequestModel, frozen=True):
     role: str | None = None
 
 
+class NewApp(RequestModel, frozen=True):
+    """The settings of a replicated app: whether its replies are masked, the seed of its program, and the devices that a step needs."""
+
+    is_masked: bool
+    seed: int
+    min_nodes: int
+
+
 class NewCustomTask(RequestModel, frozen=True):
     """A request to create a task that trains a user-defined model.
 
-    `initial` and `frozen` are hashes of its initial and frozen weights. See docs/guides/custom-models.md for `settings`.
+    `initial` and `frozen` are hashes of its initial and frozen weights. See docs/reference/custom-models.md for `settings`.
     """
 
     name: str
@@ -70,6 +79,7 @@ class NewCustomTask(RequestModel, frozen=True):
     initial: Digest
     frozen: Digest
     settings: dict[str, str | int | float | bool | None]
+    app: NewApp | None = None
 
 
 class TurnQuery(RequestModel, frozen=True):
@@ -115,7 +125,7 @@ async def accept_custom_task(daemon: Daemon, task: TaskId, cluster: str | None) 
         CLUSTER_NAME.check(cluster or "", "cluster")
     except WireError as error:
         raise ControlError(f"Invalid {error}.", None, Exit.USAGE) from None
-    await _send_command(daemon, task, "accept", cluster)
+    await send_command(daemon, task, "accept", cluster)
     return {"id": task.hex()}
 
 
@@ -129,14 +139,20 @@ class ScriptApi:
     async def create(self, request: Request) -> Mapping[str, Any]:
         """Create a task for a custom model and offer it to every device in the network."""
         from protocol.custom_models.task_builder import draft_custom_task
-        from protocol.custom_models.task_definition import SharedTensor
+        from protocol.custom_models.task_definition import AppSettings, SharedTensor
 
         new, identity = await read_json_body(request, NewCustomTask), self._daemon.identity
         origin = {"network": identity.network, "author": identity.peer, "created": int(self._daemon.clock.now())}
         try:
             tensors = [SharedTensor(tensor.name, tensor.dtype, tensor.shape, tensor.role) for tensor in new.tensors]
-            digests = {"initial": bytes.fromhex(new.initial), "frozen": bytes.fromhex(new.frozen)}
-            card = sign_card(TASK, draft_custom_task(new.name, tensors, new.settings, **digests, **origin).encode(), identity.key)
+            fields: dict[str, Any] = {"initial": bytes.fromhex(new.initial), "frozen": bytes.fromhex(new.frozen), **origin}
+            if new.app is not None:
+                fields["app"] = AppSettings(new.app.seed, new.app.min_nodes)
+                fields["privacy"] = "sums" if new.app.is_masked else "open"
+            settings = dict(new.settings)
+            if settings.get("optimizer") == "auto":
+                settings["optimizer"] = self._choose_optimizer(has_momentum="momentum" in settings)
+            card = sign_card(TASK, draft_custom_task(new.name, tensors, settings, **fields).encode(), identity.key)
         except WireError as error:
             raise ControlError(f"The task cannot be created: {error}.", None, Exit.SCHEMA) from None
         await submit_command(self._daemon, AddTask(card))
@@ -149,7 +165,7 @@ class ScriptApi:
 
         Its first line is the signed task definition in hexadecimal.
         """
-        protocol = self._resolve(request)
+        protocol = resolve_protocol(self._daemon, request)
         if protocol.script != "absent":
             raise ControlError(f"Another script is already training {protocol.task.name!r} on this device.", "stop it first", Exit.REFUSED)
         return StreamingResponse(self._hold(protocol), media_type=BINARY)
@@ -159,12 +175,9 @@ class ScriptApi:
 
         Return a line of JSON and, if its `has_weights` is true, the float32 weights.
         """
-        query, protocol = parse_query(request, TurnQuery), self._resolve(request)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(POLL_S), aclosing(self._daemon.ring.follow(None)) as events:
-                async for _ in events:
-                    if _choose_action(protocol, query) != "wait":
-                        break
+        query = parse_query(request, TurnQuery)
+        protocol = _resolve_rounds(self._daemon, request)
+        await wait_for_action(self._daemon, lambda: _choose_action(protocol, query))
         return StreamingResponse(_stream_turn(protocol, query), media_type=BINARY)
 
     async def seed(self, request: Request) -> Mapping[str, Any]:
@@ -174,14 +187,14 @@ class ScriptApi:
         """
         from protocol.custom_models.task_definition import OPTIMIZER_SLOTS
 
-        protocol = self._resolve(request)
+        protocol = _resolve_rounds(self._daemon, request)
         state = np.zeros((1 + OPTIMIZER_SLOTS[protocol.settings.optimizer], protocol.layout.size), np.float32)
-        await _read_tensors(request, state[0])
+        await read_tensors(request, state[0])
         try:
             protocol.layout.measure_peaks(state[0])
         except ValueError as error:
             raise ControlError(f"{error}.", None, Exit.SCHEMA) from None
-        await _send_command(self._daemon, protocol.run.task_id, "seed", state)
+        await send_command(self._daemon, protocol.run.task_id, "seed", state)
         return {"id": protocol.run.task_id.hex()}
 
     async def submit(self, request: Request) -> Mapping[str, Any]:
@@ -190,9 +203,9 @@ class ScriptApi:
         """
         from ...learning.custom_models.weight_updates import Delta, Update
 
-        protocol = self._resolve(request)
+        protocol = _resolve_rounds(self._daemon, request)
         words = np.empty(protocol.layout.size, f"<i{protocol.settings.bits // 8}")
-        header = parse_body(UpdateHeader, await _read_tensors(request, words))
+        header = parse_body(UpdateHeader, await read_tensors(request, words))
         if len(header.scales) != len(protocol.task.tensors) or max(header.scales) * np.iinfo(words.dtype).max > 1.01 * MAX_MAGNITUDE:
             raise ControlError("An update needs one scale per tensor, within the limit on magnitudes.", None, Exit.SCHEMA)
         try:
@@ -200,22 +213,22 @@ class ScriptApi:
         except WireError as error:
             raise ControlError(f"Invalid {error}.", None, Exit.SCHEMA) from None
         update = Update(bytes.fromhex(header.base), Delta(words, np.array(header.scales)), header.examples, metrics, header.is_retry)
-        await _send_command(self._daemon, protocol.run.task_id, "submit", update)
+        await send_command(self._daemon, protocol.run.task_id, "submit", update)
         return {"id": protocol.run.task_id.hex()}
+
+    def _choose_optimizer(self, *, has_momentum: bool) -> str:
+        """Return the default optimizer for neural networks, or the closest one that a connected peer of an older release supports."""
+        if all(link.hello is not None and APPS in link.hello.capabilities for link in self._models.links.values()):
+            return "momentum-restart"
+        return "momentum" if has_momentum else "fedavg"
 
     @property
     def _models(self) -> CustomModels:
         return self._daemon.node.extensions.get(CustomModels)
 
-    def _resolve(self, request: Request) -> RoundProtocol:
-        runs = {task.hex(): run for task, run in self._models.runs.items()}
-        if (run := runs.get(request.path_params["id"]) or runs.get(resolve_task(self._daemon, request)[0].hex())) is None:
-            raise ControlError("This task trains a built-in model, not a script's.", "chinwag task list", Exit.USAGE)
-        return self._models.get_protocol(run)
-
     async def _hold(self, protocol: RoundProtocol) -> AsyncIterator[bytes]:
         try:
-            await _send_command(self._daemon, protocol.run.task_id, "attach", True)
+            await send_command(self._daemon, protocol.run.task_id, "attach", True)
             yield protocol.run.card.hex().encode() + b"\n"
             async for _ in self._daemon.ring.follow(None):
                 pass  # The stream ends when the daemon stops, and is cancelled when the script disconnects.
@@ -227,10 +240,38 @@ class ScriptApi:
     async def _detach(self, protocol: RoundProtocol) -> None:
         with suppress(ControlError):  # The daemon is stopping.
             if self._models.runs.get(protocol.run.task_id) is protocol.run:  # A reload replaces the core.
-                await _send_command(self._daemon, protocol.run.task_id, "attach", False)
+                await send_command(self._daemon, protocol.run.task_id, "attach", False)
 
 
-async def _send_command(daemon: Daemon, task: TaskId, verb: str, value: Any) -> None:
+def resolve_protocol(daemon: Daemon, request: Request) -> RoundProtocol:
+    """Return the state machine of the custom task that the request's path names. Raises ControlError."""
+    models = daemon.node.extensions.get(CustomModels)
+    runs = {task.hex(): run for task, run in models.runs.items()}
+    run = runs.get(request.path_params["id"]) or runs.get(resolve_task(daemon, request)[0].hex())
+    if run is None:
+        raise ControlError("This task trains a built-in model, not a script's.", "chinwag task list", Exit.USAGE)
+    return models.get_protocol(run)
+
+
+def _resolve_rounds(daemon: Daemon, request: Request) -> RoundProtocol:
+    protocol = resolve_protocol(daemon, request)
+    if protocol.task.app is not None:
+        raise ControlError("This task runs a whole Flower app.", "chinwag run TASK --flower FOLDER", Exit.USAGE)
+    return protocol
+
+
+async def wait_for_action(daemon: Daemon, choose_action: Callable[[], str]) -> str:
+    """Return a script's next instruction as soon as it is not "wait", or after `POLL_S` seconds."""
+    if choose_action() == "wait":
+        with suppress(TimeoutError):
+            async with asyncio.timeout(POLL_S), aclosing(daemon.ring.follow(None)) as events:
+                async for _ in events:
+                    if choose_action() != "wait":
+                        break
+    return choose_action()
+
+
+async def send_command(daemon: Daemon, task: TaskId, verb: str, value: Any) -> None:
     await submit_command(daemon, ExtensionCommand(CUSTOM, verb, {"task": task, "value": value}))
 
 
@@ -262,18 +303,20 @@ async def _stream_turn(protocol: RoundProtocol, query: TurnQuery) -> AsyncIterat
     header |= {"round": progress.round, "base": progress.digest.hex(), "version": version, "notice": protocol.run.notice}
     header |= {
         "has_weights": version != query.have or action == "stop",
-        "metrics": progress.history[-1].metrics if progress.history else {},
+        "metrics": {},
     }
+    for latest in progress.history[-1:]:
+        header |= {"metrics": latest.metrics, "devices": latest.devices, "examples": latest.examples}
     checkpoint.readers += 1
     try:
         yield msgspec.json.encode(header) + b"\n"
         for start in range(0, protocol.layout.size if header["has_weights"] else 0, PIECE_VALUES):
-            yield checkpoint.state[0, start : start + PIECE_VALUES].tobytes()
+            yield checkpoint.state[0, start : start + PIECE_VALUES].data.cast("B")
     finally:
         checkpoint.readers -= 1
 
 
-async def _read_tensors(request: Request, target: NDArray[Any]) -> bytes:
+async def read_tensors(request: Request, target: NDArray[Any]) -> bytes:
     """Read a request body that consists of a header line and raw tensor values. Fill the array `target` and return the header line.
 
     Raises ControlError if the size of the values differs from that of the array.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from protocol.custom_models.app_steps import APPS, StepRequest
 from protocol.custom_models.messages import CUSTOM, ModelRefusal, ModelRequest, RunStatus, RunWithdrawal
 from protocol.custom_models.task_builder import draft_custom_task
 from protocol.custom_models.task_definition import SharedTensor
@@ -40,3 +41,12 @@ def unknown_model_refused(t: Trial) -> None:
     wire, xid = t.handshake(needs=(CUSTOM,)), t.kit.xid()
     wire.send_messages(ModelRequest(xid, bytes(32), "checkpoint", 0))
     wire.expect(ModelRefusal, xid=xid)
+
+
+@case("14.7.6", "a request for a step or reply that the target does not hold is refused")
+def unknown_step_refused(t: Trial) -> None:
+    wire = t.handshake(needs=(CUSTOM, APPS))
+    for step in (0, 1):
+        xid = t.kit.xid()
+        wire.send_messages(StepRequest(xid, bytes(32), step, 0))
+        wire.expect(ModelRefusal, xid=xid)

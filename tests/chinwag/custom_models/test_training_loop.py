@@ -137,7 +137,7 @@ def test_script_waits_for_consent(peers, command):
     run = chinwag.participate("consent", make_model(1.0), home=peers[1].home, timeout=0.1)
     with run, pytest.raises(ControlError, match="chinwag task accept consent"):
         next(run.rounds())
-    assert "cannot check what a script" in command("task", "accept", "consent", "--cluster", "south", "--yes")
+    assert "can reveal training examples" in command("task", "accept", "consent", "--cluster", "south", "--yes")
     with chinwag.participate("consent", make_model(1.0), home=peers[1].home, timeout=100) as run:
         assert next(run.rounds()).number == 1
     assert json.loads(command("status", "--json"))["tasks"][-1]["custom"]["cluster"] == "south"
@@ -166,7 +166,8 @@ def test_built_in_model_trains_with_the_robust_protocol(peers, command, tmp_path
     assert "a model such as logistic" in command(*new, "lda", on=0, code=2)
     command(*new, "logistic", on=0)
     until(lambda: "sturdy" in command("task", "list"), lambda: "the card did not arrive")
-    assert "outlying weights are discarded" in command("task", "accept", "sturdy", "--data", path, "--yes")
+    assert "outlying weights are discarded" in command("task", "show", "sturdy")
+    command("task", "accept", "sturdy", "--data", path, "--yes")
 
     def has_learned():
         task = next(task for task in Control.of(peers[1].home).get("/status")["tasks"] if task["name"] == "sturdy")

@@ -1,0 +1,212 @@
+"""The grid through which every device's copy of a ServerApp reaches the ClientApps. Each call that sends messages is one step."""
+
+from __future__ import annotations
+
+import threading
+import traceback
+from typing import Any, Final
+
+import msgspec
+from flwr.app import Error, Message
+from flwr.common.constant import ErrorCode
+from google.protobuf.message import DecodeError
+
+from peer.api_client import ControlError, Exit
+from peer.home.model_checkpoints import locate_checkpoint
+from protocol.custom_models.app_steps import INITIAL_WEIGHTS_STEP
+
+from ..app_session import AppSession, Step, StepInput
+from ..model_adapters import ModelError
+from . import masked_steps
+from .adaptations import AppStopped
+from .base_grid import BaseGrid
+from .dry_run import MAX_POLLS
+from .local_node import LocalNode, StateFile, derive_node_id
+from .progress import AppProgress
+from .random_state import RandomStates
+from .replies import SplitReply, decode_content, encode_content, has_failed, hash_messages, read_tensors
+from .strategies import AGGREGATION_METHODS, Driver, find_driver, find_loop_obstacle, is_flower_code, is_known_to_average, walk_stack
+
+OPEN_ADVICE: Final = "close the task and create it again with --open, which sends every reply to every device"
+
+
+class ReplicatedGrid(BaseGrid):
+    """Gives all copies of a ServerApp the same nodes and the same replies. The nodes are the devices that took part in the last step."""
+
+    def __init__(self, session: AppSession, node: LocalNode, states: RandomStates, progress: AppProgress) -> None:
+        super().__init__()
+        self._session = session
+        self._task = session.task
+        self._node = node
+        self._states = states
+        self._progress = progress
+        self._state_file = StateFile(locate_checkpoint(session.home, session.task_id, "local"), node.context)
+        self._node_ids: list[int] = []
+        self._polls = 0
+        self._first_strategy: type | None = None
+        self._private_steps = 0
+
+    def call_roll(self) -> None:
+        """Run a step without messages, in which the devices learn who is present."""
+        self._run_step([], StepInput)
+
+    def get_node_ids(self) -> list[int]:
+        # Flower also polls from a background thread, whose timing differs between devices.
+        self._polls += threading.current_thread() is threading.main_thread()
+        if self._polls > MAX_POLLS:
+            self._session.reporter.report(f"the app is waiting for more than {len(self._node_ids)} nodes")
+            try:
+                self.call_roll()
+            except ControlError as error:
+                raise AppStopped(error) from None
+        return list(self._node_ids)
+
+    def exchange(self, messages: list[Any]) -> list[Any]:
+        driver = find_driver()
+        clipping = driver.find_clipping() if driver else None
+        settings = self._task.training
+        needs_noise = clipping is not None and clipping.noise_multiplier > 0
+        if needs_noise and clipping and (clipping.noise_multiplier, clipping.clip_norm) != (settings.noise_multiplier, settings.clip_norm):
+            raise ModelError("The app's differential privacy parameters differ from those of the task.", exit=Exit.REFUSED)
+        is_initialization = messages[0].metadata.message_type == "get_parameters" and self._session.number < INITIAL_WEIGHTS_STEP
+        reply_type = Message
+        if self._task.is_masked and not (is_initialization and len(messages) == 1):
+            contents = self._exchange_masked(messages, self._require_masking(driver, messages))
+            if driver is not None and not driver.is_legacy and not _is_started_by_flower(driver):
+                reply_type = _GuardedReply
+        else:
+            contents = self._exchange_open(messages)
+        if missing := sum(content is None for content in contents):
+            self._session.reporter.warn(f"step {self._session.number}: {missing} of {len(messages)} messages have no reply")
+        self._progress.record_step(driver, messages[0], [content for content in contents if content is not None])
+        error = Error(ErrorCode.NODE_UNAVAILABLE, "The node failed, was absent or was left out of the step. Its own log has the reason.")
+        replies = zip(messages, contents, strict=True)
+        return [reply_type(error if content is None else content, reply_to=message) for message, content in replies]
+
+    def _run_step(self, messages: list[Any], prepare: Any) -> Step:
+        step = self._session.run_step(hash_messages(messages), prepare)
+        self._node_ids = [derive_node_id(member) for member in step.record.members]
+        self._polls = 0
+        return step
+
+    def _ask_client(self, messages: list[Any]) -> list[Any]:
+        """Return the local ClientApp's reply to each message. As in Flower, a failure does not stop the run, and gives None."""
+        number = self._session.number + 1
+        self._state_file.begin(number)
+        contents = []
+        for message in messages:
+            try:
+                with self._states.run_client():
+                    contents.append(self._node.deliver(message.metadata.message_type, message.content, message.metadata.group_id))
+                self._progress.record_own_reply(message, contents[-1])
+            except Exception as error:  # The app's code can raise anything. The text stays here, because it may quote private data.
+                traceback.print_exception(error)
+                contents.append(None)
+        self._state_file.save(number)
+        return contents
+
+    # The open mode
+
+    def _exchange_open(self, messages: list[Any]) -> list[Any]:
+        own = [message for message in messages if message.metadata.dst_node_id == self._node.context.node_id]
+
+        def prepare() -> StepInput:
+            if not own:
+                return StepInput()
+            contents = self._ask_client(own)
+            return StepInput(msgspec.msgpack.encode([None if content is None else encode_content(content) for content in contents]))
+
+        step = self._run_step(messages, prepare)
+        pending = {derive_node_id(peer): _decode_replies(part) for peer, part in zip(step.record.contributors, step.parts, strict=True)}
+        queues = {node_id: iter(contents) for node_id, contents in pending.items()}
+        return [next(queues.get(message.metadata.dst_node_id, iter(())), None) for message in messages]
+
+    # The masked mode
+
+    def _require_masking(self, driver: Driver | None, messages: list[Any]) -> Driver:
+        """Return the driver. Raises ModelError if the app does something that its dry run did not cover."""
+        obstacle = find_loop_obstacle(driver)
+        if driver is not None and obstacle is None:
+            self._first_strategy = self._first_strategy or type(driver.aggregator)
+            if type(driver.aggregator) is not self._first_strategy and not is_known_to_average(driver.aggregator):
+                obstacle = f"it switches to {driver.name}"
+            elif len({message.metadata.dst_node_id for message in messages}) < len(messages):
+                obstacle = "it sends several messages to one node at once"
+            elif others := {message.metadata.message_type.partition(".")[0] for message in messages} - {"train", "evaluate"}:
+                obstacle = f"it sends {min(others)} messages"
+        if driver is None or obstacle is not None:
+            raise ModelError(f"The app cannot continue under masks, because {obstacle}.", OPEN_ADVICE, Exit.REFUSED)
+        return driver
+
+    def _exchange_masked(self, messages: list[Any], driver: Driver) -> list[Any]:
+        assigned = self._widen_sample(messages)
+        bases = read_tensors(messages[0].content)
+        clipping = driver.find_clipping()
+        if self._task.training.is_private and not messages[0].metadata.message_type.startswith("evaluate"):
+            self._private_steps += 1
+            if self._private_steps > self._task.training.rounds:
+                raise ModelError(f"The task's epsilon covers {self._task.training.rounds} rounds, and the app asks for more.")
+
+        def prepare() -> StepInput:
+            own = assigned.get(self._node.context.node_id)
+            content = None if own is None else self._ask_client([own])[0]
+            if content is None or has_failed(content):
+                return StepInput()
+            reply = SplitReply.from_content(content, driver.weight_key)
+            if not reply.examples > 0 or (self._task.thresholds.min_rows > 1 and reply.examples < self._task.thresholds.min_rows):
+                self._session.reporter.warn(f"this device has too few examples ({reply.examples:g}), so its reply is left out")
+                return StepInput()
+            return masked_steps.encode_reply(self._task, reply, bases, clipping.clip_norm if clipping else None)
+
+        step = self._run_step(messages, prepare)
+        contributors = {derive_node_id(peer) for peer in step.record.contributors}
+        answered = [message.metadata.dst_node_id in contributors for message in messages]
+        if not contributors:
+            self._session.reporter.warn(
+                f"step {self._session.number} has no result, because fewer than {self._task.quorum} devices replied or one dropped out"
+            )
+        if not any(answered):
+            return [None] * len(messages)
+        means = iter(masked_steps.decode_mean(self._task, step, bases, sum(answered)))
+        return [next(means) if is_answered else None for is_answered in answered]
+
+    def _widen_sample(self, messages: list[Any]) -> dict[int, Any]:
+        """Return the message for each node that is to reply. Nodes are added, in rotation, if the sample is below the quorum."""
+        assigned = {message.metadata.dst_node_id: message for message in messages}
+        if len(assigned) >= self._task.quorum:
+            return assigned
+        first = messages[0]
+        copies = [Message(message.content, 0, message.metadata.message_type) for message in messages]
+        if len({hash_messages([message]) for message in copies}) > 1:
+            problem = f"The app sends different messages to {len(messages)} nodes, but a masked step needs {self._task.quorum}."
+            raise ModelError(problem, OPEN_ADVICE, Exit.REFUSED)
+        self._session.reporter.warn(
+            f"the app samples {len(messages)} of the nodes, but a masked step needs {self._task.quorum}, so the sample is widened"
+        )
+        spare = [node_id for node_id in self._node_ids if node_id not in assigned]
+        for offset in range(self._task.quorum - len(messages)):
+            assigned[spare[(self._progress.rounds + offset) % len(spare)]] = first
+        return assigned
+
+
+class _GuardedReply(Message):  # type: ignore[misc]
+    """A masked reply for an app's own training loop. Only the strategy's aggregation may read it, because it holds the mean."""
+
+    @property
+    def content(self) -> Any:
+        if not any(frame.f_code.co_name in AGGREGATION_METHODS for frame in walk_stack()):
+            problem = "The app cannot continue under masks, because its training loop reads single replies."
+            raise AppStopped(ModelError(problem, OPEN_ADVICE, Exit.REFUSED))
+        return super().content
+
+
+def _is_started_by_flower(driver: Driver) -> bool:
+    return is_flower_code(type(driver.strategy).start)
+
+
+def _decode_replies(data: memoryview) -> list[Any]:
+    """Decode another device's replies. Malformed data counts as no reply, on every device alike."""
+    try:
+        return [None if reply is None else decode_content(reply) for reply in msgspec.msgpack.decode(data, type=list[bytes | None])]
+    except (msgspec.DecodeError, DecodeError, ValueError, TypeError):
+        return []

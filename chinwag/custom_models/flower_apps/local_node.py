@@ -1,0 +1,83 @@
+"""An in-process replacement for a Flower SuperNode, which passes messages to the ClientApp and keeps its state."""
+
+from __future__ import annotations
+
+import copy
+import time
+from pathlib import Path
+from typing import Any, Final
+
+import msgpack
+from flwr.app import Context, Message, Metadata, RecordDict
+from flwr.common.constant import SUPERLINK_NODE_ID
+from flwr.supercore.task_identity import TaskIdentity
+
+from peer.api_client import Exit
+from peer.home.atomic_files import make_private_folder, write_atomic
+
+from ..model_adapters import ModelError
+from .project import Project
+from .replies import decode_content, encode_content
+
+RUN_ID: Final = 1
+
+MESSAGE_TTL_S: Final = 30 * 86_400
+"""A lifetime that no message reaches. The task's deadline limits how long the devices wait."""
+
+
+def derive_node_id(peer: bytes) -> int:
+    """Return the Flower node id of a device. Node ids are ordered like peer ids."""
+    return int(peer.hex()[:15], 16)
+
+
+def create_server_context(project: Project) -> Any:
+    """Return the context of a ServerApp, and make it the sender of new messages."""
+    TaskIdentity.run_id = RUN_ID
+    TaskIdentity.task_id = 1
+    TaskIdentity.node_id = SUPERLINK_NODE_ID
+    return Context(RUN_ID, SUPERLINK_NODE_ID, {}, RecordDict(), dict(project.run_config))
+
+
+class LocalNode:
+    """Runs a project's ClientApp as the node `node_id`."""
+
+    def __init__(self, project: Project, node_id: int) -> None:
+        self.app = project.load_client()
+        self.context = Context(RUN_ID, node_id, dict(project.node_config), RecordDict(), dict(project.run_config))
+
+    def deliver(self, message_type: str, content: Any, group_id: str) -> Any:
+        """Return the content of the ClientApp's reply to a copy of `content`. Raises ModelError for an error reply."""
+        message_id = f"{message_type}-{group_id}"
+        node_id = self.context.node_id
+        metadata = Metadata(RUN_ID, message_id, SUPERLINK_NODE_ID, node_id, "", group_id, time.time(), MESSAGE_TTL_S, message_type)
+        reply = self.app(Message(content=copy.deepcopy(content), metadata=metadata), self.context)
+        if reply.has_error():
+            raise ModelError(f"The Flower app answered a {message_type} message with an error: {reply.error.reason}", exit=Exit.FAILED)
+        return reply.content
+
+
+class StateFile:
+    """Keeps a client's `context.state` across restarts.
+
+    It holds the state from before and after the latest step. If that step was not completed, the client repeats it from the former.
+    """
+
+    def __init__(self, path: Path, context: Any) -> None:
+        self._path = path
+        self._context = context
+        self._before = b""
+        self._is_loaded = False
+
+    def begin(self, step: int) -> None:
+        """Prepare the state for the client's calls in `step`."""
+        if not self._is_loaded and self._path.exists():
+            last_step, before, after = msgpack.unpackb(self._path.read_bytes())
+            self._context.state = decode_content(after if last_step < step else before)
+        self._is_loaded = True
+        self._before = encode_content(self._context.state)
+
+    def save(self, step: int) -> None:
+        after = encode_content(self._context.state)
+        if after != self._before:
+            make_private_folder(self._path.parent)
+            write_atomic(self._path, msgpack.packb([step, self._before, after]))

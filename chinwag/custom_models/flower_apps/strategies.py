@@ -1,0 +1,175 @@
+"""Finding the strategy that drives a ServerApp, and what is known about Flower's own strategies."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from types import FrameType
+from typing import Any, Final
+
+from flwr.compat.common.recorddict_compat import parameters_to_arrayrecord
+from flwr.server import LegacyContext, Server
+from flwr.server.workflow.constant import MAIN_PARAMS_RECORD
+from flwr.serverapp.strategy import Strategy
+
+from peer.api_client import Exit
+
+from ..model_adapters import ModelError
+from .replies import DEFAULT_WEIGHT_KEY, LEGACY_WEIGHT_KEY
+
+PLAIN_MEAN_CLASSES: Final = ("FedAvg", "FaultTolerantFedAvg")
+MEAN_CLASSES: Final = (*PLAIN_MEAN_CLASSES, "FedAvgM", "FedAdam", "FedAdagrad", "FedYogi")
+"""Flower's classes whose aggregation uses replies only through their weighted mean. FedProx and FedOpt inherit theirs from FedAvg."""
+
+FIXED_CLIPPING_CLASSES: Final = ("DifferentialPrivacyServerSideFixedClipping", "DifferentialPrivacyClientSideFixedClipping")
+
+AGGREGATION_METHODS: Final = ("aggregate_train", "aggregate_fit", "aggregate_evaluate", "_check_and_log_replies")
+
+METRIC_FUNCTIONS: Final = (
+    "train_metrics_aggr_fn",
+    "evaluate_metrics_aggr_fn",
+    "fit_metrics_aggregation_fn",
+    "evaluate_metrics_aggregation_fn",
+)
+
+NODE_THRESHOLDS: Final = tuple(
+    f"min_{name}" for name in ("available_nodes", "train_nodes", "evaluate_nodes", "available_clients", "fit_clients", "evaluate_clients")
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Clipping:
+    """The parameters of a fixed-clipping wrapper for differential privacy."""
+
+    noise_multiplier: float
+    clip_norm: float
+    devices: int
+
+
+@dataclass(frozen=True, slots=True)
+class Driver:
+    """A running training loop: `Strategy.start`, `Server.fit` or a workflow.
+
+    `read_model` returns its current arrays, also after it has ended. `variables` holds its local variables.
+    """
+
+    strategy: Any
+    rounds: int | None
+    read_model: Callable[[], Any]
+    variables: Mapping[str, Any]
+
+    @property
+    def is_legacy(self) -> bool:
+        return not isinstance(self.strategy, Strategy)
+
+    @property
+    def name(self) -> str:
+        return type(self.strategy).__name__
+
+    @property
+    def layers(self) -> list[Any]:
+        """The strategy, followed by the strategies that it wraps."""
+        layers = [self.strategy]
+        while hasattr(inner := getattr(layers[-1], "strategy", None), "aggregate_evaluate") and inner not in layers:
+            layers.append(inner)
+        return layers
+
+    @property
+    def weight_key(self) -> str:
+        return LEGACY_WEIGHT_KEY if self.is_legacy else getattr(self.layers[-1], "weighted_by_key", DEFAULT_WEIGHT_KEY)
+
+    @property
+    def min_nodes(self) -> int:
+        """The number of nodes for which the strategy waits."""
+        return max(int(getattr(layer, name, 0)) for layer in self.layers for name in NODE_THRESHOLDS)
+
+    @property
+    def aggregator(self) -> Any:
+        """The strategy whose aggregation decides whether masks can be used. Fixed clipping is reproduced separately."""
+        return self.layers[1] if self.find_clipping() else self.strategy
+
+    def find_clipping(self) -> Clipping | None:
+        """Return the parameters of the strategy's differential privacy wrapper. Raises ModelError if it cannot be reproduced."""
+        wrappers = [layer for layer in self.layers if any(_is_privacy_wrapper(base) for base in type(layer).__mro__)]
+        if not wrappers:
+            return None
+        wrapper = self.strategy
+        advice = "wrap FedAvg or FedProx in one of Flower's fixed-clipping wrappers"
+        if wrappers != [wrapper] or find_aggregation_class(wrapper) not in FIXED_CLIPPING_CLASSES:
+            problem = f"Chinwag cannot reproduce {type(wrappers[-1]).__name__} here: every device could compute the noise of the server."
+            raise ModelError(problem, advice, Exit.REFUSED)
+        if find_aggregation_class(wrapper.strategy) not in PLAIN_MEAN_CLASSES:
+            problem = f"{self.name} adds noise to the result of {type(wrapper.strategy).__name__}, but devices can add it only to the mean."
+            raise ModelError(problem, advice, Exit.REFUSED)
+        return Clipping(float(wrapper.noise_multiplier), float(wrapper.clipping_norm), wrapper.num_sampled_clients)
+
+
+def walk_stack() -> Iterator[FrameType]:
+    """Yield the frames of the calling thread, innermost first."""
+    frame = inspect.currentframe()
+    while frame is not None and (frame := frame.f_back) is not None:
+        yield frame
+
+
+def is_flower_code(item: Any) -> bool:
+    """Return True if a function, class or frame belongs to Flower itself."""
+    module = item.f_globals.get("__name__") if isinstance(item, FrameType) else getattr(item, "__module__", None)
+    return (module or "").startswith("flwr.")
+
+
+def find_driver() -> Driver | None:
+    """Return the training loop on whose behalf the grid is being called, or None if the app sends its messages itself.
+
+    Flower tells a grid nothing about the strategy, so this inspects the call stack.
+    """
+    driver = None
+    for frame in walk_stack():
+        if frame.f_code.co_name in ("start", "fit", "__call__"):
+            driver = _read_frame(frame) or driver
+    return driver
+
+
+def _read_frame(frame: FrameType) -> Driver | None:
+    variables = frame.f_locals
+    owner = variables.get("self")
+    context = variables.get("context")
+    if isinstance(owner, Strategy):
+        result = variables.get("result")
+        return Driver(owner, variables.get("num_rounds"), lambda: getattr(result, "arrays", None), variables)
+    if isinstance(owner, Server):
+        return Driver(owner.strategy, variables.get("num_rounds"), lambda: parameters_to_arrayrecord(owner.parameters, True), variables)
+    if isinstance(context, LegacyContext):
+        return Driver(context.strategy, context.config.num_rounds, lambda: context.state.array_records.get(MAIN_PARAMS_RECORD), variables)
+    return None
+
+
+def find_aggregation_class(strategy: Any) -> str | None:
+    """Return the name of the Flower class that aggregates a strategy's weights, or None if the app's own code takes part."""
+    methods = [getattr(strategy, name) for name in AGGREGATION_METHODS if hasattr(strategy, name)]
+    if not all(is_flower_code(method) for method in methods):
+        return None
+    return str(methods[0].__qualname__).partition(".")[0]
+
+
+def is_known_to_average(strategy: Any) -> bool:
+    """Return True if only Flower's own averaging code reads the replies, both their weights and their metrics."""
+    functions = [getattr(strategy, name, None) for name in METRIC_FUNCTIONS]
+    return find_aggregation_class(strategy) in MEAN_CLASSES and all(function is None or is_flower_code(function) for function in functions)
+
+
+def find_loop_obstacle(driver: Driver | None) -> str | None:
+    """Return the reason why the code around the strategy rules out masks, or None."""
+    if driver is None:
+        return "the ServerApp reads the replies itself, without a strategy"
+    owner = driver.variables["self"]
+    if isinstance(owner, Server) and not (is_flower_code(owner.fit_round) and is_flower_code(owner.evaluate_round)):
+        return f"{type(owner).__name__} reads the replies itself"
+    for workflow in (getattr(owner, "fit_workflow", None), getattr(owner, "evaluate_workflow", None)):
+        if workflow is not None and not is_flower_code(workflow):
+            return f"the workflow {getattr(workflow, '__name__', type(workflow).__name__)} reads the replies itself"
+    return None
+
+
+def _is_privacy_wrapper(base: type) -> bool:
+    return is_flower_code(base) and base.__name__.startswith(("DifferentialPrivacy", "DPFedAvg"))

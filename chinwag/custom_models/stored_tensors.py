@@ -1,0 +1,41 @@
+"""The files that a training script keeps in the home folder: its local layers, and the names of its tensors if the card has groups."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+import safetensors.numpy
+
+from peer.home.atomic_files import make_private_folder, write_atomic
+from peer.home.model_checkpoints import locate_checkpoint
+from protocol.custom_models.task_definition import SharedTensor
+
+from .model_adapters import ModelAdapter
+
+
+def save_local_layers(home: Path, task_id: str, adapter: ModelAdapter) -> None:
+    if adapter.local:
+        _write(locate_checkpoint(home, bytes.fromhex(task_id), "local"), safetensors.numpy.save(adapter.copy_local()))
+
+
+def restore_local_layers(home: Path, task_ids: Sequence[str], adapter: ModelAdapter) -> None:
+    """Load the local layers of the first of these tasks that has any."""
+    paths = [locate_checkpoint(home, bytes.fromhex(task_id), "local") for task_id in task_ids]
+    path = next((path for path in paths if path.exists()), None)
+    if path is None or not adapter.local:
+        return
+    current = adapter.copy_local()
+    stored = safetensors.numpy.load_file(path)
+    adapter.write({name: array for name, array in stored.items() if name in current and current[name].shape == array.shape})
+
+
+def save_tensor_list(home: Path, task_id: str, tensors: Sequence[SharedTensor]) -> None:
+    """Store the tensors that a card's groups stand for, so that `chinwag model export` can name them."""
+    _write(locate_checkpoint(home, bytes.fromhex(task_id), "tensors"), msgspec.json.encode(tensors))
+
+
+def _write(path: Path, data: bytes) -> None:
+    make_private_folder(path.parent)
+    write_atomic(path, data)

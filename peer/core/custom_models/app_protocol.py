@@ -1,0 +1,253 @@
+"""The `app` protocol, which agrees on the steps of a program that runs on every device (SPEC 14.7).
+
+A step is scheduled like a synchronous round, but its outcome is appended to a log instead of being applied to weights. The checkpoint
+holds only the number and digest of the last step. A device that is behind downloads the steps that it lacks, in order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+import numpy as np
+
+from protocol.custom_models.app_steps import Buffer, StepRecord, StepRequest, pack_step, unpack_step
+from protocol.custom_models.messages import MAX_HISTORY, MAX_STEP_BYTES, Progress, Roster, RoundSummary, RunStatus, StepOffer
+from protocol.identity import PeerId
+from protocol.messages import Message
+from protocol.wire import WireError
+
+from ...learning.custom_models.weight_updates import Update
+from ..events import Action, Persist, Seconds
+from ..overlay.connection_table import Link
+from .aggregation import Aggregation
+from .checkpoints import Checkpoint, StoreStep
+from .peer_messaging import Channel
+from .step_aggregation import StepAggregation, StepUpdate, hash_contributors
+from .step_transfers import LENGTH_BYTES, StepTransfers
+from .synchronous_rounds import SynchronousProtocol
+from .training_run import CustomRun
+
+ROLL_CALL_S: Final = 120.0
+"""The longest wait for further devices before the first step. The task's deadline is meant for training and can be hours."""
+
+
+class AppProtocol(SynchronousProtocol):
+    """Agrees with the other devices on the outcome of each step, and keeps the log of steps complete."""
+
+    def __init__(self, run: CustomRun, channel: Channel) -> None:
+        super().__init__(run, channel)
+        self.step_transfers = StepTransfers(run, channel, self._on_data)
+        self.transfers = self.step_transfers
+        self.conflict: str | None = None
+        """The reason why this device's script must stop, if its step cannot be combined with the other devices' steps."""
+        self._spent_with: bytes | None = None
+        self._writes: list[Action] = []
+        self._previous_attempt: Aggregation | None = None
+
+    # The script
+
+    def set_attached(self, is_attached: bool) -> None:
+        super().set_attached(is_attached)
+        if not is_attached:
+            return
+        if self.conflict is not None:
+            self.update = None
+            self.conflict = None
+        if self.run.checkpoint is None:
+            self._restart_log()
+
+    def submit(self, update: Update, now: Seconds) -> None:
+        """Accept the script's input to the next step, unless that step has been completed in the meantime."""
+        assert isinstance(update, StepUpdate)
+        if update.base != self._digest or self._is_ready or self._is_finished:
+            return
+        if self.script == "training":
+            self.script = "waiting"
+        self._took_ms = round(1000 * (now - (self._turn_started_at or now)))
+        self._turn += 1
+        self.update = replace(update, offer=replace(update.offer, spent_with=self._spent_with))
+
+    def report(self, summaries: Sequence[RoundSummary], *, is_final: bool) -> None:
+        """Show the script's rounds and metrics in the task's status. `is_final` means that its program has ended."""
+        checkpoint = self.run.checkpoint
+        if checkpoint is None or self._is_finished:
+            return
+        by_round = {summary.round: summary for summary in (*checkpoint.progress.history, *summaries)}
+        history = tuple(by_round[number] for number in sorted(by_round)[-MAX_HISTORY:])
+        checkpoint.progress = replace(checkpoint.progress, history=history, stopped="rounds" if is_final else None)
+        if is_final:
+            self._set_checkpoint(checkpoint)
+
+    def describe_wait(self) -> str | None:
+        if self.conflict is not None:
+            return self.conflict
+        if self._attempt is None and (ahead := [peer for peer, status in self.channel.peers.items() if status.round > self._round + 1]):
+            if not any(self.transfers.is_available(peer) for peer in ahead):
+                return f"no device supplies step {self._round + 1}; if the run has outgrown its store, this device cannot catch up"
+            return f"downloading earlier steps from {self.channel.format_names(ahead)}"
+        return "running the app" if self.script == "training" else self._waiting_for
+
+    def record_release(self, attempt: Aggregation) -> list[Action]:
+        assert isinstance(attempt, StepAggregation)
+        self._spent_with = hash_contributors(attempt.contributors)
+        return super().record_release(attempt) if self._offer and self._offer.values else []
+
+    # The network
+
+    def on_message(self, link: Link, message: Message, now: Seconds) -> list[Action]:
+        if not isinstance(message, StepRequest):
+            return super().on_message(link, message, now)
+        self.channel.refresh(now)
+        if message.step:
+            return self.step_transfers.serve_step(link, message, self._round)
+        reply = self.update.reply if isinstance(self.update, StepUpdate) else None
+        return self.step_transfers.serve_reply(link, message, reply, self._digest, now)
+
+    def _build_status(self) -> RunStatus:
+        return replace(super()._build_status(), offer=self._offer)
+
+    def _advance_round(self, now: Seconds) -> list[Action]:
+        actions = self._attempt.advance(now) if isinstance(self._attempt, StepAggregation) else []
+        self._check_offers()
+        actions += super()._advance_round(now)
+        return actions
+
+    def _save(self, now: Seconds) -> list[Action]:
+        writes = self._writes
+        self._writes = []
+        return writes + (super()._save(now) if self._is_finished else [])
+
+    def _start_turn(self, now: Seconds) -> list[Action]:
+        return [] if self._list_sources() else super()._start_turn(now)
+
+    # Agreeing on a step
+
+    @property
+    def _offer(self) -> StepOffer | None:
+        return self.update.offer if isinstance(self.update, StepUpdate) else None
+
+    @property
+    def _quorum(self) -> int:
+        assert self.task.app is not None
+        return self.task.app.min_nodes if self._round else self.settings.min_devices
+
+    @property
+    def _deadline_s(self) -> float:
+        return self.settings.deadline if self._round else min(self.settings.deadline, ROLL_CALL_S)
+
+    @property
+    def _round_label(self) -> str:
+        return f"step {self._round + 1}"
+
+    def _collect_offers(self) -> dict[PeerId, StepOffer]:
+        offers = {peer: status.offer for peer, status in self.channel.peers.items() if status.offer and status.digest == self._digest}
+        if self._offer is not None:
+            offers[self.me] = self._offer
+        return offers
+
+    def _check_offers(self) -> None:
+        """Stop the script if the devices' programs disagree about this step. The offer stays, so that the other devices notice too."""
+        if self._offer is None or self._attempt is not None:
+            return
+        offers = self._collect_offers()
+        replies = [offer for offer in offers.values() if offer.reply is not None]
+        shapes = {replace(offer, spent_with=None) for offer in replies if offer.is_masked}
+        if others := [peer for peer, offer in offers.items() if offer.request != self._offer.request]:
+            conflict = f"in {self._round_label}, the app sends other messages here than on {self.channel.format_names(others)}"
+        elif shapes and (len(shapes) > 1 or not all(offer.is_masked for offer in replies)):
+            conflict = f"in {self._round_label}, the devices' replies have different tensors or metrics, so they cannot be averaged"
+        elif sum(offer.size for offer in replies) > MAX_STEP_BYTES:
+            conflict = f"the replies in {self._round_label} exceed the limit of {MAX_STEP_BYTES >> 20:,} MiB"
+        else:
+            conflict = None
+        if conflict is not None and self.conflict is None:
+            self._writes.append(self._notify("step.refused", reason=conflict))
+        self.conflict = conflict
+
+    def _find_invitation(self) -> Roster | None:
+        roster = super()._find_invitation()
+        if roster is None or self.conflict is not None or not set(roster.members) <= self._collect_offers().keys():
+            return None
+        return roster
+
+    def _find_ready_peers(self) -> dict[PeerId, RunStatus]:
+        return {peer: status for peer, status in super()._find_ready_peers().items() if status.offer is not None}
+
+    def _propose(self, now: Seconds) -> Roster | None:
+        return super()._propose(now) if self.conflict is None else None
+
+    def _create_attempt(self, roster: Roster, now: Seconds) -> Aggregation:
+        assert isinstance(self.update, StepUpdate)
+        offers = {peer: offer for peer, offer in self._collect_offers().items() if peer in roster.members}
+        return StepAggregation(self, roster, self.update, offers, now)
+
+    def _apply_result(self, attempt: Aggregation, now: Seconds) -> list[Action]:
+        assert isinstance(attempt, StepAggregation)
+        # Slower members may still ask for this device's input to the secure sum, so each session is kept for one more step.
+        actions = self._previous_attempt.close(now) if self._previous_attempt else []
+        self._previous_attempt = attempt
+        self._mark_stragglers(self._list_outstanding(self._find_ready_peers()))
+        for member in attempt.members:
+            self._missed.pop(member, None)
+        self._attempt = None
+        self.run.notice = None
+        record, parts = attempt.build_step()
+        self._append_step(record, pack_step(record, parts))
+        return actions
+
+    # The log
+
+    def _wants_checkpoint(self, status: RunStatus) -> bool:
+        return self.script != "absent" and not self._is_finished
+
+    def _list_sources(self) -> list[PeerId]:
+        """Return the peers with the longest log, if it is ahead of the local one. Equally long logs are ranked by their digests."""
+        ranks = {}
+        for peer, status in self.channel.peers.items():
+            if status.digest not in (None, self._digest) and self._wants_checkpoint(status) and self.transfers.is_available(peer):
+                ranks[peer] = (status.round, status.phase == "finished", status.digest or b"")
+        best = max(ranks.values(), default=None)
+        if best is None or best < (self._round, False, self._digest or b""):
+            return []
+        return [peer for peer, rank in ranks.items() if rank == best]
+
+    def _catch_up(self, peer: PeerId, now: Seconds) -> list[Action]:
+        if self.channel.peers[peer].round == self._round:
+            self._restart_log()
+        return self.step_transfers.request_step(peer, self._round + 1, now)
+
+    def _on_data(self, step: int, stream: bytearray) -> bool:
+        if step == 0:
+            return isinstance(self._attempt, StepAggregation) and self._attempt.add_reply(bytes(memoryview(stream)[LENGTH_BYTES:]))
+        try:
+            record, _ = unpack_step(memoryview(stream))
+        except WireError:
+            return False
+        if record.number != self._round + 1 or self._attempt is not None or self._is_finished:
+            return False
+        if record.previous != self._digest:
+            # This device completed a step that the others abandoned. Their log is longer, so it replaces the local one.
+            is_forked = self._round > 0
+            self._restart_log()
+            return is_forked
+        self._append_step(record, [memoryview(stream)])
+        return True
+
+    def _append_step(self, record: StepRecord, pieces: Sequence[Buffer]) -> None:
+        assert self.run.checkpoint is not None
+        self._move_to(replace(self.run.checkpoint.progress, round=record.number, digest=record.digest))
+        self._writes.append(Persist((StoreStep(self.run.task_id, record.number, pieces),)))
+        self._writes.append(self._notify("step.completed", step=record.number, devices=len(record.members)))
+
+    def _restart_log(self) -> None:
+        self._move_to(Progress(0, self.run.task_id, ()))
+
+    def _move_to(self, progress: Progress) -> None:
+        self._set_checkpoint(Checkpoint(progress, np.zeros((1, 1), np.float32)))
+        self.update = None
+        self.conflict = None
+        self._spent_with = None
+        if self.script == "training":
+            self.script = "waiting"

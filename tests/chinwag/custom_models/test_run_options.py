@@ -1,0 +1,65 @@
+"""Differential privacy, the callback, more rounds and the warning about empty updates, on real daemons."""
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import numpy as np
+import pytest
+
+import chinwag
+from chinwag.custom_models.local_test_network import accept_offers, start_local_peers
+from peer.api_client import Control
+from tests.chinwag.custom_models.harness import train_together
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+
+@pytest.fixture(scope="module")
+def peers():
+    with start_local_peers(3) as running:
+        yield running
+
+
+def add_index(index, model, current):
+    for array in model.values():
+        array += index
+    current.submit(examples=10 + index, metrics={"loss": 1 / current.number})
+
+
+def test_private_round_clips_each_device_and_adds_the_stated_noise(peers):
+    models = [{"weights": np.zeros(40_000)} for _ in peers]
+    run = train_together(peers, "private", models, add_index, 1, clip_norm=200.0, noise_multiplier=0.003)
+    # The updates 0, 1 and 2 have the norms 0, 200 and 400.
+    assert (models[1]["weights"].mean(), models[1]["weights"].std()) == pytest.approx((2 / 3, 0.2), abs=0.006)
+    assert run.epsilon > 1000
+
+
+def test_empty_update_is_reported(peers, capsys):
+    train_together(peers, "idle", [{"weights": np.zeros(3)} for _ in peers], add_index, 1)
+    assert capsys.readouterr().err.count("the update is all zeros") == 1
+
+
+def test_finished_task_is_extended_and_each_round_reaches_the_callback(peers):
+    def create_model():
+        return {"weights": np.zeros(3), "head": np.zeros(1)}
+
+    def resume(index):
+        model = create_model()
+        summaries = []
+        options = {"home": peers[index].home, "local": ["head"], "timeout": 100, "on_round": summaries.append}
+        with chinwag.participate("longer", model, extend=True, **options) as run:
+            for current in run.rounds(5):
+                add_index(index, model, current)
+        return model, summaries
+
+    train_together(peers, "longer", [create_model() for _ in peers], add_index, 2, local=["head"])
+    with ThreadPoolExecutor(len(peers)) as pool:
+        scripts = [pool.submit(resume, index) for index in range(len(peers))]
+        while not all(script.done() for script in scripts):
+            for peer in peers:
+                accept_offers(Control.of(peer.home))
+            time.sleep(0.2)
+    results = [script.result() for script in scripts]
+    for index, (model, _) in enumerate(results):
+        assert (model["weights"][0], model["head"][0]) == pytest.approx((5 * 35 / 33, 5 * index), abs=1e-4)
+    assert results[0][1] == [{"round": k, "devices": 3, "examples": 33, "metrics": {"loss": pytest.approx(1 / k)}} for k in range(1, 6)]

@@ -1,0 +1,62 @@
+"""Mistakes and wrappers in PyTorch scripts that would otherwise give a wrong model without an error."""
+
+import subprocess
+import sys
+
+import pytest
+import safetensors.torch
+import torch
+from torch import nn
+
+from chinwag.custom_models.local_test_network import start_local_peers
+from chinwag.custom_models.model_adapters import ModelAdapter
+from protocol.custom_models.task_builder import draft_custom_task
+from tests.chinwag.custom_models.harness import train_together
+
+pytestmark = pytest.mark.timeout(300)
+
+
+@pytest.fixture(scope="module")
+def peers():
+    with start_local_peers(3) as running:
+        yield running
+
+
+def add_one(index, model, current):
+    for tensor in model.parameters():
+        tensor.data += 1
+    current.submit(examples=5)
+
+
+def export(peer, name, path):
+    subprocess.run([sys.executable, "-m", "chinwag", "--home", peer.home, "model", "export", name, "-o", path], check=True)
+    return safetensors.torch.load_file(path)
+
+
+def test_unfrozen_layer_is_refused_once_it_changes():
+    model = nn.Sequential(nn.Linear(2, 2).requires_grad_(False), nn.Linear(2, 1))
+    adapter = ModelAdapter(model)
+    adapter.check_against(draft_custom_task("t", adapter.shared, {}, frozen=adapter.hash_frozen()))
+    model.requires_grad_(True)
+    adapter.check_unshared()
+    model[0].bias.data += 1
+    with pytest.raises(ValueError, match="was frozen when participate"):
+        adapter.check_unshared()
+    model.append(nn.Linear(1, 1))
+    with pytest.raises(ValueError, match="was added after participate"):
+        adapter.check_unshared()
+
+
+def test_export_of_a_compiled_module_loads_into_the_plain_one(peers, tmp_path):
+    plain = [nn.Linear(2, 1) for _ in peers]
+    train_together(peers, "compiled", [torch.compile(model, backend="eager") for model in plain], add_one, 1)
+    served = nn.Linear(2, 1)
+    served.load_state_dict(export(peers[1], "compiled", tmp_path / "model.safetensors"))
+    assert served.weight.tolist() == plain[0].weight.tolist()
+
+
+def test_ten_thousand_tensors_are_trained_and_exported(peers, tmp_path):
+    models = [nn.ParameterList(torch.full((2,), float(k)) for k in range(10_000)) for _ in peers]
+    train_together(peers, "many", models, add_one, 1)
+    tensors = export(peers[2], "many", tmp_path / "model.safetensors")
+    assert [tensors[str(k)][0].item() for k in range(10_000)] == pytest.approx(list(range(1, 10_001)), abs=1e-3)

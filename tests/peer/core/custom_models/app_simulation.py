@@ -1,0 +1,56 @@
+"""A simulation of a replicated app, whose every step asks all devices for their number."""
+
+import hashlib
+from functools import partial
+
+import numpy as np
+
+from peer.core import events as ev
+from peer.core.custom_models.step_aggregation import StepUpdate
+from peer.learning.custom_models.weight_updates import encode_delta
+from protocol.custom_models.app_steps import unpack_step
+from protocol.custom_models.messages import CUSTOM, StepOffer
+from protocol.custom_models.task_definition import AppSettings
+from scenarios.sim.custom_models import CustomSimulation
+
+
+def read_step(host, job, now):
+    """Stand in for the worker process, which reads stored steps from a device's disk."""
+    start = job.settings["offset"]
+    window = host.disk.steps.get((job.task, job.settings["step"]), b"")[start : start + job.settings["size"]]
+    return ev.Trained(job.task, job.job, {"window": np.frombuffer(window, np.uint8)})
+
+
+class AppSimulation(CustomSimulation):
+    """A script with no examples takes part without a reply."""
+
+    def __init__(self, scripts, *, is_masked, steps, seed=1, **conditions):
+        self._is_masked = is_masked
+        self._steps = steps
+        super().__init__(scripts, np.zeros(5, np.float32), {"protocol": "app", "deadline": 5, "min_devices": 3}, seed, **conditions)
+        for host in self.hosts:
+            host.trainer.run = partial(read_step, host)
+
+    def read_log(self, number):
+        steps = self.hosts[number].disk.steps
+        return [unpack_step(steps[key]) for key in sorted(steps)]
+
+    def _draft_task(self, tensors, settings, fields):
+        return super()._draft_task(tensors, settings, fields | {"app": AppSettings(0, 3), "privacy": "sums" if self._is_masked else "open"})
+
+    def _train(self, host):
+        script = self._scripts[host.number]
+        protocol = self.get_protocol(host)
+        progress = protocol.run.checkpoint.progress
+        if progress.round >= self._steps:
+            return
+        reply = b"description" if self._is_masked else bytes([host.number])
+        sizes = (1, 1, 5) if self._is_masked else (0, 0, 0)
+        offer = StepOffer(bytes(32), len(reply), *sizes, hashlib.sha256(reply).digest())
+        if not script.examples:
+            offer = StepOffer(bytes(32), 0, 0, 0, 0)
+        delta = encode_delta(protocol.layout, np.full(5, host.number, np.float32), 32)
+        numbers = np.array([float(script.examples)])
+        update = StepUpdate(progress.digest, delta, 1, offer=offer, reply=reply, numbers=numbers, layout=protocol.layout)
+        submission = ev.ExtensionCommand(CUSTOM, "submit", {"task": self.task_id, "value": update})
+        self.queue.after(script.seconds, host.feed_if, (host.boots, submission))

@@ -1,0 +1,57 @@
+"""Tests of the steps of a replicated app, on simulated devices with the real core."""
+
+from dataclasses import replace
+from random import Random
+
+import numpy as np
+import pytest
+
+from peer.core.custom_models.step_aggregation import hash_contributors, select_contributors
+from protocol.custom_models.messages import StepOffer
+from scenarios.sim.custom_models import Script
+from scenarios.sim.inputs_and_results import Fault
+from tests.peer.core.custom_models.app_simulation import AppSimulation
+
+
+def simulate(examples, *, seconds_per_step=0.1, **options):
+    simulation = AppSimulation([Script(None, count, seconds_per_step) for count in examples], **options)
+    assert [violation.says for violation in simulation.run().violations] == []
+    return simulation
+
+
+def test_masked_step_gives_the_weighted_mean_to_a_device_without_a_reply():
+    record, parts = simulate([10, 20, 30, 0], is_masked=True, steps=2, seconds=5).read_log(3)[-1]
+    weight, unit = np.frombuffer(parts[1]).item(), np.frombuffer(parts[2]).item()
+    assert (len(record.members), len(record.contributors), weight) == (4, 3, 60)
+    assert np.frombuffer(parts[3], "<i4") * unit / weight == pytest.approx(80 / 60)
+
+
+def test_masked_replies_below_the_quorum_never_leave():
+    record, parts = simulate([10, 20, 0, 0], is_masked=True, steps=2, seconds=5).read_log(0)[-1]
+    assert (record.contributors, parts) == ((), [])
+
+
+def test_reply_is_not_summed_again_with_other_contributors():
+    members = [bytes([k]) * 32 for k in range(4)]
+    offer = StepOffer(bytes(32), 1, 1, 1, 5, bytes(32))
+    offers = dict.fromkeys(members, offer) | {members[0]: replace(offer, spent_with=hash_contributors(members))}
+    assert select_contributors(offers, 3) == members
+    del offers[members[3]]
+    assert select_contributors(offers, 3) == []
+
+
+def test_open_step_gives_every_reply_and_logs_it_as_unmasked():
+    simulation = simulate([10, 20, 30], is_masked=False, steps=1, seconds=5)
+    assert sorted(bytes(part) for part in simulation.read_log(1)[0][1]) == [b"\0", b"\1", b"\2"]
+    assert [entry.is_masked for entry in simulation.hosts[1].disk.sent if entry.part == "reply"] == [False, False]
+
+
+@pytest.mark.parametrize("is_masked", [True, False])
+@pytest.mark.parametrize("seed", range(3))
+def test_logs_are_identical_after_crashes(is_masked, seed):
+    random = Random(seed)
+    times = [random.uniform(0.1, 1.0) for _ in range(2)]
+    faults = tuple(Fault(at, "crash", (host,), until=at + random.uniform(0.2, 3)) for host, at in enumerate(times))
+    simulation = simulate([10] * 4, seconds_per_step=0.001, is_masked=is_masked, steps=20, seconds=60, seed=seed, faults=faults)
+    assert len(simulation.hosts[0].disk.steps) == 20
+    assert all(host.disk.steps == simulation.hosts[0].disk.steps for host in simulation.hosts)
