@@ -3,10 +3,10 @@
 import sys
 
 from ..table import print_table
-from . import accuracy, baselines, rounds
+from . import accuracy, baselines, comparison, rounds
 
 BENCHMARKS = {
-    "round": rounds.measure_round,
+    "round": comparison.measure_pairs,
     "baselines": baselines.measure,
     "traffic": rounds.measure_traffic,
     "large": rounds.measure_large_model,

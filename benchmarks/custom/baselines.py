@@ -24,7 +24,6 @@ def measure() -> list[Row]:
     timers = {
         "gloo all-reduce, no TLS, no masking": time_gloo,
         "Flower SecAgg+, all clients in one process, no network": time_flower_secagg,
-        "Flower start_server, no TLS, no secure aggregation": time_flower,
     }
     return [Row(label, f"{1000 * np.median(np.diff(timer()[1:])):.0f} ms") for label, timer in timers.items()]
 
@@ -111,3 +110,7 @@ def time_gloo() -> list[float]:
         for worker in workers:
             worker.join(60)
     return results.get(timeout=1)
+
+
+if __name__ == "__main__":
+    print(np.median(np.diff(time_flower()[1:])))

@@ -22,14 +22,6 @@ from ..table import Row
 MILLION = 1_000_000
 
 
-def measure_round() -> list[Row]:
-    result = run_rounds(4, MILLION, 40)
-    return [
-        Row("round of 1 million parameters, 4 devices, TLS and secure aggregation", f"{1000 * result['seconds']:.0f} ms", "≤ Flower"),
-        Row("bytes sent per device and round, 4 devices", f"{result['traffic']:.2f} × the model", "≤ 1.1"),
-    ]
-
-
 def measure_traffic() -> list[Row]:
     return [Row("bytes sent per device and round, 16 devices", f"{run_rounds(16, MILLION, 5)['traffic']:.2f} × the model", "≤ 1.1")]
 
