@@ -8,6 +8,7 @@ from typing import Final
 from protocol.audit_checkpoints import WITNESS
 from protocol.backward_compat import LATER_CARDS
 from protocol.connection import Connection
+from protocol.custom_models.app_steps import APPS
 from protocol.exchange import PLANS
 from protocol.identity import MemberCertificate
 from protocol.messages import (
@@ -237,6 +238,7 @@ class ConnectionManager:
             SUMS,
             GROUPS,
             PLANS,
+            APPS,
             STEPS,
             ABSENT_DEVICES,
             PER_SITE,

@@ -64,6 +64,8 @@ EVENT_TEMPLATES: Final[Mapping[str, str]] = {
     "epoch.began": "{task}: epoch {epoch} began",
     "round.started": "{task}: training round {round}",
     "round.completed": "{task}: round {round} completed with {devices} devices",
+    "step.completed": "{task}: step {step} of the app completed with {devices} devices",
+    "step.refused": "{task}: {reason}",
     "round.aborted": "{task}: round {round} starts again: {reason}",
     "round.missed": "{task}: the round closed without this device, which now catches up",
     "run.finished": "{task}: finished after round {round}",

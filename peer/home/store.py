@@ -33,9 +33,10 @@ from ..consent.audit_log import AuditEntry, WitnessReport
 from ..consent.grants import Grant
 from ..consent.signed_grant import SignedGrant
 from ..core import persisted_records as s
-from ..core.custom_models.checkpoints import StoreCheckpoint
+from ..core.custom_models.checkpoints import StoreCheckpoint, StoreStep
 from ..core.events import Seconds, TaskId
 from . import audit_checkpoints, audit_log, key_value_store, peer_nicknames, secagg_contributions
+from .app_steps import write_step
 from .atomic_files import make_private_folder, sync_folder, write_atomic
 from .config import KEY, ROOT, Home, save_leaf
 from .database import (
@@ -222,6 +223,8 @@ class Store:
                 run("INSERT OR REPLACE INTO applied VALUES (?, ?, ?, ?)", (record.partner, record.task, record.part, record.xid))
             case s.KeepTask():
                 run("INSERT OR REPLACE INTO tasks VALUES (?, ?, ?)", (record.task, record.card, record.decision))
+            case StoreStep():
+                write_step(self._home.path, record)
             case StoreCheckpoint():
                 write_checkpoint(self._home.path, record)
             case s.EraseTask():

@@ -35,6 +35,7 @@ from .requests import Acceptance, Departure, Entry, Newest, NewTask
 from .responses import Accepted, Entered, Grants, Link, Paused, Reloaded, SentTold, Status, Stopping, TaskNamed, Tasks
 from .routes import (
     activities,
+    app_steps,
     boosting_privacy_limits,
     custom_models,
     datasets,
@@ -88,6 +89,7 @@ class Api:
             *device_name.routes(self._daemon),
             *relays.routes(self._daemon),
             *custom_models.routes(self._daemon),
+            *app_steps.routes(self._daemon),
             *privacy_budgets.routes(self._daemon),
             *studies.routes(self._daemon),
             *sharing.routes(self._daemon),

@@ -13,6 +13,7 @@ EXTENSION_JOBS: Final[dict[str, str]] = {
     "datasets": "peer.worker.dataset_registration",
     "task-notices": "peer.worker.category_proposals",
     "ledger": "peer.worker.aggregated_row_comparison",
+    "custom": "peer.worker.app_steps",
     "studies": "peer.worker.studies",
     "vertical": "peer.vertical.jobs",
 }

@@ -7,7 +7,7 @@ from typing import Any, assert_never
 
 from peer.consent.audit_log import AuditEntry, WitnessReport
 from peer.consent.signed_grant import SignedGrant as GrantRecord
-from peer.core.custom_models.checkpoints import Checkpoint, StoreCheckpoint
+from peer.core.custom_models.checkpoints import Checkpoint, StoreCheckpoint, StoreStep
 from peer.core.events import Seconds, TaskId
 from peer.core.persisted_records import (
     AddScore,
@@ -41,7 +41,7 @@ from protocol.identity import PeerId
 Record = (
     HoldState | KeepResult | Prepare | Settle | Apply | KeepTask | EraseTask | KeepRevocation | KeepRecord | ForgetRecord
     | KeepCertificate | KeepInvite | SpendInvite | KeepLeaf | KeepSequence | KeepPause | KeepGrant | KeepGuest | ForgetGuest
-    | KeepName | KeepHead | KeepShown | WitnessReport | AddScore | AuditEntry | StoreValue | StoreCheckpoint
+    | KeepName | KeepHead | KeepShown | WitnessReport | AddScore | AuditEntry | StoreValue | StoreCheckpoint | StoreStep
 )  # fmt: skip
 
 MAX_SCORES = 100
@@ -76,6 +76,7 @@ class Disk:
         self.witnesses: list[WitnessReport] = []
         self.values: dict[str, dict[str, bytes]] = {}
         self.checkpoints: dict[tuple[bytes, str], Checkpoint] = {}
+        self.steps: dict[tuple[bytes, int], bytes] = {}
         self.sent: deque[AuditEntry] = deque(maxlen=MAX_SENT)
 
     def commit(self, records: tuple[Any, ...]) -> None:
@@ -137,6 +138,8 @@ class Disk:
                 self.shown.setdefault(record.task, []).append(record)
             case WitnessReport():
                 self.witnesses.append(record)
+            case StoreStep():
+                self.steps[record.task, record.number] = b"".join(record.pieces)
             case StoreCheckpoint():
                 self.checkpoints[record.task, record.slot] = Checkpoint(record.checkpoint.progress, record.checkpoint.state.copy())
             case StoreValue(namespace, key, value):

@@ -34,6 +34,7 @@ from protocol import (
     wire,
 )
 from protocol.connection import MAY_SEND, MEMBER_MESSAGES, TRANSITIONS, ConnectionState
+from protocol.custom_models import app_steps
 from protocol.custom_models import messages as custom_messages
 from protocol.custom_models import task_definition as custom_cards
 from protocol.messages import MESSAGES, OPTIONAL, CloseCode, Message
@@ -64,7 +65,8 @@ STRUCTURES: dict[str, type[Structure]] = {
     **{name: getattr(study_messages, name) for name in ("StudyOffer", "StudyState", "StudyReport", "StudyAsk", "StudyAnswer")},
     **{name: getattr(study_messages, name) for name in ("Attempt", "Readiness")},
     **{name: getattr(participation_records, name) for name in ("Statements", "Statement", "Account", "Version", "Offer", "Request")},
-    **{name: getattr(custom_cards, name) for name in ("CustomTask", "SharedTensor", "RoundSettings")},
+    **{name: getattr(custom_cards, name) for name in ("CustomTask", "SharedTensor", "RoundSettings", "AppSettings")},
+    **{s.__name__: s for s in (custom_messages.StepOffer, app_steps.StepRequest, app_steps.StepRecord)},
     **{name: getattr(custom_messages, name) for name in ("RunStatus", "RunWithdrawal", "ModelRequest", "ModelRefusal")},
     **{name: getattr(custom_messages, name) for name in ("Roster", "Progress", "RoundSummary")},
     **{s.__name__: s for s in (vertical.JoinRule, vertical.TableOffer, vertical.VerticalParty, vertical.VerticalCard)},

@@ -104,6 +104,7 @@ class CustomProgress(ResponseModel, frozen=True):
 
     round: int
     rounds: int
+    epsilon: float | None
     cluster: str | None
     stopped: Literal["rounds", "plateau", "target"] | None
     history: list[RoundSummary]

@@ -19,6 +19,7 @@ class CustomModel(ResponseModel, frozen=True):
     tensors: int
     memory_bytes: int
     terms: dict[str, str]
+    earlier_rounds: int
 
 
 class Column(ResponseModel, frozen=True):

@@ -114,6 +114,8 @@ const EVENT_TYPES = [
 	"round.started",
 	"run.finished",
 	"score",
+	"step.completed",
+	"step.refused",
 	"sharing.paused",
 	"sharing.resumed",
 	"study.changed",

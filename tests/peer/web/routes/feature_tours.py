@@ -61,6 +61,11 @@ async def tour_custom_model_routes(folder):
         await read_first_line(daemon, f"{path}/update", json.dumps(header).encode() + b"\n" + bytes(8))
         for listing in ("/status", "/tasks"):
             assert (await get(daemon, listing))["tasks"][0]["custom"]
+        app = {"name": "app", "settings": {"protocol": "app"}, "app": {"is_masked": False, "seed": 1, "min_nodes": 2}}
+        path = "/tasks/" + (await post(daemon, "/custom-tasks", card | app))["id"]
+        assert json.loads(await read_first_line(daemon, f"{path}/step?step=1"))["action"] == "attach"
+        await read_first_line(daemon, f"{path}/step?step=1", json.dumps({"base": digest, "request": digest}).encode() + b"\n")
+        await post(daemon, f"{path}/app-rounds", {"rounds": []})
         assert (await get(daemon, "/grants"))["grants"]
 
 
