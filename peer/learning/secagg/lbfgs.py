@@ -169,7 +169,7 @@ class FederatedLBFGS:
             gradient_change = gradient - self._gradient
             if (curvature := _dot(self._step, gradient_change)) > 0.0:
                 self._pairs.append((self._step, gradient_change, curvature))
-            self.has_moved |= bool(self._step.any())
+            self.has_moved |= self._rounds > 1
             self._weights, self._loss, self._gradient = point, loss, gradient
             self._step = self._compute_step()
         else:  # Insufficient decrease: backtrack by quadratic interpolation, to at most about half the step.
