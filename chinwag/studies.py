@@ -5,19 +5,24 @@ from __future__ import annotations
 import copy
 import os
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
 import numpy as np
 
+from peer.analytics.dataset_snapshots import clean_label
+from peer.analytics.display import format_display
 from peer.analytics.local_simulation import LocalStudy
-from peer.analytics.query_builder import build_card, predict_error
+from peer.analytics.query_builder import build_card, convert_wire_errors, predict_error
 from peer.analytics.query_results import Answer, StudyError
 from peer.analytics.query_text import format_query
+from peer.analytics.report import render_report
 from peer.analytics.request_schemas import QuestionRequest, StudyOptions
 from peer.analytics.study_api_client import StudyClient
+from peer.analytics.titles import format_title
 from peer.api_client import Control, ControlError, Exit
 from peer.formatting import escape_unprintable
 from peer.home.config import Home
@@ -60,7 +65,7 @@ class Study:
         self._backend, self.timeout = StudyClient(control, StudyClient.find(control, name).get()["id"]), timeout
 
     @classmethod
-    def local(cls, frames: Iterable[Any], *, random_state: int | None = None, **terms: Any) -> Study:
+    def local(cls, frames: Iterable[Any] | Mapping[Any, Any], *, random_state: int | None = None, **terms: Any) -> Study:
         """Simulate federated analytics on local data, with the small-count suppression and privacy noise that real devices apply.
 
         Parameters
@@ -73,7 +78,12 @@ class Study:
             `columns`, `min_cell`, `questions`, `colluders`, `exact_times`, `epsilon`, `categories`, `ranges`, `unit` and `updates`, as in
             `chinwag study new`.
         """
-        sites = [] if hasattr(frames, "columns") else list(frames)
+        if isinstance(frames, Mapping):
+            sites = list(frames.values())
+            names = list(map(str, frames))
+        else:
+            sites = [] if hasattr(frames, "columns") else list(frames)
+            names = [Path(site).stem for site in sites if isinstance(site, str | Path)]
         if not sites or not all(isinstance(site, str | Path) or hasattr(site, "columns") for site in sites):
             raise StudyError('Pass one data frame or file per device, such as [rows for _, rows in frame.groupby("site")].')
         terms["categories"] = {name: list(map(str, levels)) for name, levels in terms.get("categories", {}).items()}
@@ -81,7 +91,11 @@ class Study:
         card = build_card(options, infer_site_columns(sites, options.columns, options.unit), bytes(32), bytes(32), bytes(16))
         random_bytes = os.urandom if random_state is None else np.random.default_rng(random_state).bytes
         study = cls.__new__(cls)
-        study._backend = LocalStudy(card, [read_site(card, site, number) for number, site in enumerate(sites, 1)], random_bytes)
+        backend = LocalStudy(card, [read_site(card, site, number) for number, site in enumerate(sites, 1)], random_bytes)
+        if len({name.casefold() for name in names}) == len(sites):
+            with convert_wire_errors("name of a site"):
+                backend.sites = [replace(site, name=clean_label(name)) for site, name in zip(backend.sites, names, strict=True)]
+        study._backend = backend
         return study
 
     @property
@@ -93,10 +107,42 @@ class Study:
         return left
 
     def where(self, condition: str) -> Study:
-        """Return a copy of this study whose queries use only the rows that satisfy a filter, such as "age >= 65 and sex == 'F'"."""
+        """Return a copy of this study whose queries use only a named population, or the rows that match "age >= 65 and sex == 'F'"."""
         view = copy.copy(self)
         view._filters = (*self._filters, condition)
         return view
+
+    def define(self, /, **expressions: str) -> StudyResult:
+        """Define variables for later questions, in the given order, and return the answer to the last definition.
+
+        Every owner sees a definition, and it cannot be changed. A propensity score is fitted on the rows that `where` has selected.
+
+        Examples
+        --------
+        >>> study.define(decade="age / 10", early="died == 1 and days <= 14")
+        >>> study.where("eligible").define(ps="propensity(treated ~ age + sex)")
+        """
+        if not expressions:
+            raise StudyError('Name at least one variable, as in define(decade="age / 10").')
+        unfiltered = copy.copy(self)
+        unfiltered._filters = ()
+        for name, text in expressions.items():
+            is_model = isinstance(text, str) and text.lstrip().startswith("propensity(")
+            if is_model:
+                result: StudyResult = RegressionResult(*self._ask("define", name=name, formula=text))
+            else:
+                result = StudyResult(*unfiltered._ask("define", name=name, formula=text))
+        return result
+
+    def population(self, name: str, *criteria: Names, **options: Any) -> StudyResult:
+        """Define the population of rows that meet all criteria, and return its flow table. Use it with `where(name)`.
+
+        Define it before the first question. Afterwards, criteria that exclude only a few rows are refused.
+        """
+        unfiltered = copy.copy(self)
+        unfiltered._filters = ()
+        texts = [*self._filters, *(text for criterion in criteria for text in _to_list(criterion))]
+        return StudyResult(*unfiltered._ask("flow", texts, name=name, **options))
 
     def count(self, by: Names = (), **options: Any) -> StudyResult:
         """Count the rows across all devices, optionally grouped by up to two columns."""
@@ -130,34 +176,100 @@ class Study:
         """Compute Pearson correlations, by default among all numeric columns."""
         return StudyResult(*self._ask("corr", [*_to_list(columns), *more], **options))
 
-    def glm(self, formula: str, family: str = "gaussian", **options: Any) -> RegressionResult:
-        """Fit a gaussian, binomial or poisson model such as "death ~ age * sex + log(kappa)"."""
+    def glm(self, formula: str, family: str | None = None, **options: Any) -> RegressionResult:
+        """Fit a model such as "death ~ age * sex + ns(kappa, 3) + (1 | site)".
+
+        Parameters
+        ----------
+        family : {"gaussian", "binomial", "poisson"}, optional
+            The default is "binomial" if `effect` is given, and otherwise "gaussian".
+        effect : {"odds_ratio", "risk_ratio", "risk_difference"}, optional
+            The effect measure for a two-valued outcome.
+        event : str or number, optional
+            The value of a two-valued outcome that counts as the event.
+        weights : str, optional
+            The case weights, such as "ipw(ps)".
+        cov_type : {"nonrobust", "HC0", "HC1", "cluster"}, optional
+            The default is "HC0" for risk ratios, risk differences and propensity weights.
+        cluster : str, optional
+            The column that identifies the clusters of cluster-robust errors.
+        tests : str or list of str, optional
+            Terms to test jointly, such as "arm + arm:sex". The result's `tests` holds the Wald and likelihood-ratio tests.
+        by : str, optional
+            Fit the model in each group, such as "site", and pool the results. `pooling` is "reml" (default) or "dl".
+        """
         return RegressionResult(*self._ask("glm", formula=formula, family=family, **options))
 
-    def km(self, time: str, event: str, by: Names = (), bins: int | None = None, **options: Any) -> StudyResult:
-        """Estimate survival curves and compare them with a log-rank test."""
-        return StudyResult(*self._ask("km", (time, event), by, bins=bins, **options))
+    def balance(self, columns: Names, by: str, weights: str | None = None, **options: Any) -> StudyResult:
+        """Compare the covariates of two groups by standardized mean differences, before and after weighting."""
+        return StudyResult(*self._ask("balance", columns, by, weights=weights, **options))
+
+    def km(
+        self, time: str, event: str, by: Names = (), bins: int | None = None, *, at: float | Sequence[float] = (), **options: Any
+    ) -> StudyResult:
+        """Estimate survival curves, or their values at the times `at`, and compare them with a log-rank test.
+
+        `event` is a two-valued column or a condition such as "status == 'dead'". `entry` names the time of delayed entry.
+        """
+        return StudyResult(*self._ask("km", (time, event), by, bins=bins, times=np.atleast_1d(at), **options))
 
     def cox(self, time: str, event: str, formula: str, baseline: str = "stratified", **options: Any) -> RegressionResult:
-        """Fit a Cox model that is stratified by device, or a piecewise exponential model if `baseline` is "common"."""
+        """Fit a Cox model that is stratified by device, or a piecewise exponential model if `baseline` is "common".
+
+        It takes `weights`, `cov_type`, `cluster`, `tests`, `by` and `pooling` like `glm`, and `entry` like `km`. Weights imply robust
+        errors. `strata` names further stratifying columns. `ph_test` is True, or the time scale "km", "identity" or "log", for a test of
+        proportional hazards.
+        """
+        if isinstance(options.get("ph_test"), bool):
+            options["ph_test"] = "auto" if options["ph_test"] else None
         return RegressionResult(*self._ask("cox", (time, event), formula=formula, baseline=baseline, **options))
+
+    def report(self, path: str | Path) -> None:
+        """Write the populations, tables, plots, methods and data sources of all answers so far to one self-contained HTML file."""
+        backend = self._backend
+        page = _render_local_report(backend) if isinstance(backend, LocalStudy) else render_report(backend.get(), backend.fetch_answers())
+        Path(path).write_text(page, encoding="utf-8")
 
     def _ask(
         self, kind: str, columns: Names = (), by: Names = (), *, dry_run: bool = False, **options: Any
-    ) -> tuple[str, Answer, float | None]:
+    ) -> tuple[str, Answer, float | None, str]:
+        for name in options.keys() & {"tests", "strata"}:
+            options[name] = _to_list(options[name])
+        if options.get("event") is not None:
+            options["event"] = str(options["event"])
         where = [*self._filters, *_to_list(options.pop("where", ()))]
         request = _convert({"kind": kind, "columns": _to_list(columns), "by": _to_list(by), "where": where, **options}, QuestionRequest)
         if isinstance(backend := self._backend, LocalStudy):
             question = backend.plan(request)
             answer = predict_error(backend.card, question, len(backend.frames)) if dry_run else backend.answer(question)
-            return format_query(question.query), answer, question.share
+            return format_query(question.query), answer, question.share, format_title(question.query, answer.event)
         try:
             entry = backend.submit(request, dry_run=dry_run)
             entry = backend.wait(entry, self.timeout, lambda reason: print(escape_unprintable(reason), file=sys.stderr))
         except ControlError as error:
             message = error.sentence + (f" Next: {error.next}" if error.next else "")
             raise (TimeoutError if error.exit == Exit.TIMEOUT else StudyError)(message) from None
-        return entry["text"], msgspec.convert(entry["answer"], Answer), entry["share"]
+        return entry["text"], msgspec.convert(entry["answer"], Answer), entry["share"], entry.get("title", "")
+
+
+def _render_local_report(study: LocalStudy) -> str:
+    entries = []
+    for number, (query, share, answer) in enumerate(study.list_answers(), 1):
+        entries.append(
+            {
+                "number": number,
+                "title": format_title(query, answer.event),
+                "text": format_query(query),
+                "at": None,
+                "devices": [site.name for site in study.sites],
+                "snapshot": {"number": 1},
+                "answer": msgspec.to_builtins(answer),
+                "display": format_display(answer, share),
+            }
+        )
+    card = study.card
+    about = card.about or "This is a rehearsal, in which one computer simulated all sites."
+    return render_report({"name": card.name, "about": about, "epsilon": card.epsilon, "min_cell": card.min_cell}, entries)
 
 
 def _to_list(names: Names | None) -> list[str]:

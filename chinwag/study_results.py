@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Sequence
 from html import escape
 from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from peer.analytics.display import format_csv, format_statistics, format_table, list_footnotes
+from peer.analytics.display import format_csv, format_sections, format_statistics, format_table, list_footnotes
 from peer.analytics.plots import is_drawable, render_svg
-from peer.analytics.query_results import Answer
+from peer.analytics.query_results import Answer, Section
+from peer.analytics.tail_probabilities import compute_chi2_p, compute_wald_statistic
 from peer.formatting import escape_unprintable
 
 
@@ -20,11 +23,28 @@ def _import_pandas() -> Any:
         raise ModuleNotFoundError("This needs pandas: pip install pandas. Without it, use result.answer.table.", name="pandas") from None
 
 
+def _to_frame(table: Answer | Section) -> Any:
+    pandas = _import_pandas()
+    keys = table.keys
+    rows = [[cell if isinstance(cell, int | float) else float("nan") for cell in row[keys:]] for row in table.table]
+    labels = [pandas.Index([row[k] for row in table.table], name=table.columns[k]) for k in range(keys)]
+    return pandas.DataFrame(rows, index=labels[0] if keys == 1 else labels or None, columns=table.columns[keys:])
+
+
+def _to_html(table: list[list[str]]) -> str:
+    header, *rows = table
+    head = "".join(f"<th>{escape(cell)}</th>" for cell in header)
+    body = "".join("<tr>" + "".join(f"<td>{escape(cell)}</td>" for cell in row) + "</tr>" for row in rows)
+    return f"<table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
+
+
 class StudyResult:
     """The result of a federated analytics query: a table with test statistics and its privacy cost.
 
     Attributes
     ----------
+    title : str
+        A readable heading.
     question : str
         The query text that is shown to every device owner.
     answer : Answer
@@ -35,15 +55,16 @@ class StudyResult:
         The fraction of the study's privacy budget that the question costs.
     """
 
-    def __init__(self, question: str, answer: Answer, share: float | None) -> None:
-        self.question, self.answer, self.statistics, self.share = question, answer, answer.statistics, share
+    def __init__(self, question: str, answer: Answer, share: float | None, title: str = "") -> None:
+        self.title = title
+        self.question = question
+        self.answer = answer
+        self.statistics = answer.statistics
+        self.share = share
 
     def to_frame(self) -> Any:
         """Return the result as a pandas DataFrame indexed by group or term. Values that were suppressed for privacy are NaN."""
-        pandas, answer, keys = _import_pandas(), self.answer, self.answer.keys
-        rows = [[cell if isinstance(cell, int | float) else float("nan") for cell in row[keys:]] for row in answer.table]
-        labels = [pandas.Index([row[k] for row in answer.table], name=answer.columns[k]) for k in range(keys)]
-        return pandas.DataFrame(rows, index=labels[0] if keys == 1 else labels or None, columns=answer.columns[keys:])
+        return _to_frame(self.answer)
 
     def to_csv(self, path: str | Path) -> None:
         """Write the query's result table to a CSV file."""
@@ -56,14 +77,16 @@ class StudyResult:
     def __repr__(self) -> str:
         from peer.cli.output import align_columns
 
-        return escape_unprintable("\n".join([self.question, *align_columns(format_table(self.answer)), *self._list_footnotes()]))
+        lines = [self.title, self.question, *align_columns(format_table(self.answer))]
+        for section in format_sections(self.answer):
+            lines += ["", section["title"], *align_columns(section["table"])]
+        return escape_unprintable("\n".join([*lines, *self._list_footnotes()]).lstrip())
 
     def _repr_html_(self) -> str:
-        header, *rows = format_table(self.answer)
-        head = "".join(f"<th>{escape(cell)}</th>" for cell in header)
-        body = "".join("<tr>" + "".join(f"<td>{escape(cell)}</td>" for cell in row) + "</tr>" for row in rows)
-        table = f"<table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
-        return f"<p><b>{escape(self.question)}</b></p>{table}{self.to_svg() or ''}<p>{'<br>'.join(map(escape, self._list_footnotes()))}</p>"
+        parts = [f"<p><b>{escape(self.title)}</b><br>{escape(self.question)}</p>", _to_html(format_table(self.answer))]
+        parts += [f"<p>{escape(section['title'])}</p>{_to_html(section['table'])}" for section in format_sections(self.answer)]
+        parts += [self.to_svg() or "", f"<p>{'<br>'.join(map(escape, self._list_footnotes()))}</p>"]
+        return "".join(parts)
 
     def _list_footnotes(self) -> list[str]:
         return list(filter(None, [format_statistics(self.answer), *list_footnotes(self.answer, self.share)]))
@@ -85,6 +108,46 @@ class RegressionResult(StudyResult):
         if "p" not in self.answer.columns:
             raise AttributeError("A differentially private fit has no p-values. Use conf_int().")
         return self.to_frame()["p"]
+
+    @property
+    def tests(self) -> Any:
+        """The joint tests that the option `tests` asked for, indexed by term and test."""
+        return self._get_section("Joint tests", "tests=...")
+
+    @property
+    def heterogeneity(self) -> Any:
+        """tau², I² in percent and Cochran's Q for each coefficient of a model that was fitted by group."""
+        return self._get_section("Heterogeneity", 'by="site"')
+
+    @property
+    def ph_test(self) -> Any:
+        """The test of proportional hazards for each term, and for all terms together."""
+        return self._get_section("Test of proportional hazards", "ph_test=True")
+
+    def cov_params(self) -> Any:
+        """Return the covariance matrix of the coefficients."""
+        if self.answer.covariance is None:
+            raise ValueError("This answer has no covariance matrix, because it was fitted by group or by an earlier release.")
+        terms = self.params.index
+        return _import_pandas().DataFrame(self.answer.covariance, index=terms, columns=terms, dtype=float)
+
+    def wald_test(self, terms: str | Sequence[str]) -> dict[str, float]:
+        """Test that the named coefficients are all zero, and return chi2, df and p. A term such as "arm" stands for all its columns."""
+        names = list(self.params.index)
+        chosen = []
+        for term in [terms] if isinstance(terms, str) else terms:
+            matches = [name for name in names if term in (name, re.sub(r"\[.*?\](?=:|$)", "", name))]
+            if not matches:
+                raise ValueError(f"{term!r} is not in the model, whose coefficients are {', '.join(names)}.")
+            chosen += [name for name in matches if name not in chosen]
+        chi2 = compute_wald_statistic(self.params[chosen].to_numpy(), self.cov_params().loc[chosen, chosen].to_numpy())
+        return {"chi2": chi2, "df": len(chosen), "p": compute_chi2_p(chi2, len(chosen))}
+
+    def _get_section(self, title: str, option: str) -> Any:
+        for section in self.answer.sections:
+            if section.title.startswith(title):
+                return _to_frame(section)
+        raise AttributeError(f"This answer has no such table. Ask with {option}.")
 
     def conf_int(self, alpha: float = 0.05) -> Any:
         """Return the bounds of the Wald intervals at level 1 - alpha, in columns 0 and 1."""

@@ -6,7 +6,7 @@ set, whose differences isolate single rows. A common baseline is therefore fitte
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from itertools import compress
 from typing import Final
 
 import numpy as np
@@ -14,68 +14,144 @@ import numpy as np
 from protocol.studies.queries import Query
 
 from ..learning.secagg.multi_step_algorithm import Algorithm
-from .design_matrix import Design, build_design
-from .local_table import Floats, Frame, count_cells
-from .newton import Derivatives, Fit, maximize_likelihood
+from .cox_likelihood import Stratum
+from .design_matrix import Design, build_model_design, find_model_rows
+from .glm_likelihood import MAX_LOG_RATE
+from .joint_tests import add_joint_tests
+from .life_tables import FollowUp, compute_exposure, find_intervals, tabulate_exact_times
+from .local_table import Floats, Frame, Mask, count_cells
+from .newton import Derivatives, Fit, maximize_likelihood, sum_derivatives
 from .order_statistics import sum_reals
-from .query_results import Answer, StudyError
-from .regression import MAX_LOG_RATE
+from .query_results import Answer, Section, StudyError, build_section
+from .query_text import format_term, format_variable
+from .robust_covariance import describe_errors, estimate_sandwich, list_cluster_notes
 from .suppression import Suppressor, sum_counts
-from .survival import FollowUp, compute_exposure, find_intervals, read_follow_up
-from .tail_probabilities import tabulate_coefficients
+from .survival import list_entry_notes, read_follow_up
+from .tail_probabilities import compute_chi2_p, compute_wald_statistic, tabulate_coefficients
 
 BASELINE_INTERVALS: Final = 64
+
+TIME_SCALES: Final = {"km": "Kaplan-Meier transformed time", "identity": "time", "log": "log time"}
+
+
+class PartialLikelihood:
+    """The Cox partial likelihood of this device's rows, as the sum over its strata."""
+
+    def __init__(self, design: Design, query: Query, rows: FollowUp, columns: Mask) -> None:
+        Z = design.Z[:, columns]
+        cells, _ = design.frame.group(query.strata or ())
+        self.names = list(compress(design.names, columns))
+        self._members = [cells == cell for cell in np.unique(cells[rows.event])]
+        self.strata = [Stratum(Z[members], rows.select(members), design.weights[members]) for members in self._members]
+        self._n_rows = len(Z)
+
+    def differentiate(self, beta: Floats, multipliers: list[Floats] | None = None) -> Derivatives:
+        """Return the value, score and information. `multipliers` holds those of `Stratum.differentiate` for each stratum."""
+        value = 0.0
+        score = np.zeros(len(beta))
+        information = np.zeros((len(beta), len(beta)))
+        for index, stratum in enumerate(self.strata):
+            part = stratum.differentiate(beta, 1.0 if multipliers is None else multipliers[index])
+            value += part[0]
+            score += part[1]
+            information += part[2]
+        return value, score, information
+
+    def compute_row_scores(self, beta: Floats) -> Floats:
+        scores = np.zeros((self._n_rows, len(beta)))
+        for members, stratum in zip(self._members, self.strata, strict=True):
+            scores[members] = stratum.compute_row_scores(beta)
+        return scores
+
+    def fit(self) -> Algorithm[Fit]:
+        return maximize_likelihood(self.differentiate, np.zeros(len(self.names)), self.names)
 
 
 def fit_cox(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[Answer]:
     """Fit a proportional hazards model over all devices, and return its table of coefficients and hazard ratios."""
-    frame = frame.drop_missing(query.variables)
-    rows, note = yield from read_follow_up(frame, query, suppressor)
-    design = yield from build_design(frame, query.terms, query.values[1:], suppressor)
+    rows, event = yield from read_follow_up(frame.select(find_model_rows(frame, query)), query, suppressor)
+    design = yield from build_model_design(frame, query, query.values[1:], suppressor)
     (events,) = yield from sum_counts([rows.event.sum()])
-    size = len(design.names)
     if query.has_common_baseline:
         fit = yield from _fit_piecewise_exponential(design, rows, suppressor)
         method = "Piecewise exponential model with a common baseline, approximating unstratified Cox regression"
+        answer = _tabulate_hazard_ratios(method, design, fit.beta, fit.covariance, events)
+        yield from add_joint_tests(answer, query, design, None)
     else:
-        try:
-            fit = yield from maximize_likelihood(_make_partial_likelihood(design.Z, rows), np.zeros(size), design.names)
-        except StudyError as error:
-            raise StudyError(f"{error} If it varies only between devices, use --baseline common instead.") from None
-        method = "Cox regression stratified by device, with Efron's method for ties"
-    beta, covariance = fit.beta[-size:] / design.sd, fit.covariance[-size:, -size:] / np.outer(design.sd, design.sd)
-    answer = tabulate_coefficients(method, design.names, beta, covariance, "hazard_ratio", n=design.n, events=events)
-    answer.notes.append(note)
+        answer = yield from _fit_stratified(design, query, rows, events, suppressor)
+    answer.name_event(event)
+    answer.notes += design.notes + list_entry_notes(query)
     return answer
 
 
-def _make_partial_likelihood(Z: Floats, rows: FollowUp) -> Callable[[Floats], Derivatives]:
-    """Return a function that maps Cox coefficients to the log partial likelihood, gradient and information matrix of the local rows.
+def _tabulate_hazard_ratios(method: str, design: Design, beta: Floats, covariance: Floats, events: int) -> Answer:
+    size = len(design.names)
+    covariance = covariance[-size:, -size:] / np.outer(design.sd, design.sd)
+    return tabulate_coefficients(method, design.names, beta[-size:] / design.sd, covariance, "hazard_ratio", n=design.n, events=events)
 
-    It handles ties with Efron's method and takes time linear in the number of rows.
-    """
-    size = Z.shape[1]
-    if not rows.event.any():
-        return lambda beta: (0.0, np.zeros(size), np.zeros((size, size)))
-    order = np.argsort(rows.time)
-    Z, event = Z[order] - Z.mean(axis=0), rows.event[order]
-    _, starts, slot = np.unique(rows.time[order], return_index=True, return_inverse=True)
-    tie = slot[event]
-    # Efron's method removes the fraction j/d of d tied events from the risk set of the j-th.
-    removed = (np.arange(len(tie)) - np.searchsorted(tie, tie)) / np.bincount(tie)[tie]
 
-    def differentiate(beta: Floats) -> Derivatives:
-        eta = np.clip(Z @ beta, -3 * MAX_LOG_RATE, 3 * MAX_LOG_RATE)
-        hazard = np.exp(eta)
-        weighted = np.column_stack([hazard, hazard[:, None] * Z])
-        at_risk = np.cumsum(np.add.reduceat(weighted, starts)[::-1], axis=0)[::-1]
-        sums = at_risk[tie] - removed[:, None] * np.add.reduceat(weighted * event[:, None], starts)[tie]
-        total, centre = sums[:, 0], sums[:, 1:] / sums[:, :1]
-        cumulative = np.cumsum(np.bincount(tie, 1 / total, len(starts)))[slot]
-        expected = hazard * (cumulative - event * np.bincount(tie, removed / total, len(starts))[slot])
-        return float(eta[event].sum() - np.log(total).sum()), Z.T @ (event - expected), Z.T * expected @ Z - centre.T @ centre
+def _fit_stratified(design: Design, query: Query, rows: FollowUp, events: int, suppressor: Suppressor) -> Algorithm[Answer]:
+    likelihood = PartialLikelihood(design, query, rows, np.ones(len(design.names), bool))
+    try:
+        fit = yield from likelihood.fit()
+    except StudyError as error:
+        raise StudyError(f"{error} If it varies only between devices, use --baseline common instead.") from None
+    covariance = fit.covariance
+    clusters = None
+    if query.cov_type is not None:
+        scores = likelihood.compute_row_scores(fit.beta)
+        covariance, clusters = yield from estimate_sandwich(design.frame, query, fit.covariance, scores, suppressor)
+    strata = " and ".join(["device", *map(format_variable, query.strata or ())])
+    weighting = f", weighted by {format_variable(query.weights)}" if query.weights else ""
+    method = f"Cox regression stratified by {strata}{weighting}, with Efron's method for ties{describe_errors(query)}"
+    answer = _tabulate_hazard_ratios(method, design, fit.beta, covariance, events)
+    if clusters is not None:
+        answer.statistics["clusters"] = clusters
+    answer.notes += list_cluster_notes(design.frame, query, clusters)
 
-    return differentiate
+    def compare(kept: Mask) -> Algorithm[float]:
+        reduced = yield from PartialLikelihood(design, query, rows, kept).fit()
+        return 2 * (fit.log_likelihood - reduced.log_likelihood)
+
+    yield from add_joint_tests(answer, query, design, None if query.cov_type else compare)
+    if query.ph_test is not None:
+        scaled_times = yield from _transform_event_times(likelihood, rows, query.ph_test, events, suppressor)
+        answer.sections.append((yield from _test_proportional_hazards(likelihood, fit, scaled_times, design, query)))
+    return answer
+
+
+def _transform_event_times(
+    likelihood: PartialLikelihood, rows: FollowUp, transform: str, events: int, suppressor: Suppressor
+) -> Algorithm[list[Floats]]:
+    """Return the event times of each local stratum on the scale of a proportional hazards test, centred over all devices."""
+    times = [stratum.event_times for stratum in likelihood.strata]
+    if transform == "km":
+        (table,), _ = yield from tabulate_exact_times(rows, [rows], suppressor)
+        survival_before = np.append(1.0, np.cumprod(1 - table.events / table.at_risk))
+        times = [1 - survival_before[np.searchsorted(table.times, own)] for own in times]
+    elif transform == "log":
+        if (yield from suppressor.test_any([(rows.time[rows.event] == 0).any()])).any():
+            raise StudyError("Some events happen at time 0, which has no logarithm. Test on the identity scale.")
+        times = [np.log(own) for own in times]
+    (total,) = yield from sum_reals([sum(own.sum() for own in times)])
+    return [own - total / events for own in times]
+
+
+def _test_proportional_hazards(
+    likelihood: PartialLikelihood, fit: Fit, times: list[Floats], design: Design, query: Query
+) -> Algorithm[Section]:
+    """Test each term, and all together, for an interaction with time by the score test of R's `cox.zph`."""
+    _, score, cross = yield from sum_derivatives(likelihood.differentiate(fit.beta, times))
+    _, _, information = yield from sum_derivatives(likelihood.differentiate(fit.beta, [own**2 for own in times]))
+    variance = information - cross @ fit.covariance @ cross
+    tested = [(format_term(term), np.equal(design.terms, index)) for index, term in enumerate(query.terms)]
+    rows = []
+    for name, columns in [*tested, ("all terms", np.ones(len(score), bool))]:
+        chi2 = compute_wald_statistic(score[columns], variance[np.ix_(columns, columns)])
+        df = int(columns.sum())
+        rows.append([name, chi2, df, compute_chi2_p(chi2, df)])
+    title = f"Test of proportional hazards against {TIME_SCALES[query.ph_test or 'identity']}"
+    return build_section(title, ["term"], ["chi2", "df", "p"], rows)
 
 
 def _fit_piecewise_exponential(design: Design, rows: FollowUp, suppressor: Suppressor) -> Algorithm[Fit]:
@@ -84,7 +160,7 @@ def _fit_piecewise_exponential(design: Design, rows: FollowUp, suppressor: Suppr
     The parameters are one log hazard per time interval, relative to its crude event rate, followed by the regression coefficients.
     """
     (ends,) = yield from find_intervals([rows], BASELINE_INTERVALS, suppressor)
-    Z, size, exposure = design.Z, len(ends) + 1, compute_exposure(rows.time, ends)
+    Z, size, exposure = design.Z, len(ends) + 1, compute_exposure(rows, ends)
     events = count_cells(np.searchsorted(ends, rows.time[rows.event]), size)
     pooled_events, pooled_exposure = yield from sum_reals([events, exposure.sum(axis=0)])
     exposure *= pooled_events / np.maximum(pooled_exposure, 1e-30)

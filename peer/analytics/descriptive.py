@@ -43,10 +43,17 @@ def plot_counts(groups: Sequence[tuple[str, ...]], counts: Ints) -> Plot:
     return Plot("counts", "rows", [Series(", ".join(group), [[n]]) for group, n in zip(groups, counts, strict=True) if group and n > 0])
 
 
+def release_group_sizes(frame: Frame, cells: Ints, size: int, suppressor: Suppressor) -> Algorithm[Ints]:
+    """Count the rows in each of a question's groups over all devices. A suppressed or withheld count is a negative marker."""
+    is_withheld = frame.get_withheld(None, size)
+    (counts,) = yield from suppressor.release_counts([count_cells(cells, size) * ~is_withheld])
+    return np.where(is_withheld, COMPLEMENT, counts)
+
+
 def count_rows(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[Answer]:
     """Count the rows in each group over all devices, suppressing small counts. A cross-tabulation also gets a chi-square test."""
     cells, groups = frame.group(query.by)
-    (counts,) = yield from suppressor.release_counts([count_cells(cells, len(groups))])
+    counts = yield from release_group_sizes(frame, cells, len(groups), suppressor)
     rows = [[*group, suppressor.format_count(n)] for group, n in zip(groups, counts, strict=True)]
     answer = build_answer("Exact counts", list_group_names(query), ["n"], rows)
     answer.plot = plot_counts(groups, counts)
@@ -77,6 +84,7 @@ def _release_samples(
     sizes = np.array(list(map(len, samples)), np.int64).reshape(-1, len(groups))
     markers = (yield from suppressor.mark_suppressed(list(sizes))).reshape(sizes.shape) if variables else sizes
     for variable, marker, size in zip(variables, markers, sizes, strict=True):
+        marker[(marker == 0) & frame.get_withheld(variable, len(groups))] = COMPLEMENT
         if frame.is_binary(variable):  # Its mean would reveal the counts of both values.
             ones = count_cells(cells[frame.evaluate_event(variable)[0] == 1], len(groups))
             passes = yield from suppressor.test_threshold(np.array([ones, size - ones]) * (marker == 0))
@@ -117,7 +125,7 @@ def compare_means(frame: Frame, query: Query, suppressor: Suppressor) -> Algorit
     """Compare the means of two groups over all devices with Welch's t-test."""
     answer = yield from estimate_means(frame, query, suppressor)
     if answer.suppressed:
-        raise StudyError(f"A t-test needs at least {suppressor.min_cell} rows in each group.")
+        raise StudyError(f"A t-test needs at least {suppressor.min_cell} rows in each group, and no group may be hidden.")
     n, mean, sd = np.array([row[2:5] for row in answer.table], float).T
     variances = sd**2 / n
     if not variances.any():
@@ -141,7 +149,7 @@ def estimate_quantiles(frame: Frame, query: Query, suppressor: Suppressor) -> Al
 def describe_variables(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[Answer]:
     """Build a table of descriptive statistics over all devices, with one row per variable, category and group."""
     cells, groups = frame.group(query.by)
-    (sizes,) = yield from suppressor.release_counts([count_cells(cells, len(groups))])
+    sizes = yield from release_group_sizes(frame, cells, len(groups), suppressor)
     frame = frame.select(np.append(sizes, 0)[cells] > 0)
     tabulated = [variable for variable in query.values if is_tabulated(frame, variable)]
     rows: list[list[Any]] = [["rows", "", *group, suppressor.format_count(n), *[None] * 6] for group, n in zip(groups, sizes, strict=True)]
@@ -162,7 +170,10 @@ def _tabulate_levels(
     for variable in variables:
         cells, labels = frame.group([*by, variable])
         blocks += list(count_cells(cells, len(labels)).reshape(len(groups), -1))
-    released = yield from suppressor.release_counts(blocks)
+    withheld = [flag for variable in variables for flag in frame.get_withheld(variable, len(groups))]
+    released = yield from suppressor.release_counts([block * (not flag) for block, flag in zip(blocks, withheld, strict=True)])
+    for counts in compress(released, withheld):
+        counts[:] = COMPLEMENT
     totals = yield from sum_counts([block.sum() * (counts > 0).any() for block, counts in zip(blocks, released, strict=True)])
     return [
         [format_variable(variable), level, *group, suppressor.format_count(n), 100 * n / total if n > 0 else None, *[None] * 5]

@@ -6,10 +6,11 @@ import csv
 import io
 import re
 from collections.abc import Iterator
-from itertools import groupby
-from typing import Final
+from itertools import compress, groupby
+from typing import Any, Final
 
-from .query_results import Answer, Cell
+from .query_results import Answer, Cell, Section
+from .titles import format_header
 
 BLANK: Final = "–"
 
@@ -38,16 +39,45 @@ def format_table(answer: Answer) -> list[list[str]]:
         return _pivot(answer.columns[0], [(row[0], _format_level(answer.columns[1], row[1]), row[2]) for row in rows])
     if answer.kind == "discover" and len(answer.columns) == 4:
         return _summarize_schema(rows)
-    if answer.kind == "km":
+    is_curve = answer.kind == "km" and not answer.has_stated_times
+    if is_curve:
         curves: dict[tuple[str, ...], list[list[str]]] = {}
         for row in rows:
             curves.setdefault(tuple(row[: answer.keys - 1]), []).append(row)
         rows = [row for curve in curves.values() for row in curve[:: -len(curve) // MAX_CURVE_ROWS][::-1]]
-    omitted = {"histogram": ("low", "high"), "km": ("events",)}.get(answer.kind, ("z",))
+    omitted = ["low", "high"] if answer.kind == "histogram" else ["events"] if is_curve else ["z"]
     if "ratio_low" in answer.columns:
-        omitted += ("ci_low", "ci_high")
+        omitted += ["ci_low", "ci_high"]
+    if answer.kind in ("glm", "cox") and answer.keys == 2 and "ratio_low" in answer.columns:
+        omitted += ["coef", "se"]
     shown = [index < answer.keys or name not in omitted for index, name in enumerate(answer.columns)]
-    return [[cell for cell, is_shown in zip(row, shown, strict=True) if is_shown] for row in [answer.columns, *rows]]
+    return [list(compress(row, shown)) for row in [_format_headers(answer), *rows]]
+
+
+def _format_headers(table: Answer | Section) -> list[str]:
+    return [*table.columns[: table.keys], *map(format_header, table.columns[table.keys :])]
+
+
+def format_sections(answer: Answer) -> list[dict[str, Any]]:
+    """Format the further tables of an answer, each as its title and rows of strings, header first."""
+    sections = []
+    for section in answer.sections:
+        rows = [list(map(_format_named, section.columns, row)) for row in section.table]
+        sections.append({"title": section.title, "table": [_format_headers(section), *rows]})
+    return sections
+
+
+def format_display(answer: Answer, share: float | None) -> dict[str, Any]:
+    """Return all text of an answer, as the commands, the page and the report show it."""
+    from .plots import is_drawable
+
+    return {
+        "table": format_table(answer),
+        "statistics": format_statistics(answer),
+        "sections": format_sections(answer),
+        "footnotes": list_footnotes(answer, share),
+        "has_plot": is_drawable(answer.plot),
+    }
 
 
 def _summarize_schema(rows: list[list[str]]) -> list[list[str]]:
@@ -85,7 +115,8 @@ def _pivot(corner: str, cells: list[tuple[str, str, str]]) -> list[list[str]]:
 
 
 def format_statistics(answer: Answer) -> str:
-    return ", ".join(f"{name} = {_format_named(name, value)}".replace("= <", "< ") for name, value in answer.statistics.items())
+    parts = [f"{format_header(name)} = {_format_named(name, value)}" for name, value in answer.statistics.items()]
+    return ", ".join(part.replace("= <0.", "< 0.") for part in parts)
 
 
 def list_footnotes(answer: Answer, share: float | None) -> list[str]:
@@ -100,7 +131,11 @@ def list_footnotes(answer: Answer, share: float | None) -> list[str]:
     if share is not None:
         facts.append(f"{'cost' if facts else 'Cost'}: {100 * share:.3g}% of the study's privacy budget")
     is_abridged = answer.kind == "km" and len(format_table(answer)) <= len(answer.table)
-    abridged = [f"The export has all {len(answer.table):,} rows of the table."] if is_abridged else []
+    abridged = (
+        [f"The table skips times. The export has all {len(answer.table):,} rows; --at gives estimates at stated times."]
+        if is_abridged
+        else []
+    )
     return [f"{answer.method}.", *([f"{'; '.join(facts)}."] if facts else []), *answer.notes, *abridged]
 
 

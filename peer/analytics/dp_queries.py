@@ -19,11 +19,12 @@ from ..privacy.mechanism import UNIT, GaussianMechanism, clip_rows
 from .category_discovery import tabulate_schema
 from .dataset_snapshots import PERSON
 from .descriptive import DESCRIBE_COLUMNS, QUARTILES, is_tabulated, label_quantiles, list_group_names, plot_counts, tabulate_histograms
+from .life_tables import LifeTable
 from .local_table import Floats, Frame, Ints
 from .order_statistics import make_bin_edges
 from .query_results import Answer, Plot, Series, StudyError, build_answer
 from .query_text import format_variable
-from .survival import LifeTable, tabulate_curves
+from .survival import tabulate_curves
 from .tail_probabilities import Z_95
 
 DEFAULT_BINS: Final = 20
@@ -286,7 +287,7 @@ def correlate(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[Ans
 
 def estimate_survival(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[Answer]:
     frame = frame.drop_missing(query.variables)
-    time, (event, note) = frame.evaluate(query.values[0]), frame.evaluate_event(query.values[1])
+    time, (event, event_name) = frame.evaluate(query.values[0]), frame.evaluate_event(query.values[1])
     ends = make_bin_edges(0.0, get_bounds(frame, query.values[0])[1], query.bins or DEFAULT_BINS)[1:]
     (cells, groups), bins = frame.group(query.by), len(ends) + 1
     cells = np.where(cells < 0, -1, (2 * cells + event.astype(np.int64)) * bins + np.searchsorted(ends, time))
@@ -298,5 +299,6 @@ def estimate_survival(frame: Frame, query: Query, allowance: Allowance) -> Algor
         tables.append(LifeTable(ends[:size], _round_counts(at_risk[:size]), np.rint(events[:size]).astype(np.int64), exposed[:size]))
     answer = tabulate_curves("Life table from noisy counts", query, groups, tables, has_intervals=False)
     answer.statistics["noise_sd"] = allowance.deviation
-    answer.notes += [note, "A curve ends where the number at risk is within the noise. Intervals and the log-rank test are withheld."]
+    answer.name_event(event_name)
+    answer.notes.append("A curve ends where the number at risk is within the noise. Intervals and the log-rank test are withheld.")
     return answer

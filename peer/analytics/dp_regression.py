@@ -33,7 +33,8 @@ UNRELIABLE: Final = (
 def fit_logistic(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[Answer]:
     """Fit a logistic regression over all devices within the privacy budget `allowance`, and return its coefficient table."""
     frame = frame.drop_missing(query.variables)
-    (y, note), columns = frame.evaluate_event(query.values[0]), expand_terms(frame, query.terms, {})
+    y, event = frame.evaluate_event(query.values[0])
+    columns = expand_terms(frame, query.terms)
     low, high = np.array([_bound_product(frame, factors) for factors in columns.values()]).reshape(-1, 2).T
     centre, half, size = (low + high) / 2, (high - low) / 2, len(columns) + 1
     X = np.clip((evaluate_columns(frame, list(columns.values())) - centre) / half, -1.0, 1.0)
@@ -51,7 +52,9 @@ def fit_logistic(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[
     beta, covariance = unstandardize(beta / math.sqrt(size), (inverse + part.deviation**2 * inverse @ inverse) / size, centre, half)
     method = "Noisy logistic regression with 95% intervals that include the noise"
     answer = tabulate_coefficients(method, ["Intercept", *columns], beta, covariance, "odds_ratio", has_tests=False)
-    answer.notes += [note, *[UNRELIABLE] * bool(values.min() < 1.5 * floor)]
+    answer.name_event(event)
+    if values.min() < 1.5 * floor:
+        answer.notes.append(UNRELIABLE)
     return answer
 
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from protocol.studies.queries import Query
-from protocol.studies.study_definition import MAX_DEVICES, Question, StudyCard
+from protocol.studies.study_definition import MAX_DEVICES, Question, Site, StudyCard
 
 from ..learning.secagg.multi_step_algorithm import Algorithm, run_locally
 from ..privacy.mechanism import GaussianMechanism
@@ -32,13 +32,18 @@ class LocalStudy:
         if not card.quorum <= len(frames) <= MAX_DEVICES:
             raise StudyError(f"A study needs {card.quorum} to {MAX_DEVICES} devices, not {len(frames)}.")
         self.card, self.frames, self.spent = card, frames, 0.0
+        self.sites = [Site(bytes([role]) * 32, f"site {role + 1}") for role in range(len(frames))]
         self._random_bytes = random_bytes
         self._answers: dict[tuple[Query, float | None], Answer] = {}
         self.schema = read_schema(card.columns, self.answer(build_discovery(bytes(32), card, card.columns)))
 
     def plan(self, request: QuestionRequest) -> Question:
         """Parse and validate a user's query, and return it in the form that `answer` takes."""
-        return build_question(bytes(32), self.card, self.schema, request, [query for query, _ in self._answers])
+        return build_question(bytes(32), self.card, self.schema, request, [query for query, _ in self._answers], self.sites)
+
+    def list_answers(self) -> list[tuple[Query, float | None, Answer]]:
+        """Return each query that has been answered, with its share of the privacy budget and its answer."""
+        return [(query, share, answer) for (query, share), answer in self._answers.items()]
 
     def answer(self, question: Question) -> Answer:
         """Run a statistical query over the simulated devices and return its result. A repeated query is served from a cache for free.

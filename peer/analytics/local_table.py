@@ -14,7 +14,7 @@ from protocol.studies.queries import Comparison, StudyColumn, Variable
 
 from ..tabular.class_label_mapping import category_key
 from .query_results import OTHER, StudyError
-from .query_text import format_constants, format_variable
+from .query_text import format_comparison, format_constants, format_variable
 
 Floats = NDArray[np.float64]
 Ints = NDArray[np.int64]
@@ -30,12 +30,17 @@ class Frame:
     `schema` holds the column definitions that all devices share. `values` holds one array per column, with NaN where missing. A
     categorical column holds indices into its local `labels`. `where` is the filter that the rows have passed. Errors depend only on the
     schema, so a frame without rows can validate a query.
+
+    `revision` is that of the question (SPEC 13.6). `withheld` marks the groups of the question that must stay hidden although they are
+    large enough, by variable, or under the key None for all variables.
     """
 
     schema: Mapping[str, StudyColumn]
     values: Mapping[str, Floats]
     labels: Mapping[str, Sequence[str]] = field(default_factory=dict)
     where: tuple[Comparison, ...] = ()
+    revision: int = 1
+    withheld: Mapping[Variable | None, Mask] = field(default_factory=dict)
 
     @classmethod
     def without_rows(cls, columns: Sequence[StudyColumn]) -> Frame:
@@ -66,6 +71,10 @@ class Frame:
         is_listed = np.isin(values, test.numbers) if test.numbers else self._look_up(test.column, test.labels) >= 0
         return np.asarray((is_listed == (test.operator == "in")) & ~np.isnan(values))
 
+    def get_withheld(self, variable: Variable | None, size: int) -> Mask:
+        """Return a mask of the question's `size` groups in which the variable, or the number of rows for None, must stay hidden."""
+        return self.withheld.get(variable, np.zeros(size, bool))
+
     def is_categorical(self, variable: Variable) -> bool:
         return variable.transform in ("cut", "category") or not (variable.transform or self.schema[variable.column].is_numeric)
 
@@ -79,8 +88,17 @@ class Frame:
     def is_missing(self, variable: Variable) -> Mask:
         return self.encode(variable) < 0 if self.is_categorical(variable) else np.isnan(self.evaluate(variable))
 
-    def drop_missing(self, variables: Sequence[Variable]) -> Frame:
-        return self.select(~np.any([self.is_missing(variable) for variable in variables], axis=0))
+    def find_complete(self, variables: Sequence[Variable], identifiers: Sequence[str] = ()) -> Mask:
+        """Return a mask of the rows that have a value for every variable and for every column in `identifiers`."""
+        is_complete = np.ones(len(self), bool)
+        for variable in variables:
+            is_complete &= ~self.is_missing(variable)
+        for name in identifiers:
+            is_complete &= ~np.isnan(self.values[name])
+        return is_complete
+
+    def drop_missing(self, variables: Sequence[Variable], identifiers: Sequence[str] = ()) -> Frame:
+        return self.select(self.find_complete(variables, identifiers))
 
     def evaluate(self, variable: Variable) -> Floats:
         """Return a numeric variable's value for each row, after its transform. The logarithm of a non-positive value is NaN."""
@@ -95,13 +113,14 @@ class Frame:
         return values**2 if variable.transform == "square" else values
 
     def evaluate_event(self, variable: Variable) -> tuple[Floats, str]:
-        """Encode a binary outcome as 0 or 1 per row (NaN if missing), and return it with a sentence that names the category coded as 1."""
+        """Encode a binary outcome as 0 or 1 per row (NaN if missing), and return it with the outcome coded as 1, as in "status = dead"."""
         name = format_variable(variable)
         if not self.is_binary(variable):
             raise StudyError(f'{name} must have exactly two values. Name the event with a comparison, such as "{variable.column} == 1".')
         unfiltered = replace(self, where=())
         codes = unfiltered.encode(variable)
-        return np.where(codes < 0, np.nan, codes), f"The event is {name} = {unfiltered.list_levels(variable)[1]}."
+        event = format_comparison(variable.test) if variable.test else f"{name} = {unfiltered.list_levels(variable)[1]}"
+        return np.where(codes < 0, np.nan, codes), event
 
     def list_levels(self, variable: Variable) -> list[str]:
         """Return the category labels of a grouping variable, omitting those excluded by the row filter already applied to this table."""
@@ -110,7 +129,7 @@ class Frame:
         if variable.cuts is not None:
             return label_intervals(variable.cuts, variable.is_date)
         column = self.schema[variable.column]
-        if column.levels is None or variable.transform in ("log", "square"):
+        if column.levels is None or variable.transform not in (None, "category"):
             advice = f"Group it into intervals: cut({column.name}, 10, 20)." if column.is_numeric else "It can still be used in a filter."
             raise StudyError(f"{format_variable(variable)} has no known categories: its values are too many or too rare. {advice}")
         tests = [comparison for comparison in self.where if comparison.column == column.name]

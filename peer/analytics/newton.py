@@ -54,28 +54,55 @@ def invert_matrix(matrix: Floats) -> Floats:
     return work[:, size:]
 
 
+def multiply(matrix: Floats, vector: Floats) -> Floats:
+    """Multiply a matrix by a vector with correctly rounded sums."""
+    return np.array([math.fsum(row * vector) for row in matrix])
+
+
+def sum_symmetric(matrix: Floats) -> Algorithm[Floats]:
+    """Sum a symmetric matrix over all devices. Only its upper triangle is sent."""
+    upper = np.triu_indices(len(matrix))
+    total = np.empty(matrix.shape)
+    total[upper] = total.T[upper] = yield from sum_reals(matrix[upper])
+    return total
+
+
+def sum_derivatives(local: Derivatives) -> Algorithm[Derivatives]:
+    """Sum a log-likelihood, its score and its information matrix over all devices in one step."""
+    value, score, information = local
+    size = len(score)
+    upper = np.triu_indices(size)
+    total = yield from sum_reals(np.concatenate([[value], score, information[upper]]))
+    matrix = np.empty((size, size))
+    matrix[upper] = matrix.T[upper] = total[size + 1 :]
+    return float(total[0]), total[1 : size + 1], matrix
+
+
 def maximize_likelihood(differentiate: Callable[[Floats], Derivatives], start: Floats, names: Sequence[str]) -> Algorithm[Fit]:
     """Maximize a log-likelihood summed over all devices by Newton's method, and return the coefficients, covariance and maximum.
 
     `differentiate` returns the local value, gradient and information matrix. Raises StudyError for collinearity or perfect separation.
     """
-    size, upper = len(start), np.triu_indices(len(start))
-    beta, step, best, flat_steps = start, np.zeros(size), -math.inf, 0
+    beta = start
+    step = np.zeros(len(start))
+    best = -math.inf
+    flat_steps = 0
     for evaluation in range(MAX_EVALUATIONS):
-        value, score, information = differentiate(beta + step)
-        total = yield from sum_reals(np.concatenate([[value], score, information[upper]]))
-        if total[0] < best - 1e-9 * (1 + abs(best)):
+        value, score, information = yield from sum_derivatives(differentiate(beta + step))
+        if not len(beta):
+            return Fit(beta, information, value)
+        if value < best - 1e-9 * (1 + abs(best)):
             step = step / 2
             continue
-        beta, best, score = beta + step, total[0], total[1 : size + 1]
-        information[upper] = information.T[upper] = total[size + 1 :]
+        beta = beta + step
+        best = value
         try:
             covariance = invert_matrix(information)
         except SingularMatrix as error:
             if evaluation > 0:
                 break
             raise StudyError(f"{names[error.args[0]]} is collinear with the rest of the model. Remove it from the formula.") from None
-        step = np.array([math.fsum(row * score) for row in covariance])
+        step = multiply(covariance, score)
         if np.abs(step).max() < 1e-9 * (1 + np.abs(beta).max()):
             return Fit(beta + step, covariance, best)
         flat_steps += math.fsum(step * score) < 1e-6 and np.abs(step).max() > 1e-3

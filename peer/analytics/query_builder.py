@@ -2,27 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 import numpy as np
 
-from protocol.studies.queries import MAX_COMPARISONS, MAX_GROUPINGS, MAX_LEVELS, Query, StudyColumn, Term, Variable
-from protocol.studies.study_definition import MAX_EARLIER_FILTERS, Filter, Question, StudyCard
-from protocol.wire import WireError
+from protocol.studies.queries import MAX_COMPARISONS, MAX_LEVELS, Query, StudyColumn
+from protocol.studies.study_definition import MAX_EARLIER_FILTERS, Filter, Question, Site, StudyCard
 
 from ..privacy.mechanism import GaussianMechanism
 from .date_columns import find_derivations
+from .derived_variables import select_definitions
 from .descriptive import is_tabulated
+from .differencing_guard import COUNT_KINDS, list_sources
 from .dp_queries import MOMENT_NORM, get_bounds
+from .local_table import Frame
 from .query_execution import answer_privately
-from .query_parser import Parser, describe_unknown_column
 from .query_results import Answer, StudyError, build_answer
+from .query_scope import Scope
 from .query_text import format_constant, format_variable
-from .query_validation import build_frame, check_question
+from .query_translation import translate_request
+from .query_validation import SITE, build_frame, check_compared, check_question, convert_wire_errors, describe_sites
 from .request_schemas import QuestionRequest, StudyOptions
+from .text_scanner import describe_unknown_column
+
+__all__ = ["build_card", "build_discovery", "build_question", "convert_wire_errors", "predict_error"]
 
 QUESTION_SHARE: Final = 1 / 50
 MODEL_SHARE: Final = 1 / 5
@@ -32,17 +38,6 @@ MAX_FILTER_BYTES: Final = 32 * 1024
 """Room for earlier filters in a question, about half of a signed envelope."""
 
 EXAMPLE_SIZES: Final = (100, 1000, 10_000)
-
-
-@contextmanager
-def convert_wire_errors(subject: str) -> Iterator[None]:
-    """Convert message validation errors (WireError) in the block into a StudyError saying that `subject`, such as "question", is
-    invalid.
-    """
-    try:
-        yield
-    except WireError as error:
-        raise StudyError(f"The {subject} is not valid: {error}.") from None
 
 
 def build_card(options: StudyOptions, columns: Sequence[StudyColumn], network: bytes, analyst: bytes, nonce: bytes) -> StudyCard:
@@ -96,53 +91,103 @@ def build_discovery(study: bytes, card: StudyCard, schema: Sequence[StudyColumn]
 
 
 def build_question(
-    study: bytes, card: StudyCard, schema: Sequence[StudyColumn], request: QuestionRequest, answered: Sequence[Query]
+    study: bytes,
+    card: StudyCard,
+    schema: Sequence[StudyColumn],
+    request: QuestionRequest,
+    answered: Sequence[Query],
+    sites: Sequence[Site] = (),
+    outdated: Sequence[str] = (),
 ) -> Question:
-    """Parse and validate an analyst's text request, and return the query message to send to the devices, with sequence number 0.
+    """Parse and validate an analyst's request, and return the question to send to the devices, with sequence number 0.
 
-    `schema` describes the columns. Filters of the previously `answered` queries are attached to let devices detect differencing attacks.
+    Parameters
+    ----------
+    schema : sequence of StudyColumn
+        The columns with their discovered categories.
+    answered : sequence of Query
+        The earlier queries that were not refused. They hold the definitions, and the devices compare the new one with them.
+    sites : sequence of Site
+        The cohort.
+    outdated : sequence of str
+        The names of the members that are not known to answer revision 2.
     """
+    has_site = bool(card.is_per_site and sites) and all(column.name != SITE for column in schema)
     with convert_wire_errors("question"):
-        query = _parse_query(request, schema)
-        derivations = find_derivations({column.name: column for column in schema}, query.column_names)
-        used = query.column_names | {column.name for derivation in derivations for column in derivation.operands}
-        share = request.spend
-        if share is None and card.epsilon:
-            count = len(query.values) if query.kind in ("describe", "mean", "quantiles") else 1
-            share = MODEL_SHARE if query.kind == "glm" else min(count * QUESTION_SHARE, MODEL_SHARE)
-        earlier = () if card.epsilon else _list_earlier_filters(query, answered)
-        question = Question(study, 0, query, tuple(c for c in schema if c.name in used), earlier, request.partial, share)
+        columns = [*schema, describe_sites(sites)] if has_site else list(schema)
+        query = translate_request(request, Scope(columns, answered), schema, has_exact_times=card.has_exact_times)
+        if outdated and (query.needs_revision_2 or (has_site and SITE in query.column_names)):
+            raise StudyError(f"This question needs a newer Chinwag on {', '.join(outdated)}. Update and start it there, then ask again.")
+        compared = [] if card.epsilon or outdated else _list_compared(query, answered, Frame.without_rows(columns))
+        names = query.column_names.union(*(earlier.column_names for earlier in compared))
+        derivations = find_derivations({column.name: column for column in schema}, names)
+        names |= {column.name for derivation in derivations for column in derivation.operands}
+        question = Question(
+            study,
+            0,
+            query,
+            tuple(column for column in schema if column.name in names),
+            _list_earlier_filters(query, answered, has_site) if outdated and not card.epsilon else (),
+            request.partial,
+            _choose_share(card, query, request.spend),
+            revision=None if outdated else 2,
+            compared=tuple(earlier.encode() for earlier in compared) or None,
+            sites=tuple(sites) if has_site and SITE in names else None,
+        )
     check_question(card, question)
     if card.epsilon:  # Find a missing range now, before the first steps have spent anything.
         _list_step_costs(card, question, card.quorum)
     return question
 
 
-def _parse_query(request: QuestionRequest, schema: Sequence[StudyColumn]) -> Query:
-    kind, terms = request.kind, list[Term]()
-    values, by = ([v for text in texts for v in Parser(text, schema).parse_variables()] for texts in (request.columns, request.by))
-    where = sorted({test for text in request.where for test in Parser(text, schema).parse_filter()}, key=repr)
-    if kind == "glm" and values:
-        raise StudyError('glm takes a formula such as "death ~ age + sex" instead of columns.')
-    if request.formula:
-        outcome, terms = Parser(request.formula, schema).parse_formula(has_outcome=kind == "glm")
-        values += outcome
-    if kind in ("count", "crosstab"):
-        values, by = [], [*values, *by]
-    if kind in ("describe", "corr") and not values:
-        usable = [c for c in schema if c.is_numeric or (c.levels and kind == "describe")]
-        values = [v for c in usable if (v := Variable(f"year({c.name})" if c.is_date else c.name)) not in by]
-    if len(by) > MAX_GROUPINGS or len(where) > MAX_COMPARISONS:
-        raise StudyError(f"A question may have at most {MAX_GROUPINGS} grouping columns and {MAX_COMPARISONS} comparisons in its filter.")
-    if not all(0 < probability < 1 for probability in request.probabilities):
-        raise StudyError("Quantiles must lie strictly between 0 and 1. Minima and maxima are never released.")
-    family = request.family or ("gaussian" if kind == "glm" else None)
-    options = family, tuple(sorted(set(request.probabilities))) or None, request.bins, request.baseline == "common" or None
-    return Query(kind, tuple(values), tuple(by), tuple(where), tuple(terms), *options)
+def _choose_share(card: StudyCard, query: Query, requested: float | None) -> float | None:
+    if requested is not None or not card.epsilon:
+        return requested
+    if query.kind == "define":
+        return 0.0
+    if query.kind == "glm":
+        return MODEL_SHARE
+    count = len(query.values) if query.kind in ("describe", "mean", "quantiles") else 1
+    return min(count * QUESTION_SHARE, MODEL_SHARE)
 
 
-def _list_earlier_filters(query: Query, answered: Sequence[Query]) -> tuple[Filter, ...]:
-    known = dict.fromkeys(earlier.where for earlier in reversed(answered) if earlier.where and earlier.where != query.where)
+def _list_compared(query: Query, answered: Sequence[Query], frame: Frame) -> list[Query]:
+    """Return the filters, groups and outcomes of the earlier queries from which this one could differ by a few rows, oldest first."""
+    sources = list_sources(query, query.values)
+    filters = set()
+    selections: dict[Query, None] = {}
+    for earlier in answered:
+        is_same_table = query.kind in COUNT_KINDS and earlier.kind in COUNT_KINDS and set(earlier.by) == set(query.by)
+        is_related = is_same_table or bool(sources & list_sources(earlier, earlier.values))
+        if earlier.kind in ("discover", "define", "flow") or query.kind == "define" or (earlier.where in filters and not is_related):
+            continue
+        selection = _reduce_query(earlier, is_related)
+        if selection is not None and selection not in selections:
+            with suppress(StudyError):  # A refresh may have changed the categories that it needs.
+                check_compared(frame, selection)
+                filters.add(earlier.where)
+                selections[selection] = None
+    recent = list(reversed(selections))[:MAX_EARLIER_FILTERS]
+    sizes = np.cumsum([len(selection.encode()) for selection in recent])
+    return recent[: np.searchsorted(sizes, MAX_FILTER_BYTES)][::-1]
+
+
+def _reduce_query(query: Query, is_related: bool) -> Query | None:
+    """Return the part of a query that a comparison needs, or None if its rows depend on a propensity score."""
+    selection = Query(query.kind, (), query.by, query.where, ()) if is_related else Query("mean", (), (), query.where, ())
+    if any(definition.model for definition in select_definitions(query.definitions or (), selection.used_names)):
+        return None
+    if is_related:
+        selection = replace(selection, values=query.values)
+    return replace(selection, definitions=tuple(select_definitions(query.definitions or (), selection.used_names)) or None)
+
+
+def _list_earlier_filters(query: Query, answered: Sequence[Query], has_site: bool) -> tuple[Filter, ...]:
+    """Return the filters with which a question of revision 1 is compared."""
+    readable = [earlier.where for earlier in reversed(answered) if not earlier.definitions and len(earlier.where) <= MAX_COMPARISONS]
+    if has_site:
+        readable = [where for where in readable if all(test.column != SITE for test in where)]
+    known = dict.fromkeys(where for where in readable if where and where != query.where)
     filters = [Filter(where) for where in known if query.where][:MAX_EARLIER_FILTERS]
     sizes = np.cumsum([len(earlier.encode()) for earlier in filters])
     return tuple(filters[: np.searchsorted(sizes, MAX_FILTER_BYTES)])
@@ -165,7 +210,7 @@ def predict_error(card: StudyCard, question: Question, devices: int) -> Answer:
     Without differential privacy, the table gives only the number of cells or coefficients in the result.
     """
     query, size = question.query, check_question(card, question)
-    if card.epsilon is None:
+    if card.epsilon is None or query.kind == "define":
         row = ["coefficients" if query.terms else "cells", size]
         return build_answer("Dry run: the question is valid, and its answer has no noise", ["quantity"], ["value"], [row])
     noise = GaussianMechanism(min(_list_step_costs(card, question, devices)), devices, card.colluders).deviation

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Final
 
 from protocol.studies.queries import Query
@@ -14,13 +15,17 @@ from ..privacy.mechanism import GaussianMechanism
 from . import descriptive, dp_queries
 from .category_discovery import discover_levels, tabulate_schema
 from .cox import fit_cox
+from .differencing_guard import Selection, check_filter, describe_near_filter, find_withheld
 from .dp_queries import Allowance
 from .dp_regression import fit_logistic
-from .local_table import Frame
+from .local_table import Frame, Ints
+from .populations import tabulate_definition, tabulate_flow, tabulate_noisy_flow
+from .propensity import fit_scores, tabulate_balance
 from .query_results import HIDDEN, Answer, StudyError
-from .query_text import format_comparison, format_variable
-from .query_validation import build_frame, check_question
+from .query_text import format_variable
+from .query_validation import add_query_columns, build_frame, build_study_frame, check_question, decode_compared
 from .regression import correlate, fit_glm
+from .site_regression import fit_by_group
 from .suppression import SMALL, Suppressor, sum_counts
 from .survival import estimate_survival
 
@@ -36,6 +41,7 @@ EXACT: Final[Mapping[str, Callable[[Frame, Query, Suppressor], Algorithm[Answer]
     "corr": correlate,
     "glm": fit_glm,
     "cox": fit_cox,
+    "balance": tabulate_balance,
 }
 
 PRIVATE: Final[Mapping[str, Callable[[Frame, Query, Allowance], Algorithm[Answer]]]] = {
@@ -49,21 +55,32 @@ PRIVATE: Final[Mapping[str, Callable[[Frame, Query, Allowance], Algorithm[Answer
     "corr": dp_queries.correlate,
     "km": dp_queries.estimate_survival,
     "glm": fit_logistic,
+    "flow": tabulate_noisy_flow,
 }
 
+SMALL_GROUP_NOTE: Final = 'Hidden values would reveal a small group. Merge groups with cut() or a comparison: --by "column in (a, b)".'
+WITHHELD_NOTE: Final = (
+    "Some values are hidden because they differ from an earlier answer by a few rows, or because a derived variable singles out a few rows."
+)
 
-def answer_question(card: StudyCard, question: Question, rows: Frame, devices: int, suppressor: Suppressor) -> Algorithm[Answer]:
+
+def answer_question(
+    card: StudyCard, question: Question, rows: Frame, devices: int, suppressor: Suppressor, peer: bytes = b""
+) -> Algorithm[Answer]:
     """Run one device's side of the secure aggregation rounds that answer a statistical query, and return the result table.
 
-    `devices` is the number of contributing devices. If the query cannot be answered, all of them raise StudyError in the same round.
+    `devices` is the number of contributing devices, and `peer` the id of this one. If the query cannot be answered, all of them raise
+    StudyError in the same round.
     """
     check_question(card, question)
-    frame = build_frame(card, question, rows)
-    if card.epsilon is None:
-        answer = yield from _answer_exactly(card, question, frame, suppressor)
+    if card.epsilon is not None:
+        answer = yield from answer_privately(card, question, build_frame(card, question, rows), devices)
+    elif question.query.kind == "define":
+        answer = tabulate_definition(build_frame(card, question), question.query)
     else:
-        answer = yield from answer_privately(card, question, frame, devices)
-    answer.kind, answer.devices = question.query.kind, devices
+        answer = yield from _answer_exactly(card, question, build_study_frame(card, question, rows, peer), suppressor)
+    answer.kind = question.query.kind
+    answer.devices = devices
     return answer
 
 
@@ -71,6 +88,8 @@ def answer_privately(card: StudyCard, question: Question, frame: Frame, devices:
     """Answer a statistical query over all devices with the Gaussian mechanism, within the privacy budget allotted to that query."""
     assert card.epsilon is not None
     query = question.query
+    if query.kind == "define":
+        return tabulate_definition(frame, query)
     if query.kind == "discover" and not question.share:
         return tabulate_schema(list(frame.schema.values()), "Declared categories and ranges")
     try:
@@ -86,28 +105,50 @@ def answer_privately(card: StudyCard, question: Question, frame: Frame, devices:
     return answer
 
 
-def _answer_exactly(card: StudyCard, question: Question, frame: Frame, suppressor: Suppressor) -> Algorithm[Answer]:
-    query, selected = question.query, frame.match(question.query.where)
-    others = [(), *(earlier.where for earlier in question.earlier)]
+def _answer_exactly(card: StudyCard, question: Question, study_frame: Frame, suppressor: Suppressor) -> Algorithm[Answer]:
+    query = question.query
+    frame = yield from fit_scores(study_frame, query.definitions or (), suppressor)
+    if question.revision is not None:
+        current = Selection.of(query, frame)
+        earlier = [Selection.of(other, add_query_columns(study_frame, other)) for other in decode_compared(question)]
+        yield from check_filter(current, earlier, suppressor)
+        if query.kind == "flow":
+            return (yield from tabulate_flow(frame, query, suppressor))
+        frame = replace(frame, withheld=(yield from find_withheld(current, earlier, suppressor)))
+    rows, *missing = yield from _count_rows(question, frame, suppressor)
+    frame = frame.filter(query.where)
+    if query.kind == "km":
+        answer = yield from estimate_survival(frame, query, suppressor, has_exact_times=card.has_exact_times)
+    elif query.kind in ("glm", "cox") and query.by:
+        answer = yield from fit_by_group(EXACT[query.kind], frame, query, suppressor)
+    else:
+        answer = yield from EXACT[query.kind](frame, query, suppressor)
+    if frame.withheld:
+        answer.notes.append(WITHHELD_NOTE)
+    elif not query.times and any(HIDDEN in row[answer.keys :] for row in answer.table):
+        answer.notes.append(SMALL_GROUP_NOTE)
+    answer.rows = int(rows)
+    answer.missing = {format_variable(v): suppressor.format_count(n) for v, n in zip(query.variables, missing, strict=True) if n}
+    return answer
+
+
+def _count_rows(question: Question, frame: Frame, suppressor: Suppressor) -> Algorithm[Ints]:
+    """Count the rows that match the filter, followed by those among them that lack each variable.
+
+    Revision 1 tests its filter in the same sums, against all rows and against the earlier filters.
+    """
+    query = question.query
+    selected = frame.match(query.where)
+    others = [] if question.revision else [(), *(earlier.where for earlier in question.earlier)]
     differences = [int((selected ^ frame.match(where)).sum()) for where in others]
     frame = frame.filter(query.where)
     counts = [len(frame), *(int(frame.is_missing(variable).sum()) for variable in query.variables)]
     tested = [*counts, *differences]
     passes = yield from suppressor.test_threshold(tested, allow_zero=[index > 0 for index in range(len(tested))])
     if not passes[0]:
-        raise StudyError(f"Fewer than {card.min_cell} rows match. Use a wider filter.")
+        raise StudyError(f"Fewer than {suppressor.min_cell} rows match. Use a wider filter.")
     if not passes[len(counts) :].all():
-        near = " and ".join(map(format_comparison, others[passes[len(counts) :].argmin()]))
-        other = f'the earlier filter "{near}"' if near else "all rows"
-        raise StudyError(f"The filter differs from {other} by fewer than {card.min_cell} rows, which two answers would expose.")
+        raise StudyError(describe_near_filter(others[passes[len(counts) :].argmin()], suppressor.min_cell))
     totals = yield from sum_counts(passes[: len(counts)] * counts)
-    if query.kind == "km":
-        answer = yield from estimate_survival(frame, query, suppressor, has_exact_times=card.has_exact_times)
-    else:
-        answer = yield from EXACT[query.kind](frame, query, suppressor)
-    if any(HIDDEN in row[answer.keys :] for row in answer.table):
-        answer.notes.append('Hidden values would reveal a small group. Merge groups with cut() or a comparison: --by "column in (a, b)".')
     totals[~passes[: len(counts)]] = SMALL
-    answer.rows = int(totals[0])
-    answer.missing = {format_variable(v): suppressor.format_count(n) for v, n in zip(query.variables, totals[1:], strict=True) if n}
-    return answer
+    return totals

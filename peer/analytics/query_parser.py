@@ -1,205 +1,259 @@
-"""Parsing of variables, filters and model formulas into the query tree.
+"""Parsing of variables, filters and model formulas into the query tree. See `expression_parser` for expressions.
 
-    variable     NAME | log(NAME) | NAME^2 | cut(NAME, 60, 70) | C(NAME) | C(NAME, reference) | I(variable) | comparison
-    NAME         COLUMN | year(DATE) | month(DATE) | days(DATE, DATE) | years(DATE, DATE), where DATE is a date column
-    comparison   NAME (== | != | < | <= | > | >=) constant | NAME [not] in (constant, ...) | NAME is [not] missing
-    filter       comparison and comparison ...
-    formula      variable ~ term + term ... [+ offset(variable)], where a term joins variables with : or *
+    variable   expression | cut(expression, 60, 70) | C(expression[, reference]) | poly(expression, 3) | ns(expression, 4)
+    filter     expression
+    formula    [variable ~] terms, with offset(variable), strata(variable), (1 | NAME), 0 and 1 among the outermost terms
+    terms      crossing (+ | -) crossing ...
+    crossing   interaction * interaction ...
+    interaction  factor : factor ...
+    factor     variable without arithmetic other than a power | (terms) | (terms)^2
 
-Column names are matched against the study's columns, longest first, so that spaces and dots need no quoting. Backticks also work.
+Simple cases, such as log(x) or x > 1, become the variables and comparisons that every release understands. Any other expression becomes an
+anonymous derived variable.
 """
 
 from __future__ import annotations
 
-import difflib
-import re
-from collections.abc import Sequence
-from datetime import date
-from itertools import combinations
+from dataclasses import dataclass, field
 from typing import Final
 
-from protocol.studies.queries import Comparison, StudyColumn, Term, Variable
+from protocol.studies.queries import MAX_COEFFICIENTS, MAX_DEGREE, Comparison, Term, Variable
 
-from .date_columns import DATE_FUNCTIONS, Derivation
+from .derived_variables import BOOLEAN, is_boolean
+from .expression_parser import Expression, ExpressionParser
 from .query_results import StudyError
-from .query_text import EPOCH
+from .text_scanner import describe_unknown_column
 
-NUMBER: Final = r"[-+]?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?"
-OPERATOR: Final = r"<=|>=|==|!=|<|>|=|(?:not +)?in\b|is +(?:not +)?missing\b"
-SYNONYMS: Final = {"==": "in", "=": "in", "!=": "not in"}
+__all__ = ["Formula", "Parser", "describe_unknown_column"]
 
-MAX_TEXT_CHARS: Final = 8192
-"""Maximum length of an expression, which fits 64 long column names."""
+MAX_INTERACTION: Final = 3
 
-
-def describe_unknown_column(name: str, known: Sequence[str]) -> str:
-    """Return the message for an unknown column, with the closest match if there is one."""
-    folded = {column.casefold(): column for column in known}
-    near = difflib.get_close_matches(name.casefold(), folded, n=1)
-    return f"There is no column {name!r}. " + (f"Did you mean {folded[near[0]]!r}?" if near else f"The columns are {', '.join(known)}.")
+Terms = dict[frozenset[Variable], Term]
+"""The terms of a formula in order of appearance, by their set of variables."""
 
 
-class Parser:
-    """A recursive descent parser for a query's variable list, row filter or R-style model formula.
+@dataclass(slots=True)
+class Formula:
+    """A parsed model formula. `values` holds its outcome and offset, and `terms` has the main effects first."""
 
-    Each `parse_` method consumes the whole text or raises StudyError.
-    """
+    values: list[Variable] = field(default_factory=list)
+    terms: list[Term] = field(default_factory=list)
+    strata: list[Variable] = field(default_factory=list)
+    random_intercept: str | None = None
+    has_intercept: bool = True
 
-    def __init__(self, text: str, columns: Sequence[StudyColumn]) -> None:
-        if len(text) > MAX_TEXT_CHARS:
-            raise StudyError(f"An expression may have at most {MAX_TEXT_CHARS:,} characters.")
-        self._text, self._rest = text, text.strip()
-        self._columns = {column.name: column for column in columns}
-        names = "|".join(map(re.escape, sorted(self._columns, key=len, reverse=True)))
-        self._name_pattern = rf"`(?:{names})`|(?:{names})(?![\w.(])"
+
+class Parser(ExpressionParser):
+    """A parser for a query's variable list, row filter or R-style model formula. Each `parse_` method consumes the whole text."""
 
     def parse_variables(self) -> list[Variable]:
         variables = [self._read_variable()]
-        while self._take(","):
+        while self.scanner.take(","):
             variables.append(self._read_variable())
-        self._expect("$", "a comma or the end")
+        self.scanner.read("$", "a comma or the end")
         return variables
 
-    def parse_filter(self) -> list[Comparison]:
-        comparisons = [self._read_condition()]
-        while self._take(r"(?i:and)\b|&&?"):
-            comparisons.append(self._read_condition())
-        self._expect("$", "'and' or the end (for alternatives, write: column in (a, b))")
-        return comparisons
-
-    def parse_formula(self, *, has_outcome: bool) -> tuple[list[Variable], list[Term]]:
-        """Parse an R-style formula such as "y ~ a + b:c".
-
-        Return a list of its outcome and offset variables, if present, and a list of its distinct terms with main effects first.
-        """
-        values: list[Variable] = []
-        if has_outcome:
-            values.append(self._read_variable())
-            self._expect("~", "'~' after the outcome")
-        terms: dict[frozenset[Variable], Term] = {}
-        while True:
-            if len(values) == 1 and self._take(r"offset\("):
-                values.append(self._read_variable())
-                self._expect(r"\)", "')'")
-            elif not self._take(r"1(?= *(\+|$))"):
-                for term in self._read_product():
-                    terms.setdefault(frozenset(term.variables), term)
-            if not self._take(r"\+"):
-                self._expect("$", "'+', '*', ':' or the end")
-                return values, sorted(terms.values(), key=lambda term: len(term.variables))
-
-    def _read_condition(self) -> Comparison:
-        opening = None if re.match(self._name_pattern, self._rest) else self._take(r"\(")
-        comparison = self._read_comparison(self._read_name())
-        if opening:
-            self._expect(r"\)", "')'")
-        return comparison
-
-    def _read_product(self) -> list[Term]:
-        """Parse one product in an R-style formula and return its terms. For example, a*b yields a, b and the interaction a:b."""
-        operands = [[self._read_variable()]]
-        while sign := self._take("[*:]"):
-            if sign == "*":
-                operands.append([])
-            operands[-1].append(self._read_variable())
-        if sum(map(len, operands)) > 3:
-            raise StudyError("An interaction may have at most three variables.")
-        subsets = [subset for size in (1, 2, 3) for subset in combinations(operands, size)]
-        return [Term(tuple(dict.fromkeys(variable for operand in subset for variable in operand))) for subset in subsets]
-
-    def _read_variable(self) -> Variable:
-        opening = None if re.match(self._name_pattern, self._rest) else self._take(r"((np\.)?log|cut|C|factor|I|)\(")
-        name = self._read_name()
-        match opening:
-            case "log(" | "np.log(":
-                variable = Variable(name, "log")
-            case "cut(":
-                self._expect(",", "a comma and the cut points")
-                column = self._columns[name]
-                if not column.is_numeric:
-                    raise StudyError(f"{name} is not numeric, so it cannot be cut into intervals.")
-                variable = Variable(name, "cut", cuts=tuple(map(float, self._read_constants(column))), is_date=column.is_date or None)
-            case "C(" | "factor(":
-                reference = self._read_label() if self._take(r",( *ref(erence)? *=)?") else None
-                variable = Variable(name, "category", reference=reference)
-            case _ if re.match(OPERATOR, self._rest):
-                variable = Variable(name, "indicator", test=self._read_comparison(name))
-            case _:
-                variable = Variable(name, "square" if self._take(r"(\^|\*\*) *2\b") else None)
-        if opening:
-            self._expect(r"\)", "')'")
+    def parse_variable(self) -> Variable:
+        variable = self._read_variable()
+        self.scanner.read("$", "the end, because one variable is needed")
         return variable
 
-    def _read_comparison(self, name: str) -> Comparison:
-        operator = " ".join(self._expect(OPERATOR, "one of ==, !=, <, <=, >, >=, in and 'is missing'").split())
-        if operator.endswith("missing"):
-            return Comparison(name, operator, (), ())
-        column = self._columns[name]
-        if operator[0] in "<>" and not column.is_numeric:
-            raise StudyError(f"{name} is categorical. Compare it with ==, != or in.")
-        if operator.endswith("in"):
-            self._expect(r"[(\[]", "a list in parentheses")
-            constants = self._read_constants(column)
-            self._expect(r"[)\]]", "')'")
+    def parse_filter(self) -> list[Comparison]:
+        """Parse a condition, and return the comparisons that must all hold."""
+        pending = [self.parse_expression()]
+        comparisons = []
+        while pending:
+            condition = pending.pop()
+            if condition.root.operation == "and":
+                pending += reversed(condition.operands)
+            elif condition.root.test is not None:
+                comparisons.append(condition.root.test)
+            elif is_boolean(condition.type):
+                comparisons.append(Comparison(self.name_of(condition), "in", (1.0,), ()))
+            else:
+                self.scanner.fail("one of ==, !=, <, <=, >, >=, in and 'is missing'")
+        return comparisons
+
+    def parse_formula(self, *, has_outcome: bool) -> Formula:
+        """Parse an R-style formula such as "y ~ a + b:c"."""
+        formula = Formula()
+        if has_outcome:
+            formula.values.append(self._read_variable())
+            self.scanner.read("~", "'~' after the outcome")
         else:
-            constants = [self._read_constant(column)]
-        numbers, labels = (sorted(map(float, constants)), []) if column.is_numeric else ([], sorted(constants))
-        return Comparison(name, SYNONYMS.get(operator, operator), tuple(numbers), tuple(labels), column.is_date or None)
+            self.scanner.take("~")
+        terms = self._read_terms(formula)
+        self.scanner.read("$", "'+', '-', '*', ':' or the end (for arithmetic, write I(x / 10))")
+        formula.terms = sorted(terms.values(), key=lambda term: len(term.variables))
+        return formula
 
-    def _read_constants(self, column: StudyColumn) -> list[str]:
-        constants = [self._read_constant(column)]
-        while self._take(","):
-            constants.append(self._read_constant(column))
-        return constants
+    # Formulas
 
-    def _read_constant(self, column: StudyColumn) -> str:
-        """Parse a literal of the column's type from the query text. A date is returned as its number of days since 1970."""
-        if not column.is_numeric:
-            return self._read_label()
-        if not column.is_date:
-            return self._expect(NUMBER, f"a number (for missing values, write: {column.name} is missing)")
-        text = self._expect(r"""(['"]?)\d{4}-\d\d-\d\d\1""", f"a date such as 2024-12-31 (for a year, use year({column.name}))")
+    def _read_terms(self, formula: Formula | None) -> Terms:
+        """Read a sum of terms. Special terms are recorded in `formula`, which is None inside parentheses."""
+        scanner = self.scanner
+        terms: Terms = {}
+        sign: str | None = scanner.take("-") or "+"
+        while sign is not None:
+            is_special = formula is not None and self._read_special_term(formula, sign)
+            if not is_special and sign == "+":
+                terms = _unite(terms, self._read_crossing())
+            elif not is_special:
+                removed = self._read_crossing()
+                terms = {key: term for key, term in terms.items() if key not in removed}
+            sign = scanner.take("[-+]")
+        return terms
+
+    def _read_special_term(self, formula: Formula, sign: str) -> bool:
+        """Read an intercept, offset, stratum or random effect into `formula`. Return False if none follows."""
+        scanner = self.scanner
+        if constant := scanner.take(r"[01](?= *([-+]|$))"):
+            formula.has_intercept = (constant == "1") == (sign == "+")
+            return True
+        if sign == "-":
+            return False
+        if len(formula.values) == 1 and scanner.take_call("offset"):
+            formula.values.append(self._read_variable())
+        elif scanner.take_call("strata"):
+            formula.strata.append(self._read_variable())
+            while scanner.take(","):
+                formula.strata.append(self._read_variable())
+        elif scanner.take(r"\( *1 *\|"):
+            if formula.random_intercept is not None:
+                raise StudyError("A model may have only one random intercept.")
+            formula.random_intercept = self.name_of(self.read_power(is_leading=True))
+        elif scanner.sees(r"\([^()<>=]*\|[^()<>=]*\)"):
+            raise StudyError("Random slopes are not available. Write (1 | site), or for a condition, I(a or b).")
+        else:
+            return False
+        scanner.read_closing()
+        return True
+
+    def _read_crossing(self) -> Terms:
+        terms = self._read_interaction()
+        while self.scanner.take(r"\*"):
+            terms = _cross(terms, self._read_interaction())
+        return terms
+
+    def _read_interaction(self) -> Terms:
+        terms = self._read_factor()
+        while self.scanner.take(":"):
+            terms = _interact(terms, self._read_factor())
+        return terms
+
+    def _read_factor(self) -> Terms:
+        scanner = self.scanner
+        if scanner.sees_name() or not scanner.sees(r"\("):
+            variable = self._read_transformed() or self._lower(self.read_comparison(self.read_power(is_leading=True), self.read_power))
+        elif condition := self._try_condition():
+            variable = self._lower(condition)
+        else:
+            return self._read_group()
+        return {frozenset([variable]): Term((variable,))}
+
+    def _try_condition(self) -> Expression | None:
+        """Read a condition in parentheses. If the parentheses hold anything else, consume nothing and return None."""
+        start = self.scanner.rest
         try:
-            return str((date.fromisoformat(text.strip("'\"")) - EPOCH).days)
-        except ValueError:
-            raise StudyError(f"The date {text} does not exist. Write the year, the month and the day.") from None
+            expression = self.read_power()
+            if expression.type is BOOLEAN:
+                return expression
+        except StudyError:
+            pass
+        self.scanner.rest = start
+        return None
 
-    def _read_label(self) -> str:
-        quoted = self._take("'[^']+'|\"[^\"]+\"")
-        return quoted[1:-1] if quoted else self._expect(r"[\w.-]+", "a category in quotes")
+    def _read_group(self) -> Terms:
+        scanner = self.scanner
+        scanner.read(r"\(", "'('")
+        with scanner.nest():
+            terms = self._read_terms(None)
+        scanner.read(r"\)", "')' (for arithmetic, write I(x / 10))")
+        result = terms
+        if scanner.take(r"\^|\*\*"):
+            if len(terms) == 1:
+                raise StudyError("A power of parentheses crosses their terms. For the power of one variable, write I(x^2).")
+            for _ in range(int(scanner.read(r"[123]\b", "1, 2 or 3")) - 1):
+                result = _cross(result, terms)
+        return result
 
-    def _read_name(self) -> str:
-        """Parse a column name or a date expression such as year(admitted) from the query text, and return its canonical spelling."""
-        opening = None if re.match(self._name_pattern, self._rest) else self._take(rf"({'|'.join(DATE_FUNCTIONS)})\(")
-        names = [self._read_column()]
-        if opening is None:
-            return names[0]
-        if DATE_FUNCTIONS[function := opening[:-1]] == 2:
-            self._expect(",", "a comma and the column with the end date")
-            names.append(self._read_column())
-        self._expect(r"\)", "')'")
-        if len({name for name in names if self._columns[name].is_date}) < len(names):
-            raise StudyError(f"{function}() takes {'two different date columns' if names[1:] else 'a date column'}.")
-        derived = Derivation(function, tuple(self._columns[name] for name in names)).describe()
-        return self._columns.setdefault(derived.name, derived).name
+    # Variables
 
-    def _read_column(self) -> str:
-        if name := self._take(self._name_pattern):
-            return name if name in self._columns else name[1:-1]
-        name = self._expect(r"`[^`]+`|[^\W\d][\w.]*", "a column name").strip("`")
-        if self._rest.startswith("("):
-            advice = "Use log(x), x^2, cut(x, 60, 70) or C(x), without nesting. For dates, x may be year(d) or days(start, end)."
-            raise StudyError(f"The function {name} is not available here. {advice}")
-        raise StudyError(describe_unknown_column(name, list(self._columns)))
+    def _read_variable(self) -> Variable:
+        return self._read_transformed() or self._lower(self.read_expression())
 
-    def _take(self, pattern: str) -> str | None:
-        if (found := re.match(pattern, self._rest)) is None:
+    def _lower(self, expression: Expression) -> Variable:
+        root = expression.root
+        if root.test is not None:
+            return Variable(root.test.column, "indicator", test=root.test)
+        operands = [operand.root for operand in expression.operands]
+        if root.operation == "log" and operands[0].column:
+            return Variable(operands[0].column, "log")
+        if root.operation == "^" and operands[0].column and operands[1].number == 2:
+            return Variable(operands[0].column, "square")
+        if not any(node.column or node.test for node in expression.nodes):
+            raise StudyError("A variable must use a column, not only constants. Put a column's name in backticks, not in quotes.")
+        return Variable(self.name_of(expression))
+
+    def _read_transformed(self) -> Variable | None:
+        """Read a call of a function that only a whole variable can be. Return None if none follows."""
+        scanner = self.scanner
+        function = scanner.take_call("cut|C|factor|poly|ns")
+        if function is None:
             return None
-        self._rest = self._rest[found.end() :].lstrip()
-        return found[0]
+        operand = self.read_expression()
+        name = self.name_of(operand)
+        if function == "cut":
+            variable = Variable(name, "cut", cuts=tuple(self.read_cut_points(operand)), is_date=operand.type.is_date or None)
+        elif function == "poly":
+            scanner.read(r",( *degree *=)?", "a comma and the degree")
+            degree = self._read_degree()
+            is_raw = scanner.take(r", *raw *= *(TRUE|True|T)\b")
+            variable = Variable(name, "raw_poly" if is_raw else "poly", degree=degree)
+        elif function == "ns":
+            variable = self._read_spline(name)
+        else:
+            reference = scanner.read_label() if scanner.take(r",( *ref(erence)? *=)?") else None
+            variable = Variable(name, "category", reference=reference)
+        scanner.read_closing()
+        return variable
 
-    def _expect(self, pattern: str, description: str) -> str:
-        if (found := self._take(pattern)) is None:
-            position = f"at {self._rest[:30]!r}" if self._rest else "at its end"
-            raise StudyError(f"Cannot read {self._text[:200]!r} {position}: expected {description}.")
-        return found
+    def _read_degree(self) -> int:
+        degree = int(self.scanner.read(r"\d{1,3}\b", "a whole number"))
+        if not 1 <= degree <= MAX_DEGREE:
+            raise StudyError(f"A polynomial or spline has 1 to {MAX_DEGREE} degrees of freedom.")
+        return degree
+
+    def _read_spline(self, name: str) -> Variable:
+        scanner = self.scanner
+        if not scanner.take(r", *knots *="):
+            scanner.read(r",( *df *=)?", "a comma and the degrees of freedom, or knots=(…)")
+            return Variable(name, "spline", degree=self._read_degree())
+        knots = scanner.read_list(BOOLEAN)
+        if scanner.take(r", *Boundary\.knots *="):
+            knots += scanner.read_list(BOOLEAN)
+        elif len(knots) < 3:
+            raise StudyError("A spline needs at least three knots. The first and the last are its boundary knots.")
+        return Variable(name, "spline", degree=len(knots) - 1, knots=tuple(sorted(map(float, knots))))
+
+
+def _unite(first: Terms, second: Terms) -> Terms:
+    terms = first | {key: term for key, term in second.items() if key not in first}
+    if len(terms) > MAX_COEFFICIENTS:
+        raise StudyError(f"The formula has more than {MAX_COEFFICIENTS} terms. Use fewer variables or interactions.")
+    return terms
+
+
+def _interact(first: Terms, second: Terms) -> Terms:
+    terms: Terms = {}
+    for left in first.values():
+        for right in second.values():
+            variables = tuple(dict.fromkeys(left.variables + right.variables))
+            if len(variables) > MAX_INTERACTION:
+                raise StudyError("An interaction may have at most three variables.")
+            terms = _unite(terms, {frozenset(variables): Term(variables)})
+    return terms
+
+
+def _cross(first: Terms, second: Terms) -> Terms:
+    return _unite(_unite(first, second), _interact(first, second))

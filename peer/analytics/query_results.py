@@ -70,7 +70,8 @@ class Answer(msgspec.Struct):
 
     The first `keys` columns label the rows. In the others, text such as "<5" marks a suppressed value and None an undefined one. `rows`
     counts the rows that match the filter, and `missing` those among them that lack each variable. `event` names the outcome that was
-    counted as the event, and `covariance` is the covariance matrix of a regression's coefficients.
+    counted as the event, and `covariance` is the covariance matrix of a regression's coefficients. A survival table lists
+    either the whole curve or, with `has_stated_times`, the times that the analyst asked for.
     """
 
     method: str
@@ -88,6 +89,7 @@ class Answer(msgspec.Struct):
     event: str | None = None
     covariance: list[list[float | None]] | None = None
     sections: list[Section] = []
+    has_stated_times: bool = False
 
     def __post_init__(self) -> None:
         _check_shape(self.columns, self.keys, self.table)

@@ -30,10 +30,13 @@ class StudyOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 class QuestionRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A statistical query as the user wrote it, with unparsed variables, filters and formula.
 
-    `spend` is the fraction of the total differential privacy budget to use for it.
+    `spend` is the fraction of the total differential privacy budget to use for it. `name` names the variable that "define"
+    derives from `formula`, or the population whose criteria "flow" takes from `columns`. `event` is the value that counts as the event.
     """
 
-    kind: Literal["count", "mean", "quantiles", "histogram", "describe", "crosstab", "ttest", "corr", "glm", "km", "cox"]
+    kind: Literal[
+        "count", "mean", "quantiles", "histogram", "describe", "crosstab", "ttest", "corr", "glm", "km", "cox", "define", "flow", "balance"
+    ]
     columns: list[str] = []
     by: list[str] = []
     where: list[str] = []
@@ -44,3 +47,15 @@ class QuestionRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     baseline: Literal["stratified", "common"] = "stratified"
     spend: float | None = None
     partial: bool = False
+    name: str | None = None
+    event: str | None = None
+    weights: str | None = None
+    cov_type: Literal["nonrobust", "HC0", "HC1", "cluster"] | None = None
+    cluster: str | None = None
+    effect: Literal["odds_ratio", "risk_ratio", "risk_difference"] | None = None
+    tests: list[str] = []
+    pooling: Literal["reml", "dl"] | None = None
+    entry: str | None = None
+    strata: list[str] = []
+    times: list[float] = []
+    ph_test: Literal["auto", "km", "identity", "log"] | None = None

@@ -48,6 +48,10 @@ class StudyClient:
     def post(self, path: str, body: dict[str, Any] | None = None) -> dict[str, Any]:
         return self.control.post(f"/studies/{quote_segment(self.reference)}{path}", body, READ_TIMEOUT_S)
 
+    def fetch_answers(self) -> list[dict[str, Any]]:
+        """Return the record of every question in the log, with its answer."""
+        return [self.get(f"/questions/{entry['number']}") for entry in self.get("/questions")["questions"]]
+
     def submit(self, request: QuestionRequest, *, dry_run: bool = False) -> dict[str, Any]:
         """Submit a statistical query to the daemon and return its status record.
 

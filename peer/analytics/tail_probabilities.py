@@ -35,11 +35,24 @@ def compute_t_interval(estimate: float, se: float, df: float) -> tuple[float, fl
     return estimate - margin, estimate + margin
 
 
+def compute_wald_statistic(estimates: Floats, covariance: Floats) -> float:
+    """Return the chi-square statistic for the hypothesis that all `estimates` are zero, or NaN if their covariance is singular."""
+    variances = np.diag(covariance)
+    if not (np.isfinite(covariance).all() and (variances > 0).all()):
+        return math.nan
+    se = np.sqrt(variances)
+    correlation = covariance / np.outer(se, se)
+    if np.linalg.eigvalsh(correlation).min(initial=1.0) < 1e-12:
+        return math.nan
+    z = estimates / se
+    return float(z @ np.linalg.solve(correlation, z))
+
+
 def tabulate_coefficients(
     method: str, names: Sequence[str], beta: Floats, covariance: Floats, ratio: str | None, *, has_tests: bool = True, **statistics: Any
 ) -> Answer:
     """Return a coefficient table with Wald statistics and a forest plot. `ratio` names the column of exponentiated coefficients."""
-    se = np.sqrt(np.diag(covariance))
+    se = np.sqrt(np.maximum(np.diag(covariance), 0.0))
     low, high = beta - Z_95 * se, beta + Z_95 * se
     columns: dict[str, Any] = {"coef": beta, "se": se, "ci_low": low, "ci_high": high}
     with np.errstate(all="ignore"):
@@ -48,6 +61,9 @@ def tabulate_coefficients(
         if ratio:
             columns |= {ratio: np.exp(beta), "ratio_low": np.exp(low), "ratio_high": np.exp(high)}
     answer = build_answer(method, ["term"], list(columns), zip(names, *columns.values(), strict=True), **statistics)
-    series = [Series(name, [point]) for name, *point in zip(names, beta, low, high, strict=True) if name != "Intercept"]
-    answer.plot = Plot("intervals", "coefficient with 95% confidence interval", series)
+    answer.covariance = [[value if math.isfinite(value) else None for value in row] for row in covariance.tolist()]
+    points = [columns[ratio], columns["ratio_low"], columns["ratio_high"]] if ratio else [beta, low, high]
+    series = [Series(name, [point]) for name, *point in zip(names, *points, strict=True) if name != "Intercept"]
+    quantity = (ratio or "coefficient").replace("_", " ")
+    answer.plot = Plot("intervals", f"{quantity} with 95% confidence interval", series, is_log=ratio is not None)
     return answer

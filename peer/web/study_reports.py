@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections import Counter
 from collections.abc import Iterable
 from typing import Any, Final
 
@@ -10,13 +11,13 @@ import msgspec
 
 from protocol.identity import PeerId
 from protocol.studies.queries import StudyColumn
-from protocol.studies.study_definition import Question
+from protocol.studies.study_definition import Question, Site
 
 from ..analytics.consent_text import OPTIONAL_WARNING, list_disclosures
-from ..analytics.display import format_statistics, format_table, list_footnotes
-from ..analytics.plots import is_drawable
+from ..analytics.display import format_display
 from ..analytics.query_results import OTHER, Answer
 from ..analytics.query_text import format_query
+from ..analytics.titles import format_title
 from ..consent.short_forms import ShortForm, build_question_form, build_study_form
 from ..core.events import Seconds
 from ..core.studies.analyst import Wait
@@ -75,6 +76,18 @@ class StudyReporter:
         answer = next(filter(None, answers), None)
         return read_schema(self.log.card.columns, answer) if answer else list(self.log.card.columns)
 
+    def list_sites(self) -> list[Site]:
+        """Return the devices of the cohort with the values of the variable `site`. A name that is not unique gets part of the id."""
+        names = {peer: self._context.view.name(PeerId(peer)) for peer in self.log.cohort}
+        counts = Counter(name.casefold() for name in names.values())
+        sites = [Site(peer, name if counts[name.casefold()] == 1 else f"{name}-{peer.hex()[:6]}") for peer, name in names.items()]
+        return sorted(sites, key=lambda site: site.name)
+
+    def list_outdated(self) -> list[str]:
+        """Return the names of the participants that are not known to answer questions of revision 2."""
+        participants = {*self.log.cohort, *(self.analyst.enrolled if self.analyst else ())}
+        return self._list_names(participants - self.log.record.upgraded - {self._context.me})
+
     def get_spent_share(self) -> float:
         """Return the fraction of the study's differential privacy budget that has been spent, from 0 to 1."""
         log = self.log
@@ -105,6 +118,7 @@ class StudyReporter:
             "devices": self._list_devices(),
             "asked": log.asked,
             "questions": card.questions,
+            "min_cell": card.min_cell,
             "held": self._list_held(),
             "epsilon": card.epsilon,
             "privacy_unit": card.person,
@@ -123,6 +137,7 @@ class StudyReporter:
             error = "The answer that the analyst sent cannot be read."
         state = "refused" if error else "answered" if entry.answer else "running" if attempt and attempt.number == number else "waiting"
         why, command = self._explain_wait(number) if not entry.is_finished else (None, None)
+        title = format_title(self.log.questions[number].query, _read_event(entry.answer or b""))
         fields = {"at": entry.at, "state": state, "why": why, "next": command, "error": error, "devices": self._list_names(entry.members)}
         return add_provenance(describe_answer(self.log.questions[number], answer) | fields, self.log, number, self._list_names)
 
@@ -217,13 +232,31 @@ def describe_columns(columns: Iterable[StudyColumn]) -> list[dict[str, Any]]:
     ]
 
 
+class _Event(msgspec.Struct):
+    """The only field of a stored answer that its title needs. Decoding skips the tables."""
+
+    event: str | None = None
+
+
+def _read_event(answer: bytes) -> str | None:
+    try:
+        return msgspec.json.decode(answer, type=_Event).event
+    except (ValueError, RecursionError):
+        return None
+
+
 def describe_answer(question: Question, answer: Answer | None) -> dict[str, Any]:
     """Return a JSON-serializable description of a statistical query and its result, both as raw values and as text for display."""
-    display = answer and {
-        "table": format_table(answer),
-        "statistics": format_statistics(answer),
-        "footnotes": list_footnotes(answer, question.share),
-        "has_plot": is_drawable(answer.plot),
+    return {
+        "number": question.number,
+        "title": format_title(question.query, answer.event if answer else None),
+        "text": format_query(question.query),
+        "share": question.share,
+        "state": "answered",
+        "devices": [],
+        **dict.fromkeys(("at", "why", "next", "error")),
+        "answer": msgspec.to_builtins(answer),
+        "display": format_display(answer, question.share) if answer else None,
     }
     fields = {"number": question.number, "text": format_query(question.query), "share": question.share, "state": "answered", "devices": []}
     fields["absent"] = []

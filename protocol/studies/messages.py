@@ -18,6 +18,9 @@ from .study_definition import MAX_DEVICES, MAX_QUESTIONS
 STUDIES: Final = "studies"
 """The HELLO capability."""
 
+STUDIES_2: Final = "studies-2"
+"""The HELLO capability of a peer that answers questions of revision 2 (SPEC 13.6)."""
+
 MAX_QUEUED: Final = 32
 
 MAX_SPELLINGS: Final = 24

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from itertools import pairwise
 from typing import Final
 
-from ..wire import Bool, Choice, Float, Many, Nested, OutOfBounds, Structure, Text, UInt, optional, wire
+from ..wire import Bool, Bytes, Choice, Float, Many, Nested, OutOfBounds, Structure, Text, UInt, decode, optional, unpack, wire
 
 MAX_COLUMNS: Final = 64
 MAX_LEVELS: Final = 256
@@ -15,6 +15,16 @@ MAX_GROUPINGS: Final = 2
 MAX_COEFFICIENTS: Final = 64
 MAX_CELLS: Final = 4096
 """Limits on a query. They bound both the work of a device and how finely one question can slice its rows."""
+
+MAX_CRITERIA: Final = 32
+"""The number of comparisons in a filter from revision 2 on, which leaves room for the eligibility criteria of a trial."""
+
+MAX_DEFINITIONS: Final = 64
+MAX_NODES: Final = 256
+"""Limits on the derived variables of one query. Each node costs one pass over the rows."""
+
+MAX_DEGREE: Final = 10
+"""The highest degree of a polynomial, and the most columns of a spline."""
 
 MAX_LABEL_CHARS: Final = 100
 
@@ -29,9 +39,21 @@ LABEL: Final = Text(4 * MAX_LABEL_CHARS)
 NUMBER: Final = Float(-1e24, 1e24)
 """The range of values in a study. Sums of their squares still fit the fixed-point encoding."""
 
-KINDS: Final = ("discover", "count", "mean", "quantiles", "histogram", "describe", "crosstab", "ttest", "corr", "glm", "km", "cox")
+FIRST_KINDS: Final = ("discover", "count", "mean", "quantiles", "histogram", "describe", "crosstab", "ttest", "corr", "glm", "km", "cox")
+KINDS: Final = (*FIRST_KINDS, "define", "flow", "balance")
+BASES: Final = ("poly", "raw_poly", "spline")
+"""The transformations that turn one variable into several columns of a regression."""
+
 FAMILIES: Final = ("gaussian", "binomial", "poisson")
 OPERATORS: Final = ("<", "<=", ">", ">=", "in", "not in", "is missing", "is not missing")
+
+ARITY: Final = {
+    **dict.fromkeys(("column", "number", "label", "test", "missing"), 0),
+    **dict.fromkeys(("negate", "not", "log", "exp", "sqrt", "abs", "floor", "ceil", "round"), 1),
+    **dict.fromkeys(("+", "-", "*", "/", "^", "<", "<=", ">", ">=", "==", "!=", "and", "or", "min", "max"), 2),
+    "ifelse": 3,
+}
+"""The number of operands of each operation in the definition of a derived variable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,19 +117,27 @@ class Variable(Structure):
     """A variable in a statistical query: a column with an optional transformation, such as a logarithm or binning.
 
     `cuts` holds the bin edges, `test` the condition of a 0/1 indicator, and `reference` the baseline level of a categorical variable.
-    `is_date` is true if the bin edges are dates.
+    `is_date` is true if the bin edges are dates. A polynomial or spline has `degree` columns, and `knots` may fix a spline's knots.
     """
 
     column: str = wire(NAME)
-    transform: str | None = optional(Choice(("log", "square", "cut", "category", "indicator")))
+    transform: str | None = optional(Choice(("log", "square", "cut", "category", "indicator", *BASES)))
     cuts: tuple[float, ...] | None = optional(Many(NUMBER, MAX_LEVELS - 1, low=1))
     test: Comparison | None = optional(Nested(Comparison))
     reference: str | None = optional(LABEL)
     is_date: bool | None = optional(Bool())
+    degree: int | None = optional(UInt(1, MAX_DEGREE))
+    knots: tuple[float, ...] | None = optional(Many(NUMBER, MAX_DEGREE + 1, low=2))
 
     def validate(self) -> None:
         if self.is_date:
             _check_days(self.cuts)
+        if (self.degree is not None) != (self.transform in BASES):
+            raise OutOfBounds("only polynomials and splines have a degree")
+        if self.knots is not None and (self.transform != "spline" or len(self.knots) - 1 != self.degree):
+            raise OutOfBounds("a spline has one more knot than columns")
+        if any(a >= b for a, b in pairwise(self.knots or ())):
+            raise OutOfBounds("the knots must be distinct and in ascending order")
         if (self.cuts is not None) != (self.transform == "cut") or (self.test is not None) != (self.transform == "indicator"):
             raise OutOfBounds("the arguments do not suit the transformation")
         if self.test is not None and self.test.column != self.column:
@@ -124,28 +154,140 @@ class Term(Structure):
 
 
 @dataclass(frozen=True, slots=True)
+class JointTest(Structure):
+    """The null hypothesis that all coefficients of some terms are zero. `terms` holds their positions in the query."""
+
+    terms: tuple[int, ...] = wire(Many(UInt(0, MAX_COEFFICIENTS - 1), MAX_COEFFICIENTS, low=1))
+
+
+@dataclass(frozen=True, slots=True)
+class Node(Structure):
+    """One operation of an expression. The operations "column", "number", "label" and "test" have the field of that name."""
+
+    operation: str = wire(Choice(tuple(ARITY)))
+    column: str | None = optional(NAME)
+    number: float | None = optional(NUMBER)
+    label: str | None = optional(LABEL)
+    test: Comparison | None = optional(Nested(Comparison))
+
+    def validate(self) -> None:
+        for name in ("column", "number", "label", "test"):
+            if (getattr(self, name) is not None) != (self.operation == name):
+                raise OutOfBounds(f"the arguments do not suit the operation {self.operation}")
+
+
+@dataclass(frozen=True, slots=True)
+class Definition(Structure):
+    """A derived variable: either an expression of one row's values, or the fitted probability of a logistic regression.
+
+    `nodes` holds the expression in postfix order, so that its depth does not add to that of the encoding. For the same reason, `model`
+    holds an encoded query.
+    """
+
+    name: str = wire(NAME)
+    nodes: tuple[Node, ...] | None = optional(Many(Nested(Node), MAX_NODES, low=1))
+    model: bytes | None = optional(Bytes(1, 16 * 1024))
+
+    def validate(self) -> None:
+        if (self.nodes is None) == (self.model is None):
+            raise OutOfBounds("a definition needs either an expression or a model")
+        if self.model is not None:
+            content = unpack(self.model)
+            if content.get("kind") != "glm" or "definitions" in content:  # This also keeps decoding from recursing.
+                raise OutOfBounds("a model must be a regression without definitions")
+            self.decode_model()
+        height = 0
+        for node in self.nodes or ():
+            if height < ARITY[node.operation]:
+                raise OutOfBounds(f"the operation {node.operation} lacks an operand")
+            height += 1 - ARITY[node.operation]
+        if height > 1:
+            raise OutOfBounds("the expression has unused operands")
+
+    def decode_model(self) -> Query:
+        """Return the regression of a propensity score."""
+        assert self.model is not None
+        return decode(Query, self.model)
+
+    @property
+    def column_names(self) -> set[str]:
+        """The names of the columns and earlier definitions that this definition reads."""
+        if self.nodes is None:
+            return self.decode_model().used_names
+        names = {node.column for node in self.nodes if node.column is not None}
+        return names | {node.test.column for node in self.nodes if node.test is not None}
+
+
+@dataclass(frozen=True, slots=True)
 class Query(Structure):
     """A statistical query, such as a mean, histogram or regression, with its row filters and grouping.
 
-    `values` holds the variables to summarize, the outcome and offset of a GLM, or the time and event of a survival analysis.
+    `values` holds the variables to summarize, the outcome and offset of a GLM, the time and event of a survival analysis, or the criteria
+    of a population. The fields from `definitions` on need revision 2. SPEC 13.6 describes them.
     """
 
     kind: str = wire(Choice(KINDS))
     values: tuple[Variable, ...] = wire(Many(Nested(Variable), MAX_COLUMNS))
     by: tuple[Variable, ...] = wire(Many(Nested(Variable), MAX_GROUPINGS))
-    where: tuple[Comparison, ...] = wire(Many(Nested(Comparison), MAX_COMPARISONS))
+    where: tuple[Comparison, ...] = wire(Many(Nested(Comparison), MAX_CRITERIA))
     terms: tuple[Term, ...] = wire(Many(Nested(Term), MAX_COEFFICIENTS))
     family: str | None = optional(Choice(FAMILIES))
     probabilities: tuple[float, ...] | None = optional(Many(Float(0.0, 1.0), 19, low=1))
     bins: int | None = optional(UInt(2, 256))
     has_common_baseline: bool | None = optional(Bool())
+    definitions: tuple[Definition, ...] | None = optional(Many(Nested(Definition), MAX_DEFINITIONS, low=1))
+    name: str | None = optional(NAME)
+    population: str | None = optional(NAME)
+    has_no_intercept: bool | None = optional(Bool())
+    weights: Variable | None = optional(Nested(Variable))
+    cov_type: str | None = optional(Choice(("HC0", "HC1", "cluster")))
+    cluster: str | None = optional(NAME)
+    effect: str | None = optional(Choice(("risk_ratio", "risk_difference")))
+    tests: tuple[JointTest, ...] | None = optional(Many(Nested(JointTest), 16, low=1))
+    random_intercept: str | None = optional(NAME)
+    pooling: str | None = optional(Choice(("reml", "dl")))
+    entry: Variable | None = optional(Nested(Variable))
+    strata: tuple[Variable, ...] | None = optional(Many(Nested(Variable), MAX_GROUPINGS, low=1))
+    times: tuple[float, ...] | None = optional(Many(Float(0.0, NUMBER.high), 32, low=1))
+    ph_test: str | None = optional(Choice(("km", "identity", "log")))
+
+    def validate(self) -> None:
+        if any(a >= b for a, b in pairwise(self.times or ())):
+            raise OutOfBounds("the times must be in ascending order")
+        for test in self.tests or ():
+            if max(test.terms) >= len(self.terms):
+                raise OutOfBounds("a joint test names a term that the model lacks")
 
     @property
     def variables(self) -> tuple[Variable, ...]:
-        """The distinct variables that the query summarizes, groups by or uses in regression terms. Filter columns are not added."""
-        return tuple(dict.fromkeys([*self.values, *self.by, *(variable for term in self.terms for variable in term.variables)]))
+        """The distinct variables that the query summarizes, groups by or uses in a model. Filter columns are not added."""
+        in_terms = [variable for term in self.terms for variable in term.variables]
+        further = [variable for variable in (self.weights, self.entry, *(self.strata or ())) if variable is not None]
+        return tuple(dict.fromkeys([*self.values, *self.by, *in_terms, *further]))
+
+    @property
+    def identifiers(self) -> list[str]:
+        """The columns whose values identify clusters or random-effect groups."""
+        return [name for name in (self.cluster, self.random_intercept) if name is not None]
+
+    @property
+    def used_names(self) -> set[str]:
+        """The names of the columns and derived variables that the query refers to outside its definitions."""
+        return {*(variable.column for variable in self.variables), *(test.column for test in self.where), *self.identifiers}
 
     @property
     def column_names(self) -> set[str]:
-        """The names of all columns that the query reads, including those in its filter."""
-        return {*(variable.column for variable in self.variables), *(test.column for test in self.where)}
+        """The names of all columns that the query reads, including those in its filter and definitions."""
+        return self.used_names.union(*(definition.column_names for definition in self.definitions or ()))
+
+    @property
+    def needs_revision_2(self) -> bool:
+        """True if a peer without the capability `studies-2` cannot decode or answer the query."""
+        names = [field.name for field in fields(self)]
+        return (
+            any(getattr(self, name) is not None for name in names[names.index("definitions") :])
+            or self.kind not in FIRST_KINDS
+            or len(self.where) > MAX_COMPARISONS
+            or any(variable.transform in BASES for variable in self.variables)
+            or (self.kind in ("glm", "cox") and bool(self.by))
+        )

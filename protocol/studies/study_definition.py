@@ -76,11 +76,20 @@ class Filter(Structure):
 
 
 @dataclass(frozen=True, slots=True)
+class Site(Structure):
+    """A device and the value that the built-in variable `site` has in its rows."""
+
+    peer: bytes = wire(DIGEST)
+    name: str = wire(NAME)
+
+
+@dataclass(frozen=True, slots=True)
 class Question(Structure):
     """An analyst's statistical query, with the public metadata that all devices need to evaluate it identically.
 
     `columns` adds the categories and ranges discovered since the study was defined. `earlier` lists the row filters of previous queries.
     `share` is the fraction of the privacy budget to spend, and `is_partial` allows an answer without optional devices that are offline.
+    From `revision` 2 on, `compared` replaces `earlier` with encoded earlier queries, and `sites` defines the variable `site`.
     """
 
     study: bytes = wire(DIGEST)
@@ -90,3 +99,10 @@ class Question(Structure):
     earlier: tuple[Filter, ...] = wire(Many(Nested(Filter), MAX_EARLIER_FILTERS))
     is_partial: bool = wire(Bool())
     share: float | None = optional(Float(0.0, 1.0))
+    revision: int | None = optional(UInt(2, 2))
+    compared: tuple[bytes, ...] | None = optional(Many(Bytes(1, 32 * 1024), MAX_EARLIER_FILTERS, low=1))
+    sites: tuple[Site, ...] | None = optional(Many(Nested(Site), MAX_DEVICES, low=1))
+
+    def validate(self) -> None:
+        if self.revision is None and (self.compared or self.sites or self.query.needs_revision_2):
+            raise OutOfBounds("the question needs revision 2")

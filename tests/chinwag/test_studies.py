@@ -160,7 +160,7 @@ def test_small_groups_are_suppressed_in_every_kind_of_answer():
         (lambda s: s.glm("days ~ age + days"), "outcome is also a term"),
         (lambda s: s.cox("days", "death", "site"), "baseline common"),
         (lambda s: s.where("sex == 'X'").count(), "categories are F, M"),
-        (lambda s: s.where("age > 50 or age < 45").count(), "for alternatives"),
+        (lambda s: s.where("age + 1").count(), "expected one of =="),
         (lambda s: s.where("age > 1e999").count(), "not a finite number"),
         (lambda s: s.quantiles("age", 1.0), "never released"),
         (lambda s: s.ttest("age", "arm"), "there are 3"),

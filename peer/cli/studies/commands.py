@@ -14,6 +14,7 @@ from ..consent.short_form import format_request
 from ..datasets.options import ColumnValueParam, resolve_storable_source, select_sheet, sheet_option
 from ..output import CommandOutput, align_columns, format_time, get_output, plural
 from ..root_command import Group
+from .analysis import ANALYSIS_COMMANDS
 from .display import connect, format_budget, format_columns, format_terms, output_option, print_answer, timeout_option, wait_for_answer
 from .spellings import ask_for_meanings, format_unmatched, suggest_mapping
 
@@ -279,6 +280,10 @@ def close(name: str, is_sure: bool) -> None:
     out = get_output()
     require_consent(out, is_sure or not out.is_terminal, f"Close {name} for good?")
     out.print_result(connect(out, name).post("/close"), f"Closed {name}.")
+
+
+for _command in ANALYSIS_COMMANDS:
+    study.add_command(_command)
 
 
 def _form_cohort(out: CommandOutput, name: str | None, partial: bool, timeout_s: float | None, verb: str) -> None:

@@ -102,8 +102,14 @@ def print_answer(out: CommandOutput, entry: dict[str, Any], outputs: tuple[Path,
     answer, display = msgspec.convert(entry["answer"], Answer), entry["display"]
     plot = answer.plot if display["has_plot"] else None
     header, *rows = align_columns(display["table"])
-    out.print_info(out.strong(entry["text"]), "")
-    out.print_result(entry, out.faint(header), *rows, *(["", display["statistics"]] if display["statistics"] else []))
+    lines = [out.faint(header), *rows]
+    if display["statistics"]:
+        lines += ["", display["statistics"]]
+    for section in display.get("sections", ()):  # The daemon of release 0.3.0 sends neither sections nor a title.
+        header, *rows = align_columns(section["table"])
+        lines += ["", section["title"], out.faint(header), *rows]
+    out.print_info(out.strong(entry.get("title", "")), out.faint(entry["text"]), "")
+    out.print_result(entry, *lines)
     out.print_info(*(["", *render_text(plot)] if plot else []), "", *display["footnotes"])
     for path in outputs:
         if path.suffix.lower() != ".svg":

@@ -15,10 +15,32 @@ from .display import connect, format_budget, output_option, print_answer, timeou
 by_option = click.option("--by", metavar="COLUMN", multiple=True, help='Group by up to two columns, such as sex or "cut(age,60,70)".')
 bins_option = click.option("--bins", type=click.IntRange(2, 256), help="Approximate maximum number of intervals.")
 
+event_option = click.option("--event", metavar="VALUE", help="The value that counts as the event (default: recognized, or the second).")
+entry_option = click.option("--entry", metavar="COLUMN", help="The time from which each row is at risk (delayed entry).")
+weights_option = click.option("--weights", metavar="COLUMN", help='Case weights, such as "ipw(ps)" for the propensity score ps.')
+study_option = click.option(
+    "--study", metavar="NAME", envvar="CHINWAG_STUDY", help="The study (default: $CHINWAG_STUDY, or the only open one)."
+)
+partial_option = click.option("--partial", is_flag=True, help="Do not wait for optional devices.")
+
+MODEL_OPTIONS = (
+    event_option,
+    weights_option,
+    click.option(
+        "--cov-type",
+        type=click.Choice(["nonrobust", "HC0", "HC1", "cluster"]),
+        help="Standard errors (default: HC0 for risk ratios and differences, ipw() and weighted Cox models, otherwise nonrobust).",
+    ),
+    click.option("--cluster", metavar="COLUMN", help="Use cluster-robust errors, with this column identifying the clusters."),
+    click.option("--test", "tests", metavar="TERMS", multiple=True, help='Test terms jointly, such as "arm + arm:sex". Repeatable.'),
+    click.option("--by", metavar="COLUMN", multiple=True, help="Fit the model in each group, such as site, and pool the results."),
+    click.option("--pooling", type=click.Choice(["reml", "dl"]), help="With --by, estimate heterogeneity by REML (default) or DL."),
+)
+
 SHARED_OPTIONS = (
-    click.option("--where", metavar="FILTER", multiple=True, help="Use only matching rows, such as \"age >= 65 and sex == 'F'\"."),
-    click.option("--study", metavar="NAME", envvar="CHINWAG_STUDY", help="The study (default: $CHINWAG_STUDY, or the only open one)."),
-    click.option("--partial", is_flag=True, help="Do not wait for optional devices."),
+    click.option("--where", metavar="FILTER", multiple=True, help="Use a population or matching rows: \"age >= 65 and sex == 'F'\"."),
+    study_option,
+    partial_option,
     click.option("--spend", type=click.FloatRange(0, 1, min_open=True), help="Fraction of the study's privacy budget to spend."),
     click.option("--dry-run", is_flag=True, help="Check the question and show the expected noise, without asking it."),
     click.option("--yes", "-y", is_flag=True, expose_value=False, hidden=True, help="Questions need no confirmation."),
@@ -31,8 +53,9 @@ SHARED_OPTIONS = (
 def ask() -> None:
     """Ask a question in a study that this device has created and started. Every owner sees the question and its answer.
 
-    A column may be an expression: "log(x)", "x^2", "cut(x,10,20)", "C(x)" or a comparison such as "status == 2". For dates, use
-    "year(d)", "month(d)", "days(start,end)", "years(start,end)" or "d >= 2024-01-01".
+    A column may be an expression: "log(x)", "x / 10", "cut(x,10,20)", "C(x)" or a condition such as "status == 2". For dates, use
+    "year(d)", "month(d)", "days(start,end)", "years(start,end)" or "d >= 2024-01-01". Name variables with `chinwag study define`, and
+    populations with `chinwag study population`.
     """
 
 
@@ -44,7 +67,20 @@ def add_question(function: Callable[..., None]) -> click.Command:
     return command
 
 
-def _submit(
+def add_model_options(function: Callable[..., None]) -> Callable[..., None]:
+    for option in reversed(MODEL_OPTIONS):
+        function = option(function)
+    return function
+
+
+def _parse_numbers(text: str, example: str) -> list[float]:
+    try:
+        return [float(item) for item in text.split(",") if item]
+    except ValueError:
+        raise click.UsageError(f"--at takes {example}.") from None
+
+
+def submit_question(
     kind: str,
     columns: Sequence[str],
     *,
@@ -54,6 +90,7 @@ def _submit(
     outputs: tuple[Path, ...],
     **fields: Any,
 ) -> None:
+    """Ask a question, wait for its answer and print it. `fields` are those of `QuestionRequest`."""
     from ...analytics.request_schemas import QuestionRequest
 
     out = get_output()
@@ -68,7 +105,7 @@ def _submit(
 @by_option
 def describe(**options: Any) -> None:
     """Summarize COLUMNS, by default all, as a Table 1."""
-    _submit("describe", **options)
+    submit_question("describe", **options)
 
 
 @add_question
@@ -76,7 +113,7 @@ def describe(**options: Any) -> None:
 @by_option
 def count(**options: Any) -> None:
     """Count the rows, in total or by COLUMNS."""
-    _submit("count", **options)
+    submit_question("count", **options)
 
 
 @add_question
@@ -84,7 +121,7 @@ def count(**options: Any) -> None:
 @by_option
 def mean(**options: Any) -> None:
     """Compute means with confidence intervals."""
-    _submit("mean", **options)
+    submit_question("mean", **options)
 
 
 @add_question
@@ -93,11 +130,7 @@ def mean(**options: Any) -> None:
 @by_option
 def quantiles(at: str, **options: Any) -> None:
     """Compute medians and other quantiles."""
-    try:
-        probabilities = [float(text) for text in at.split(",") if text]
-    except ValueError:
-        raise click.UsageError("--at takes probabilities such as 0.05,0.5,0.95.") from None
-    _submit("quantiles", probabilities=probabilities, **options)
+    submit_question("quantiles", probabilities=_parse_numbers(at, "probabilities such as 0.05,0.5,0.95"), **options)
 
 
 @add_question
@@ -106,7 +139,7 @@ def quantiles(at: str, **options: Any) -> None:
 @bins_option
 def histogram(column: str, **options: Any) -> None:
     """Show the distribution of a numeric column."""
-    _submit("histogram", [column], **options)
+    submit_question("histogram", [column], **options)
 
 
 @add_question
@@ -114,7 +147,7 @@ def histogram(column: str, **options: Any) -> None:
 @click.argument("columns")
 def crosstab(rows: str, columns: str, **options: Any) -> None:
     """Cross-tabulate two columns, with a chi-square test."""
-    _submit("crosstab", [rows, columns], **options)
+    submit_question("crosstab", [rows, columns], **options)
 
 
 @add_question
@@ -122,40 +155,58 @@ def crosstab(rows: str, columns: str, **options: Any) -> None:
 @by_option
 def ttest(column: str, **options: Any) -> None:
     """Compare the means of two groups with Welch's t-test."""
-    _submit("ttest", [column], **options)
+    submit_question("ttest", [column], **options)
 
 
 @add_question
 @click.argument("columns", nargs=-1)
 def corr(**options: Any) -> None:
     """Compute Pearson correlations."""
-    _submit("corr", **options)
+    submit_question("corr", **options)
 
 
 @add_question
 @click.argument("formula")
 @click.option("--family", type=click.Choice(["gaussian", "binomial", "poisson"]), help="Distribution of the outcome (default: gaussian).")
-def glm(**options: Any) -> None:
+@click.option(
+    "--effect",
+    type=click.Choice(["odds-ratio", "risk-ratio", "risk-difference"]),
+    help="The effect measure for a two-valued outcome. Implies --family binomial.",
+)
+@add_model_options
+def glm(effect: str | None, **options: Any) -> None:
     """Fit a linear, logistic or Poisson regression.
 
-    FORMULA is written as in R: "death ~ age*sex + log(kappa)".
+    FORMULA is written as in R: "death ~ age*sex + ns(kappa, 3)". Add "(1 | site)" for a random intercept.
     """
-    _submit("glm", [], **options)
+    submit_question("glm", [], effect=effect and effect.replace("-", "_"), **options)
+
+
+@add_question
+@click.argument("columns", nargs=-1, required=True)
+@click.option("--by", metavar="COLUMN", multiple=True, required=True, help="The treatment, with two values.")
+@weights_option
+def balance(**options: Any) -> None:
+    """Compare the covariates of two groups, before and after weighting."""
+    submit_question("balance", **options)
 
 
 @add_question
 @click.argument("time")
-@click.argument("event")
+@click.argument("status", metavar="EVENT")
 @by_option
 @bins_option
-def km(time: str, event: str, **options: Any) -> None:
+@click.option("--at", metavar="T,…", default="", help="Give the estimates and numbers at risk at these times, such as 30,180.")
+@event_option
+@entry_option
+def km(time: str, status: str, at: str, **options: Any) -> None:
     """Estimate survival curves, with a log-rank test."""
-    _submit("km", [time, event], **options)
+    submit_question("km", [time, status], times=_parse_numbers(at, "times such as 30,180"), **options)
 
 
 @add_question
 @click.argument("time")
-@click.argument("event")
+@click.argument("status", metavar="EVENT")
 @click.argument("formula")
 @click.option(
     "--baseline",
@@ -164,9 +215,18 @@ def km(time: str, event: str, **options: Any) -> None:
     show_default=True,
     help="One baseline hazard per device, or a common piecewise constant one.",
 )
-def cox(time: str, event: str, **options: Any) -> None:
+@click.option("--strata", metavar="COLUMN", multiple=True, help="Give each value of this column its own baseline hazard.")
+@entry_option
+@click.option("--ph-test", is_flag=True, help="Test the assumption of proportional hazards.")
+@click.option(
+    "--ph-scale",
+    type=click.Choice(["km", "identity", "log"]),
+    help="The time scale of --ph-test (default: km with exact times, otherwise identity).",
+)
+@add_model_options
+def cox(time: str, status: str, ph_test: bool, ph_scale: str | None, **options: Any) -> None:
     """Fit a proportional hazards model.
 
     FORMULA lists the terms: "age + sex".
     """
-    _submit("cox", [time, event], **options)
+    submit_question("cox", [time, status], ph_test=ph_scale or ("auto" if ph_test else None), **options)

@@ -22,6 +22,7 @@ from ..protocol_extension import Extension, NodeContext
 from .analyst import Analyst
 from .commands import COMMANDS, CommandRefused, replan_outdated
 from .member import Member
+from .question_revisions import get_readable_question, note_capability
 from .stored_state import NAMESPACE, TAKING_PART, StudyLog, StudyRecord
 
 MAX_OPEN_STUDIES: Final = 16
@@ -87,7 +88,7 @@ class Studies(Extension):
                     return member.log.persist()
             case StudyReport() if message.study in self.analysts:
                 self.members[message.study].is_dirty = True
-                return self.analysts[message.study].on_report(link.peer, message)
+                return note_capability(self.members[message.study].log, link) + self.analysts[message.study].on_report(link.peer, message)
             case StudyState() if member := self._find_study(message.study, link.peer):
                 if message.is_closed and not member.log.record.grant_name:
                     return self._forget(member.log)
@@ -286,7 +287,9 @@ class Studies(Extension):
         if not self._is_new(peer, log.id, StudyAnswer if is_answer else StudyAsk, number):
             return []
         self._catch_up_at[peer] = now + CATCH_UP_S
-        return self._send_answer(member, link, number, now) if is_answer else [self.send(link, StudyAsk(log.entries[number].signed))]
+        if is_answer:
+            return self._send_answer(member, link, number, now)
+        return [self.send(link, StudyAsk(get_readable_question(member, number, link)))]
 
     def _send_answer(self, member: Member, link: Link, number: int, now: Seconds) -> list[Action]:
         assert link.peer is not None

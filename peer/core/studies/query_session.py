@@ -46,7 +46,7 @@ class QuerySession:
     def on_ready(self, now: Seconds) -> list[Action]:
         log, members = self._log, self.attempt.members
         settings = self._member.describe_dataset() | self._assign_role()
-        settings |= {"question": log.questions[self.attempt.number].encode(), "devices": len(members)}
+        settings |= {"question": log.questions[self.attempt.number].encode(), "devices": len(members), "peer": self._context.me}
         actions: list[Action] = []
         version = self.id if log.is_discovery(self.attempt.number) else self.attempt.basis or b""
         if self._enrolment is not None:

@@ -55,6 +55,8 @@ class StudyRecord(msgspec.Struct):
     versions: dict[bytes, tuple[bytes, ...]] = {}
     decisions: dict[bytes, str] = {}
     spellings: dict[str, list[str]] = {}
+    upgraded: set[bytes] = set()
+    """The devices that advertised the capability `studies-2` when they last reported to this analyst."""
 
 
 class Checkpoint(msgspec.Struct, frozen=True):

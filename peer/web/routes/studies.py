@@ -90,6 +90,7 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         json_route("GET", one, api.get_question, entry, query=schemas.AnswerWait, command="chinwag study log"),
         json_route("POST", one + "/review", api.review, entry, takes=schemas.QuestionReview, command="chinwag study review"),
         json_route("POST", one + "/cancel", api.cancel, entry, command="chinwag study cancel"),
+        json_route("GET", "/studies/{id}/report", api.export_report, "text/html", command="chinwag study report"),
         json_route("GET", one + "/table", api.export_table, "text/csv", command="chinwag study log --output"),
         json_route("GET", one + "/plot", api.export_plot, "image/svg+xml", command="chinwag study log --output"),
     ]
@@ -227,8 +228,9 @@ class StudyApi:
             raise ControlError("The study has not started yet.", f"chinwag study start {study.reference}", Exit.REFUSED)
         snapshot = log.snapshot
         earlier = [log.questions[number].query for number, entry in log.entries.items() if entry.error is None]
+        arguments = log.id, log.card, study.get_schema(), params.question, earlier, study.list_sites(), study.list_outdated()
         with _convert_study_errors():
-            question = await asyncio.to_thread(build_question, log.id, log.card, study.get_schema(), params.question, earlier)
+            question = await asyncio.to_thread(build_question, *arguments)
             if params.dry_run:
                 return describe_answer(question, await asyncio.to_thread(predict_error, log.card, question, len(log.cohort)))
         return await self._queue(study, question, snapshot)
@@ -263,6 +265,15 @@ class StudyApi:
     async def export_table(self, request: Request) -> Response:
         """Return the result of a statistical query as CSV."""
         return Response(format_csv(self._find_answer(request)).encode("utf-8-sig"), media_type="text/csv", headers=HEADERS)
+
+    async def export_report(self, request: Request) -> Response:
+        """Return a self-contained HTML report of a study's definitions and answers."""
+        from ...analytics.report import render_report
+
+        study = self._find_study(request)
+        entries = [study.describe_question(number) for number in study.log.entries]
+        page = await asyncio.to_thread(render_report, study.describe(), entries)
+        return Response(page, media_type="text/html", headers={**HEADERS, "Content-Disposition": 'attachment; filename="report.html"'})
 
     async def export_plot(self, request: Request) -> Response:
         """Return the plot of a statistical query's result."""

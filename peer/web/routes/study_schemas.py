@@ -121,6 +121,7 @@ class StudySummary(StudyProposal, frozen=True):
     devices: list[StudyDevice]
     asked: int
     questions: int
+    min_cell: int
     held: list[int]
     held_forms: list[ShortForm]
     epsilon: float | None
@@ -148,11 +149,19 @@ class StudyAnswerTable(Answer):
     """The result table of a statistical query. Its first `keys` columns label the rows, and text in the others marks a suppressed value."""
 
 
+class AnswerSection(ResponseModel, frozen=True):
+    """A further table of a result, such as its joint tests, formatted as text. The first row is its header."""
+
+    title: str
+    table: list[list[str]]
+
+
 class AnswerDisplay(ResponseModel, frozen=True):
     """The result of a statistical query, formatted as text for display. The first row of `table` is its header."""
 
     table: list[list[str]]
     statistics: str
+    sections: list[AnswerSection]
     footnotes: list[str]
     has_plot: bool
 
@@ -160,10 +169,12 @@ class AnswerDisplay(ResponseModel, frozen=True):
 class StudyQuestion(ResponseModel, frozen=True):
     """A statistical query in a study, with its state and result.
 
-    `number` is its sequence number, or 0 for a dry run. `share` is the fraction of the study's privacy budget that it uses.
+    `number` is its sequence number, or 0 for a dry run. `share` is the fraction of the study's privacy budget that it uses. `title` is
+    a heading, and `text` the exact query.
     """
 
     number: int
+    title: str
     text: str
     at: float | None
     state: Literal["waiting", "running", "answered", "refused"]

@@ -1,0 +1,73 @@
+"""The answers to the questions that define a derived variable or a population."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from protocol.studies.queries import Query
+
+from ..learning.secagg.multi_step_algorithm import Algorithm
+from .dp_queries import Allowance
+from .local_table import Frame, Ints, count_cells
+from .query_results import HIDDEN, Answer, Cell, build_answer
+from .query_scope import list_criteria
+from .query_text import format_criterion, format_definition
+from .suppression import Suppressor, sum_counts
+
+
+def tabulate_definition(frame: Frame, query: Query) -> Answer:
+    """Describe the variable that a query defines. This reads no rows."""
+    definition = (query.definitions or ())[-1]
+    column = frame.schema[definition.name]
+    values = ", ".join(column.levels or ()) or ("numbers" if column.is_numeric else "categories")
+    row = [definition.name, format_definition(definition), values]
+    answer = build_answer("Definition of a derived variable", ["variable", "definition"], ["values"], [row])
+    answer.suppressed = 0
+    return answer
+
+
+def _find_first_failures(frame: Frame, query: Query) -> Ints:
+    """Return the index of the first criterion that each row does not meet, or the number of criteria if it meets all."""
+    matches = [frame.match([test]) for test in list_criteria(query)]
+    return np.asarray(np.argmin([*matches, np.zeros(len(frame), bool)], axis=0), np.int64)
+
+
+def tabulate_flow(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[Answer]:
+    """Count the rows that each criterion of a population excludes from those that meet the earlier ones."""
+    counts = count_cells(_find_first_failures(frame, query), len(query.values) + 1)
+    is_large = yield from suppressor.test_threshold(counts[:-1], allow_zero=True)
+    *excluded, eligible, total = yield from sum_counts([*(counts[:-1] * is_large), counts[-1], counts.sum()])
+    small = np.flatnonzero(~is_large)
+    cells: list[Cell] = [int(count) if large else suppressor.format_count(-1) for count, large in zip(excluded, is_large, strict=True)]
+    remaining: list[Cell] = []
+    for index in range(len(excluded)):
+        if not small.size or index < small[0]:
+            remaining.append(total - sum(excluded[: index + 1]))
+        elif index >= small[-1]:
+            remaining.append(eligible + sum(excluded[index + 1 :]))
+        else:
+            remaining.append(HIDDEN)
+    answer = _tabulate("Flow of rows through the criteria", query, int(total), cells, remaining)
+    if small.size:
+        answer.notes.append("Small exclusions are not summed separately, but their total follows from the size of the population.")
+    return answer
+
+
+def tabulate_noisy_flow(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[Answer]:
+    """Count the exclusions of a population with differential privacy."""
+    noisy = yield from allowance.sum_cells(frame, _find_first_failures(frame, query), len(query.values) + 1)
+    counts = np.maximum(np.rint(noisy[:, 0]), 0).astype(np.int64)
+    total, *remaining = np.cumsum(counts[::-1])[::-1].tolist()
+    answer = _tabulate("Noisy flow of rows through the criteria", query, total, counts[:-1].tolist(), remaining)
+    answer.statistics["noise_sd"] = allowance.deviation
+    return answer
+
+
+def _tabulate(method: str, query: Query, total: int, excluded: Sequence[Cell], remaining: Sequence[Cell]) -> Answer:
+    criteria = map(format_criterion, list_criteria(query))
+    rows = [("all rows", None, total), *zip(criteria, excluded, remaining, strict=True)]
+    answer = build_answer(method, ["criterion"], ["excluded", "remaining"], rows)
+    answer.notes.append("A row is excluded by the first criterion that it fails or for which it lacks a value.")
+    return answer

@@ -1,0 +1,191 @@
+"""Translation of an analyst's request, in which variables and formulas are text, into the typed query tree."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from protocol.studies.queries import MAX_CRITERIA, MAX_GROUPINGS, Comparison, Definition, JointTest, Query, StudyColumn, Term, Variable
+
+from .derived_variables import select_definitions
+from .event_labels import choose_event
+from .query_parser import Formula, Parser
+from .query_results import StudyError
+from .query_scope import Scope, define_score
+from .query_text import format_term
+from .request_schemas import QuestionRequest
+
+PROPENSITY: Final = re.compile(r"\s*propensity\((.*)\)\s*", re.DOTALL)
+
+
+def translate_request(request: QuestionRequest, scope: Scope, columns: Sequence[StudyColumn], *, has_exact_times: bool) -> Query:
+    """Parse a request. `columns` are those of the study, which some questions use by default. Raises StudyError or WireError."""
+    if (request.name is None) == (request.kind in ("define", "flow")):
+        raise StudyError("A derived variable or population needs a name, and no other question takes one.")
+    if request.kind == "define":
+        query = _translate_definition(request, scope, columns)
+    elif request.kind == "flow":
+        query = _translate_population(request, scope)
+    else:
+        query = _translate_question(request, scope, columns, has_exact_times)
+    return scope.attach_definitions(query)
+
+
+def _refuse_other_options(request: QuestionRequest, subject: str, *allowed: str) -> None:
+    defaults = QuestionRequest(kind=request.kind)
+    for option in request.__struct_fields__:
+        if option not in ("name", "partial", "spend", *allowed) and (getattr(request, option) or None) != (
+            getattr(defaults, option) or None
+        ):
+            raise StudyError(f"The option {option} does not apply to {subject}.")
+
+
+def _translate_definition(request: QuestionRequest, scope: Scope, columns: Sequence[StudyColumn]) -> Query:
+    assert request.name is not None
+    scope.check_new_name(request.name)
+    text = request.formula or ""
+    if model := PROPENSITY.fullmatch(text):
+        _refuse_other_options(request, "a propensity score", "formula", "where", "event")
+        regression = QuestionRequest(kind="glm", formula=model[1], family="binomial", where=request.where, event=request.event)
+        query = replace(_translate_question(regression, scope, columns, False), name=request.name)
+        scope.add(define_score(query))
+        return query
+    _refuse_other_options(request, "the definition of a variable", "formula")
+    scope.add(Definition(request.name, Parser(text, scope).parse_expression().nodes))
+    return Query("define", (Variable(request.name),), (), (), (), name=request.name)
+
+
+def _translate_population(request: QuestionRequest, scope: Scope) -> Query:
+    assert request.name is not None
+    _refuse_other_options(request, "the definition of a population", "columns")
+    criteria = _parse_filters(request.columns, scope)
+    scope.check_new_name(request.name, criteria)
+    values = tuple(Variable(test.column, "indicator", test=test) for test in criteria)
+    return Query("flow", values, (), (), (), name=request.name)
+
+
+def _parse_filters(texts: Sequence[str], scope: Scope) -> tuple[Comparison, ...]:
+    comparisons = tuple(dict.fromkeys(test for text in texts for test in Parser(text, scope).parse_filter()))
+    if len(comparisons) > MAX_CRITERIA:
+        raise StudyError(f"A filter or population may have at most {MAX_CRITERIA} criteria. Combine some in a derived variable.")
+    return comparisons
+
+
+def _parse_variables(texts: Sequence[str], scope: Scope) -> list[Variable]:
+    return [variable for text in texts for variable in Parser(text, scope).parse_variables()]
+
+
+def _parse_option(text: str | None, scope: Scope) -> Variable | None:
+    return None if text is None else Parser(text, scope).parse_variable()
+
+
+def _translate_question(request: QuestionRequest, scope: Scope, columns: Sequence[StudyColumn], has_exact_times: bool) -> Query:
+    kind = request.kind
+    where = sorted(_parse_filters(request.where, scope), key=repr)
+    population = scope.used_populations[0] if scope.used_populations and _is_required(scope, where) else None
+    values = _parse_variables(request.columns, scope)
+    by = _parse_variables(request.by, scope)
+    if kind == "glm" and values:
+        raise StudyError('glm takes a formula such as "death ~ age + sex" instead of columns.')
+    formula = Parser(request.formula, scope).parse_formula(has_outcome=kind == "glm") if request.formula else Formula()
+    values += formula.values
+    if kind in ("count", "crosstab"):
+        by = [*values, *by]
+        values = []
+    if kind in ("describe", "corr") and not values:
+        values = _list_default_variables(kind, scope, columns, by)
+    strata = [*formula.strata, *_parse_variables(request.strata, scope)]
+    if max(len(by), len(strata)) > MAX_GROUPINGS:
+        raise StudyError(f"A question may have at most {MAX_GROUPINGS} grouping columns and {MAX_GROUPINGS} stratifying ones.")
+    if not all(0 < probability < 1 for probability in request.probabilities):
+        raise StudyError("Quantiles must lie strictly between 0 and 1. Minima and maxima are never released.")
+    if any(time < 0 for time in request.times):
+        raise StudyError("A survival time cannot be negative.")
+    family = request.family or ("binomial" if request.effect else "gaussian" if kind == "glm" else None)
+    if request.effect and family != "binomial":
+        raise StudyError("Odds ratios, risk ratios and risk differences need the binomial family.")
+    _resolve_event(values, request, family, scope)
+    weights = _parse_option(request.weights, scope)
+    effect = None if request.effect == "odds_ratio" else request.effect
+    default_scale = "km" if has_exact_times else "identity"
+    return Query(
+        kind,
+        tuple(values),
+        tuple(by),
+        tuple(where),
+        tuple(formula.terms),
+        family=family,
+        probabilities=tuple(sorted(set(request.probabilities))) or None,
+        bins=request.bins,
+        has_common_baseline=request.baseline == "common" or None,
+        population=population,
+        has_no_intercept=not formula.has_intercept or None,
+        weights=weights,
+        cov_type=_choose_cov_type(request, weights, effect, scope),
+        cluster=_parse_cluster(request.cluster, scope),
+        effect=effect,
+        tests=tuple(_parse_test(text, formula.terms, scope) for text in request.tests) or None,
+        random_intercept=formula.random_intercept,
+        pooling=request.pooling,
+        entry=_parse_option(request.entry, scope),
+        strata=tuple(dict.fromkeys(strata)) or None,
+        times=tuple(sorted({float(time) for time in request.times})) or None,
+        ph_test=default_scale if request.ph_test == "auto" else request.ph_test,
+    )
+
+
+def _is_required(scope: Scope, where: Sequence[Comparison]) -> bool:
+    """Return True if the filter requires the first population that it names, unlike "not adults"."""
+    return set(scope.populations[scope.used_populations[0]]) <= set(where)
+
+
+def _list_default_variables(kind: str, scope: Scope, columns: Sequence[StudyColumn], by: Sequence[Variable]) -> list[Variable]:
+    variables = []
+    for column in columns:
+        if column.is_date:
+            variables.append(Parser(f"year(`{column.name}`)", scope).parse_variable())
+        elif column.is_numeric or (column.levels and kind == "describe"):
+            variables.append(Variable(column.name))
+    return [variable for variable in variables if variable not in by]
+
+
+def _resolve_event(values: list[Variable], request: QuestionRequest, family: str | None, scope: Scope) -> None:
+    """Replace the outcome of a survival analysis or binomial model in `values` by a variable whose value 1 is the event."""
+    is_survival = request.kind in ("km", "cox")
+    index = int(is_survival)
+    if (is_survival or family == "binomial") and index < len(values):
+        values[index] = choose_event(values[index], scope.columns[values[index].column], request.event, is_survival=is_survival)
+    elif request.event is not None:
+        raise StudyError("Only km, cox and a binomial glm have an event.")
+
+
+def _choose_cov_type(request: QuestionRequest, weights: Variable | None, effect: str | None, scope: Scope) -> str | None:
+    """Return the kind of robust errors, or None for model-based ones. Errors are robust by default where model-based ones are wrong."""
+    if request.cov_type is not None and request.kind not in ("glm", "cox"):
+        raise StudyError("The option cov_type applies only to glm and cox.")
+    if request.cov_type is not None:
+        return None if request.cov_type == "nonrobust" else request.cov_type
+    if request.cluster is not None:
+        return "cluster"
+    sources = select_definitions(list(scope.definitions.values()), [weights.column] if weights else [])
+    is_propensity_weighted = request.kind == "glm" and any(definition.model for definition in sources)
+    if effect or is_propensity_weighted or (weights and request.kind == "cox"):
+        return "HC0"
+    return None
+
+
+def _parse_cluster(text: str | None, scope: Scope) -> str | None:
+    if text is None:
+        return None
+    parser = Parser(text, scope)
+    return parser.name_of(parser.parse_expression())
+
+
+def _parse_test(text: str, terms: Sequence[Term], scope: Scope) -> JointTest:
+    positions = {frozenset(term.variables): index for index, term in enumerate(terms)}
+    tested = Parser(text, scope).parse_formula(has_outcome=False).terms
+    if not tested or any(frozenset(term.variables) not in positions for term in tested):
+        raise StudyError(f"{text!r} is not among the terms of the model, which are: {', '.join(map(format_term, terms)) or 'none'}.")
+    return JointTest(tuple(sorted(positions[frozenset(term.variables)] for term in tested)))

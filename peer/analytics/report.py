@@ -1,0 +1,139 @@
+"""The report of a study: one HTML file that needs no other resource.
+
+It is built from the JSON descriptions of the study and its questions. All text in them comes from users and is escaped.
+"""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import UTC, datetime
+from html import escape
+from typing import Any, Final
+
+import msgspec
+
+from .. import __version__
+from .plots import render_svg
+from .query_results import Answer
+
+Entry = Mapping[str, Any]
+
+STYLE: Final = """
+body { font: 16px/1.5 system-ui, sans-serif; color: #222; background: #fff; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; }
+h2 { margin-top: 2.5rem; border-bottom: 1px solid #ccc; }
+section { margin: 2rem 0; break-inside: avoid; }
+img { max-width: 100%; height: auto; }
+.scroll { overflow-x: auto; }
+table { border-collapse: collapse; margin: 0.75rem 0; font-variant-numeric: tabular-nums; border-block: 2px solid #222; }
+caption { text-align: left; font-weight: 600; }
+th, td { padding: 0.2rem 0.7rem; text-align: left; }
+thead th { border-bottom: 1px solid #222; }
+.note, code { font-size: 0.875rem; color: #444; overflow-wrap: anywhere; }
+"""
+
+POLICY: Final = "default-src 'none'; img-src data:; style-src 'unsafe-inline'"
+
+
+def render_report(study: Mapping[str, Any], entries: Sequence[Entry]) -> str:
+    """Render a study with its definitions, populations, answers, methods and data sources."""
+    answered = [entry for entry in entries if entry["answer"] is not None]
+    definitions = [entry for entry in answered if entry["answer"]["kind"] == "define"]
+    populations = [entry for entry in answered if entry["answer"]["kind"] == "flow"]
+    snapshots = [entry for entry in answered if entry["answer"]["kind"] == "discover"]
+    results = [entry for entry in answered if entry["answer"]["kind"] not in ("define", "flow", "discover")]
+    unanswered = [entry for entry in entries if entry["answer"] is None]
+    title = f"Study {study['name']}"
+    parts = [_tag("h1", title)]
+    if study["about"]:
+        parts.append(_tag("p", study["about"]))
+    parts += [_tag("h2", "Sites and data"), _render_snapshots(snapshots)]
+    if definitions:
+        rows = [entry["display"]["table"][1] for entry in definitions]
+        parts += [_tag("h2", "Derived variables"), _render_table([["variable", "definition", "values"], *rows], "Derived variables")]
+    parts.append(_tag("h2", "Population"))
+    parts += map(_render_answer, populations)
+    if not populations:
+        parts.append(_tag("p", "No population was defined. Each result uses all rows, or those that match its filter."))
+    parts.append(_tag("h2", "Results"))
+    parts += map(_render_answer, results)
+    if not results:
+        parts.append(_tag("p", "No question has been answered yet."))
+    parts += [_tag("h2", "Methods"), *_render_methods(study, results)]
+    if unanswered:
+        rows = [[str(entry["number"]), entry["text"], entry["error"] or "It is still waiting."] for entry in unanswered]
+        parts += [_tag("h2", "Questions without an answer"), _render_table([["number", "question", "reason"], *rows], "Unanswered")]
+    head = (
+        '<meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">'
+        f'<meta http-equiv="Content-Security-Policy" content="{POLICY}">{_tag("title", title)}<style>{STYLE}</style>'
+    )
+    body = "\n".join(parts)
+    return f'<!doctype html>\n<html lang="en"><head>{head}</head><body><main>\n{body}\n</main></body></html>\n'
+
+
+def _tag(name: str, text: str, attributes: str = "") -> str:
+    return f"<{name}{attributes}>{escape(text)}</{name}>"
+
+
+def _render_table(table: Sequence[Sequence[str]], label: str, *, has_caption: bool = False) -> str:
+    header, *rows = table
+    caption = _tag("caption", label) if has_caption else ""
+    head = "".join(_tag("th", cell, ' scope="col"') for cell in header)
+    body = "".join("<tr>" + "".join(_tag("td", cell) for cell in row) + "</tr>" for row in rows)
+    markup = f"<table>{caption}<thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
+    return f'<div class="scroll" tabindex="0" role="group" aria-label="{escape(label)}">{markup}</div>'
+
+
+def _format_time(seconds: float | None) -> str:
+    return "" if seconds is None else datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")
+
+
+def _render_snapshots(entries: Iterable[Entry]) -> str:
+    table = [["snapshot", "taken", "sites", "rows"]]
+    for entry in entries:
+        rows = entry["answer"]["rows"]
+        table.append([str(entry["number"]), _format_time(entry["at"]), ", ".join(entry["devices"]), f"{rows:,}" if rows else "–"])
+    explanation = _tag("p", "A snapshot is the set of rows that the sites froze when the study was started or refreshed.")
+    return explanation + _render_table(table, "Snapshots")
+
+
+def _render_answer(entry: Entry) -> str:
+    display = entry["display"]
+    parts = [_tag("h3", f"{entry['number']}. {entry['title']}"), _render_table(display["table"], entry["title"])]
+    if display["statistics"]:
+        parts.append(_tag("p", display["statistics"]))
+    parts += [_render_table(section["table"], section["title"], has_caption=True) for section in display["sections"]]
+    plot = msgspec.convert(entry["answer"], Answer).plot
+    if plot is not None and display["has_plot"]:
+        image = b64encode(render_svg(plot).encode()).decode()
+        parts.append(f'<img src="data:image/svg+xml;base64,{image}" alt="Plot: {escape(entry["title"])}">')
+    footnotes = " ".join(display["footnotes"])
+    parts.append(_tag("p", footnotes, ' class="note"'))
+    snapshot = entry.get("snapshot")
+    facts = [
+        "Sites: " not in footnotes and f"Sites: {', '.join(entry['devices'])}.",
+        snapshot and f"Snapshot {snapshot['number']}.",
+        entry["at"] and f"Asked on {_format_time(entry['at'])}.",
+    ]
+    parts.append(_tag("p", " ".join(filter(None, facts)), ' class="note"'))
+    parts.append(f"<p>{_tag('code', entry['text'])}</p>")
+    return f"<section>{''.join(parts)}</section>"
+
+
+def _render_methods(study: Mapping[str, Any], results: Sequence[Entry]) -> list[str]:
+    parts = [_tag("p", f"The analyses were run with Chinwag {__version__}. The rows stayed at the sites, which exchanged only sums.")]
+    methods: dict[str, list[str]] = {}
+    for entry in results:
+        methods.setdefault(entry["answer"]["method"], []).append(str(entry["number"]))
+    if methods:
+        parts.append(_render_table([["method", "results"], *([text, ", ".join(used)] for text, used in methods.items())], "Methods"))
+    parts.append(_tag("h3", "Disclosure control"))
+    if study["epsilon"] is None:
+        affected = ", ".join(str(entry["number"]) for entry in results if entry["answer"]["suppressed"]) or "none"
+        text = (
+            f'A cell with fewer than {study["min_cell"]} rows shows "<{study["min_cell"]}". A cell shows "hidden" if it would reveal such '
+            f"a cell or differs from an earlier answer by so few rows. Results with suppressed cells or groups: {affected}."
+        )
+    else:
+        text = f"All answers include noise and are together differentially private with epsilon {study['epsilon']:g}."
+    return [*parts, _tag("p", text)]

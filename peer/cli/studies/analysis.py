@@ -1,0 +1,89 @@
+"""The `chinwag study` commands that define variables and populations, and that write the report."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from ..output import get_output, plural
+from .display import connect, output_option, timeout_option
+from .queries import event_option, partial_option, study_option, submit_question
+
+dry_run_option: Final = click.option("--dry-run", is_flag=True, help="Check the definition without adding it to the study.")
+
+
+@click.command(short_help="Derive a variable from the study's columns.")
+@click.argument("name")
+@click.argument("expression", required=False)
+@click.option("--where", metavar="FILTER", multiple=True, help="For a propensity score, the population or rows to fit it on.")
+@event_option
+@study_option
+@dry_run_option
+@timeout_option
+def define(name: str, expression: str | None, **options: Any) -> None:
+    """Define the variable NAME for later questions. Every owner sees the definition, and it cannot be changed.
+
+    \b
+    chinwag study define decade "age / 10"
+    chinwag study define early "died == 1 and days <= 14"
+    chinwag study define size "ifelse(mm > 20, 'large', 'small')"
+    chinwag study define phase "recode(stage, (1, 2) = 'early', else = 'late')"
+    chinwag study define ps "propensity(treated ~ age + sex)"
+    """  # fmt: skip
+    if expression is None:
+        name, separator, expression = name.partition("=")
+        if not separator:
+            raise click.UsageError('Give a name and an expression: chinwag study define decade "age / 10"')
+    submit_question("define", [], name=name.strip(), formula=expression, outputs=(), **options)
+
+
+@click.command(short_help="Name a population and count its exclusions.")
+@click.argument("name")
+@click.argument("criteria", nargs=-1, required=True)
+@study_option
+@partial_option
+@dry_run_option
+@timeout_option
+@output_option
+def population(name: str, criteria: tuple[str, ...], **options: Any) -> None:
+    """Define the population NAME as the rows that meet all CRITERIA, and show how many rows each excludes.
+
+    Define it before the first question. Afterwards, criteria that exclude only a few rows are refused.
+
+    \b
+    chinwag study population eligible "age >= 18" "days > 0"
+    chinwag ask describe --where eligible
+    """  # fmt: skip
+    submit_question("flow", criteria, name=name, **options)
+    if not options["dry_run"]:
+        chosen = ["--study", options["study"]] if options["study"] else []
+        get_output().next(shlex.join(["chinwag", "ask", "describe", "--where", name, *chosen]))
+
+
+@click.command(short_help="Write all results to one HTML file.")
+@click.argument("name", required=False)
+@click.option("--output", "-o", "path", type=click.Path(dir_okay=False, path_type=Path), help="The file (default: NAME-report.html).")
+def report(name: str | None, path: Path | None) -> None:
+    """Write the populations, tables, plots, methods and data sources of the study NAME to one self-contained HTML file."""
+    import re
+
+    from ...analytics.report import render_report
+
+    out = get_output()
+    client = connect(out, name)
+    summary = client.get()
+    entries = client.fetch_answers()
+    if path is None:
+        path = Path(re.sub(r"[^\w-]+", "-", summary["name"]).lstrip("-") + "-report.html")
+    try:
+        path.write_text(render_report(summary, entries), encoding="utf-8")
+    except OSError as error:
+        raise click.ClickException(f"Cannot write {path}: {error.strerror}.") from None
+    count = sum(entry["answer"] is not None and entry["answer"]["kind"] not in ("discover", "define") for entry in entries)
+    out.print_result({"path": str(path), "answers": count}, f"Wrote {path} with {plural(count, 'answer')}.")
+
+
+ANALYSIS_COMMANDS: Final = (define, population, report)
