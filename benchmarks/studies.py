@@ -26,8 +26,8 @@ MODEL = "death ~ age * sex + log(lab)"
 
 
 @contextmanager
-def start_sites(count: int, rows: int) -> Iterator[tuple[DemoNetwork, list[Control], list[Path]]]:
-    """Start daemons on loopback and write a synthetic table for each."""
+def start_sites(count: int, rows: int, site_effect: float = 0.0) -> Iterator[tuple[DemoNetwork, list[Control], list[Path]]]:
+    """Start daemons on loopback and write a synthetic table for each. `site_effect` is the step in log odds from one site to the next."""
     with DemoNetwork(list(NAMES[:count]), [[]] * count, "", False) as network:
         network.create_homes()
         sources = [network.folder / f"{peer.name}.csv" for peer in network.peers]
@@ -35,7 +35,8 @@ def start_sites(count: int, rows: int) -> Iterator[tuple[DemoNetwork, list[Contr
             peer.start()
             rng = np.random.default_rng(seed)
             age, (sex, ward, score) = rng.integers(18, 90, rows) + seed, rng.integers(0, [[2], [10], [10]], (3, rows))
-            table = np.column_stack([age, sex, ward, score, rng.lognormal(size=rows), rng.logistic(size=rows) < (age - 70) / 20])
+            log_odds = (age - 70) / 20 + site_effect * seed
+            table = np.column_stack([age, sex, ward, score, rng.lognormal(size=rows), rng.logistic(size=rows) < log_odds])
             np.savetxt(source, table, "%d,%d,%d,%d,%.4f,%d", header="age,sex,ward,score,lab,death", comments="")
         yield network, [peer.control(time.monotonic() + TIMEOUT_S) for peer in network.peers], sources
 
@@ -57,6 +58,19 @@ def measure_latency() -> list[Row]:
         client = start_study(controls, sources, {"name": "large"})
         rows = [Row("8 × 100,000 rows: create, accept and start", f"{time.monotonic() - started:.1f} s")]
         return rows + [Row(name, f"{time_question(client, **fields):.1f} s", f"{goal} s") for name, fields, goal in questions]
+
+
+def measure_models() -> list[Row]:
+    """Time a propensity-weighted Cox model, a logistic mixed model and a regression by site."""
+    questions: list[tuple[str, dict[str, Any], str]] = [
+        ("propensity score", {"kind": "define", "name": "ps", "formula": "propensity(sex ~ age + score + log(lab))"}, ""),
+        ("weighted Cox model", {"kind": "cox", "columns": ["lab", "death"], "formula": "sex + age", "weights": "ipw(ps)"}, "15 s"),
+        ("logistic mixed model", {"kind": "glm", "formula": f"{MODEL} + (1 | site)", "family": "binomial"}, "15 s"),
+        ("logistic model by site", {"kind": "glm", "formula": MODEL, "family": "binomial", "by": ["site"]}, ""),
+    ]
+    with start_sites(8, 100_000, site_effect=0.1) as (_, controls, sources):
+        client = start_study(controls, sources, {"name": "models", "updates": "per-site"})
+        return [Row(f"8 × 100,000 rows: {name}", f"{time_question(client, **fields):.1f} s", goal) for name, fields, goal in questions]
 
 
 def measure_afternoon() -> list[Row]:

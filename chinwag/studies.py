@@ -71,7 +71,8 @@ class Study:
         Parameters
         ----------
         frames : iterable of data frames or paths
-            The rows of each of at least three devices, or of two with `updates="per-site"`.
+            The rows of each of at least three devices, or of two with `updates="per-site"`. The keys of a mapping, or the stems of the
+            files, name the sites.
         random_state : int, optional
             The seed of the noise. Seeded noise protects nothing.
         **terms

@@ -14,7 +14,7 @@ from .local_table import Frame, Ints, count_cells
 from .query_results import HIDDEN, Answer, Cell, build_answer
 from .query_scope import list_criteria
 from .query_text import format_criterion, format_definition
-from .suppression import Suppressor, sum_counts
+from .suppression import COMPLEMENT, SMALL, Suppressor, sum_counts
 
 
 def tabulate_definition(frame: Frame, query: Query) -> Answer:
@@ -38,20 +38,24 @@ def tabulate_flow(frame: Frame, query: Query, suppressor: Suppressor) -> Algorit
     """Count the rows that each criterion of a population excludes from those that meet the earlier ones."""
     counts = count_cells(_find_first_failures(frame, query), len(query.values) + 1)
     is_large = yield from suppressor.test_threshold(counts[:-1], allow_zero=True)
-    *excluded, eligible, total = yield from sum_counts([*(counts[:-1] * is_large), counts[-1], counts.sum()])
-    small = np.flatnonzero(~is_large)
-    cells: list[Cell] = [int(count) if large else suppressor.format_count(-1) for count, large in zip(excluded, is_large, strict=True)]
+    markers = np.where(is_large, 0, SMALL)
+    if not is_large.all():
+        # The first and last rows give the total exclusion, so a small count needs a complement.
+        markers[(yield from suppressor.mark_suppressed([counts[:-1]])) == COMPLEMENT] = COMPLEMENT
+    *excluded, eligible, total = yield from sum_counts([*(counts[:-1] * (markers == 0)), counts[-1], counts.sum()])
+    suppressed = np.flatnonzero(markers)
+    cells: list[Cell] = [suppressor.format_count(count) for count in excluded + markers]
     remaining: list[Cell] = []
     for index in range(len(excluded)):
-        if not small.size or index < small[0]:
+        if not suppressed.size or index < suppressed[0]:
             remaining.append(total - sum(excluded[: index + 1]))
-        elif index >= small[-1]:
+        elif index >= suppressed[-1]:
             remaining.append(eligible + sum(excluded[index + 1 :]))
         else:
             remaining.append(HIDDEN)
     answer = _tabulate("Flow of rows through the criteria", query, int(total), cells, remaining)
-    if small.size:
-        answer.notes.append("Small exclusions are not summed separately, but their total follows from the size of the population.")
+    if suppressed.size:
+        answer.notes.append("The total of the suppressed exclusions follows from the size of the population.")
     return answer
 
 

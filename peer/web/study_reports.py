@@ -139,6 +139,7 @@ class StudyReporter:
         why, command = self._explain_wait(number) if not entry.is_finished else (None, None)
         title = format_title(self.log.questions[number].query, _read_event(entry.answer or b""))
         fields = {"at": entry.at, "state": state, "why": why, "next": command, "error": error, "devices": self._list_names(entry.members)}
+        fields["title"] = title
         return add_provenance(describe_answer(self.log.questions[number], answer) | fields, self.log, number, self._list_names)
 
     def _list_names(self, peers: Iterable[bytes]) -> list[str]:
@@ -254,10 +255,8 @@ def describe_answer(question: Question, answer: Answer | None) -> dict[str, Any]
         "share": question.share,
         "state": "answered",
         "devices": [],
-        **dict.fromkeys(("at", "why", "next", "error")),
+        "absent": [],
+        **dict.fromkeys(("at", "why", "next", "error", "snapshot")),
         "answer": msgspec.to_builtins(answer),
         "display": format_display(answer, question.share) if answer else None,
     }
-    fields = {"number": question.number, "text": format_query(question.query), "share": question.share, "state": "answered", "devices": []}
-    fields["absent"] = []
-    return fields | dict.fromkeys(("at", "why", "next", "error", "snapshot")) | {"answer": msgspec.to_builtins(answer), "display": display}

@@ -12,12 +12,15 @@ from peer.analytics.local_table import Frame
 from peer.analytics.plots import is_drawable, render_svg, render_text
 from peer.analytics.query_builder import build_card
 from peer.analytics.query_results import StudyError
+from peer.analytics.query_text import format_query
 from peer.analytics.request_schemas import QuestionRequest, StudyOptions
 from peer.core import events as ev
 from peer.core.studies.coordinator import Studies
 from peer.web.study_reports import StudyReporter
 from protocol.frames import message_frame
-from protocol.studies.queries import DATE_UNIT, FAMILIES, KINDS, StudyColumn
+from protocol.studies.queries import DATE_UNIT, FAMILIES, FIRST_KINDS, StudyColumn
+from protocol.studies.study_definition import Question
+from protocol.wire import decode
 from scenarios.sim.secagg_test_network import Consortium
 from scenarios.sim.studies import SimulatedStudy
 
@@ -25,6 +28,9 @@ from .input_provider import InputProvider
 
 VARIABLES = ["x", "e", "g", "flat", "gap", "log(x)", "x^2", "cut(x,1,9)", "C(e)", "(x>1)", "(g==a)", "log(g)", "log(flat)", "("]
 VARIABLES += ["d", "year(d)", "month(d)", "days(d,never)", "cut(d,1971-01-01)", "(never is missing)"]
+VARIABLES += ["I(x/gap)", "(x>1 or e)", "ns(x,2)", "poly(x,2)", "ifelse(e,g,'z')", "min(x,flat)"]
+TOKENS = [*"xegd01()+-*/^,:~=<>|", "'a'", "1e24", "NA", "and", "or", "not", "if", "else", "in", "is missing", "1971-01-01", "knots="]
+TOKENS += [f"{name}(" for name in ("I", "C", "log", "min", "ifelse", "recode", "cut", "ns", "poly", "year", "ipw", "strata", "offset")]
 FILTERS = ["x>1", "e==1", "g!=a", "x>1e9", "gap<1", "g in (a,b)", "e==7", "d<1971-01-01", "g is missing", "x is not missing"]
 
 
@@ -67,7 +73,7 @@ def make_study(mode: int) -> LocalStudy:
 def fuzz_questions(data: bytes) -> None:
     """Check that every question about degenerate rows gets a displayable answer or a StudyError."""
     provider = InputProvider(data)
-    study, kind = make_study(provider.draw_int(2)), provider.choose(KINDS[1:])
+    study, kind = make_study(provider.draw_int(2)), provider.choose(FIRST_KINDS[1:])
     study.spent, study._answers = 0.0, {}
     first, second, third, group = (provider.choose(VARIABLES) for _ in range(4))
     fields = {"columns": [first, second] if kind in ("crosstab", "corr", "km", "cox") else [first]}
@@ -84,3 +90,30 @@ def fuzz_questions(data: bytes) -> None:
         assert len(set(map(len, format_table(answer)))) == 1
         assert format_csv(answer)
         assert not is_drawable(answer.plot) or (render_svg(answer.plot) and render_text(answer.plot))
+
+
+def fuzz_expressions(data: bytes) -> None:
+    """Check that the parser turns any text into a question that survives encoding and gets an answer, or raises StudyError."""
+    provider = InputProvider(data)
+    study = make_study(provider.draw_int(2))
+    study.spent = 0.0
+    study._answers = {}
+    text = provider.choose(VARIABLES)
+    for _ in range(provider.draw_int(4)):
+        operator = provider.choose(["+", "-", "*", "/", "^", ":", "<", "==", "and", "or", ","])
+        opening = provider.choose(["", "(", *TOKENS[-13:]])
+        text = f"{opening}{text} {operator} {provider.choose(VARIABLES + TOKENS)}{')' * bool(opening)}"
+    text = provider.choose([text, text, text, text + provider.choose(TOKENS), data[9:].decode("latin-1")])
+    requests = [
+        QuestionRequest(kind="define", name="v", formula=text),
+        QuestionRequest(kind="describe", columns=["v"]),
+        QuestionRequest(kind="flow", name="p", columns=[text]),
+        QuestionRequest(kind="glm", formula=f"x ~ {text}"),
+        QuestionRequest(kind="balance", columns=[text], by=["e"]),
+    ]
+    for request in requests:
+        with suppress(StudyError), np.errstate(all="ignore"):
+            question = study.plan(request)
+            assert decode(Question, question.encode()) == question
+            assert format_query(question.query)
+            assert format_table(study.answer(question))
