@@ -38,7 +38,7 @@ from .node import fuzz_node, kit
 from .releases import fuzz_releases
 from .secagg import fuzz_secagg
 from .stored_statistics import fuzz_stored_statistics
-from .studies import fuzz_questions, fuzz_studies
+from .studies import fuzz_expressions, fuzz_questions, fuzz_studies
 from .sums import fuzz_sums
 from .vertical import fuzz_vertical
 
@@ -315,6 +315,7 @@ TARGETS: dict[str, Callable[[bytes], None]] = {
     "addresses": fuzz_addresses,
     "studies": fuzz_studies,
     "questions": fuzz_questions,
+    "expressions": fuzz_expressions,
     "vertical": fuzz_vertical,
     "releases": fuzz_releases,
     "statistics": fuzz_stored_statistics,
