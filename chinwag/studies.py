@@ -177,13 +177,13 @@ class Study:
         """Compute Pearson correlations, by default among all numeric columns."""
         return StudyResult(*self._ask("corr", [*_to_list(columns), *more], **options))
 
-    def glm(self, formula: str, family: str | None = None, **options: Any) -> RegressionResult:
+    def glm(self, formula: str, family: str = "gaussian", **options: Any) -> RegressionResult:
         """Fit a model such as "death ~ age * sex + ns(kappa, 3) + (1 | site)".
 
         Parameters
         ----------
-        family : {"gaussian", "binomial", "poisson"}, optional
-            The default is "binomial" if `effect` is given, and otherwise "gaussian".
+        family : {"gaussian", "binomial", "poisson"}
+            The distribution of the outcome. With `effect`, the default becomes "binomial".
         effect : {"odds_ratio", "risk_ratio", "risk_difference"}, optional
             The effect measure for a two-valued outcome.
         event : str or number, optional
@@ -199,6 +199,8 @@ class Study:
         by : str, optional
             Fit the model in each group, such as "site", and pool the results. `pooling` is "reml" (default) or "dl".
         """
+        if family == "gaussian" and options.get("effect"):
+            family = "binomial"
         return RegressionResult(*self._ask("glm", formula=formula, family=family, **options))
 
     def balance(self, columns: Names, by: str, weights: str | None = None, **options: Any) -> StudyResult:

@@ -66,6 +66,8 @@ def _find_x_range(plot: Plot) -> tuple[float, float]:
     reference = _find_reference(plot)
     if reference is not None:
         values.append(reference)
+    if plot.axis.startswith("standardized mean difference"):
+        values += [-0.1, 0.1]  # Without the conventional limits, negligible differences would look large.
     return min(values), max(values) if max(values) > min(values) else min(values) + max(abs(values[0]), 1.0)
 
 
