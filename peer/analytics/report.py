@@ -115,7 +115,7 @@ def _render_answer(entry: Entry) -> str:
         snapshot and f"Snapshot {snapshot['number']}.",
         entry["at"] and f"Asked on {_format_time(entry['at'])}.",
     ]
-    parts.append(_tag("p", " ".join(filter(None, facts)), ' class="note"'))
+    parts.append(_tag("p", " ".join(fact for fact in facts if fact), ' class="note"'))
     parts.append(f"<p>{_tag('code', entry['text'])}</p>")
     return f"<section>{''.join(parts)}</section>"
 
