@@ -10,6 +10,8 @@ import pytest
 
 from chinwag import Study
 
+pytestmark = pytest.mark.slow
+
 FOLDER = Path(__file__).with_name("study_references")
 REFERENCES = json.loads((FOLDER / "references.json").read_text())
 
