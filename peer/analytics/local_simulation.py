@@ -63,7 +63,8 @@ class LocalStudy:
     def _run_member(self, question: Question, role: int, secret: bytes) -> Algorithm[Answer]:
         devices = len(self.frames)
         suppressor = create_suppressor(devices, self.card.min_cell, role, secret, self._random_bytes)
-        algorithm = explain_local_rule(answer_question(self.card, question, self.frames[role], devices, suppressor), suppressor)
+        answering = answer_question(self.card, question, self.frames[role], devices, suppressor, self.sites[role].peer)
+        algorithm = explain_local_rule(answering, suppressor)
         try:
             step = next(algorithm)
             while True:

@@ -111,7 +111,7 @@ def run_question(card: StudyCard, rows: Frame, settings: Mapping[str, Any], rand
     """
     question = decode(Question, settings["question"])
     suppressor = create_suppressor(settings["devices"], card.min_cell, settings["role"], settings["key"], random_bytes)
-    algorithm = answer_question(card, question, rows, settings["devices"], suppressor)
+    algorithm = answer_question(card, question, rows, settings["devices"], suppressor, settings["peer"])
     try:
         answer = msgspec.json.encode((yield from explain_local_rule(algorithm, suppressor)))
     except StudyError as error:

@@ -61,8 +61,11 @@ STRUCTURES: dict[str, type[Structure]] = {
     **{name: getattr(stored_statistics, name) for name in ("StatisticsIndex", "StatisticsRequest", "StatisticsCard")},
     **{name: getattr(software_releases, name) for name in ("ReleaseKeys", "Release", "ReleaseTarget", "Wheel")},
     **{name: getattr(software_releases, name) for name in ("SoftwareStatus", "ReleaseCards", "WheelRequest", "WheelPart")},
-    **{name: getattr(study_cards, name) for name in ("StudyCard", "Question", "Filter")},
-    **{name: getattr(queries, name) for name in ("StudyColumn", "Query", "Term", "Variable", "Comparison")},
+    **{name: getattr(study_cards, name) for name in ("StudyCard", "Question", "Filter", "Site")},
+    **{
+        name: getattr(queries, name)
+        for name in ("StudyColumn", "Query", "Term", "Variable", "Comparison", "Definition", "Node", "JointTest")
+    },
     **{name: getattr(study_messages, name) for name in ("StudyOffer", "StudyState", "StudyReport", "StudyAsk", "StudyAnswer")},
     **{name: getattr(study_messages, name) for name in ("Attempt", "Readiness")},
     **{name: getattr(participation_records, name) for name in ("Statements", "Statement", "Account", "Version", "Offer", "Request")},

@@ -5,8 +5,8 @@ from __future__ import annotations
 from protocol.identity import Identity
 from protocol.secagg.fixed_cohort_sessions import STEPS, SumKey
 from protocol.signed_envelopes import card_id, sign_card
-from protocol.studies.messages import STUDIES, Attempt, StudyAnswer, StudyAsk, StudyOffer, StudyReport, StudyState
-from protocol.studies.queries import Query, StudyColumn
+from protocol.studies.messages import STUDIES, STUDIES_2, Attempt, StudyAnswer, StudyAsk, StudyOffer, StudyReport, StudyState
+from protocol.studies.queries import Definition, Node, Query, StudyColumn, Variable
 from protocol.studies.study_definition import QUESTION, STUDY, Question, StudyCard
 
 from ..case import case
@@ -52,4 +52,17 @@ def question_without_consent(t: Trial) -> None:
     wire.send_messages(StudyAsk(sign_card(QUESTION, question.encode(), me.key)), StudyState(study, False, False, (1,), None, attempt))
     wire.send_messages(StudyAnswer(study, 1, (), bytes(16), 0, "There is no answer."))
     wire.expect_silence(SILENCE_S, [StudyReport, SumKey])
+    close_study(wire, offer)
+
+
+@case("13.6.2", "a question of revision 2 is ignored without consent", profile=RECORDS)
+def revision_2_without_consent(t: Trial) -> None:
+    wire = t.handshake(me := t.borrow_member(), needs=(STUDIES, STUDIES_2))
+    wire.send_messages(offer := make_offer(me, "derived"))
+    study = wire.expect(StudyReport).study
+    definition = Definition("root", (Node("column", column="age"), Node("sqrt")))
+    query = Query("mean", (Variable("root"),), (), (), (), definitions=(definition,))
+    question = Question(study, 1, query, (), (), False, 0.5, revision=2)
+    wire.send_messages(StudyAsk(sign_card(QUESTION, question.encode(), me.key)), StudyState(study, False, False, (1,)))
+    wire.expect_silence(SILENCE_S, [StudyReport])
     close_study(wire, offer)
