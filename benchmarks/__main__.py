@@ -44,6 +44,7 @@ BENCHMARKS: dict[str, Callable[[], list[Row]]] = {
     "sums": secagg.measure,
     "groups": secagg_groups.measure,
     "study_latency": studies.measure_latency,
+    "study_models": studies.measure_models,
     "study_afternoon": studies.measure_afternoon,
     "study_accuracy": study_accuracy.measure_exact,
     "study_noise": study_accuracy.measure_private,
