@@ -31,9 +31,11 @@ def test_owner_adds_categories_sees_the_block_and_approves_a_correction(devices,
 
     page.get_by_role("link", name="See request").click()
     window.wait_for_text("Add your values that the task lacks: died (outcome); Burns and Surgery (ward)")
+    assert "outcome (the target)" in page.inner_text("main")
+    page.locator("summary", has_text="Details").click()
     for sentence in card["disclosure"]:
         assert sentence in page.inner_text("main")
-    page.get_by_role("button", name="Allow", exact=True).click()
+    page.get_by_role("button", name="Accept", exact=True).click()
     window.wait_for_text("You allow 1 task")
     page.get_by_role("link", name="Home", exact=True).click()
     window.wait_for_text(f"waiting for {third.host.name} to accept")
@@ -44,12 +46,12 @@ def test_owner_adds_categories_sees_the_block_and_approves_a_correction(devices,
     Path(files[0]).write_text("".join(Path(files[0]).read_text().splitlines(keepends=True)[:-12]))
     wait_for_task(owner, next="chinwag approve risk")
     page.get_by_role("link", name="See request").click()
-    window.wait_for_text("the rows that were changed, added or removed")
+    window.wait_for_text("asks you to approve a change to your rows")
     page.locator("summary", has_text="Stop").click()
     window.wait_for_text("If fewer than three devices remain")
     assert "two hours" not in page.inner_text("main")
     assert audit_page(page, "approval") == []
-    page.get_by_role("button", name="Approve").click()
+    page.get_by_role("button", name="Accept", exact=True).click()
     window.wait_for_text("There are no new requests")
     wait_for(author, "/status", lambda status: status["tasks"][0]["rows_total"] < before)
 

@@ -23,10 +23,10 @@ def test_owner_accepts_a_custom_task_and_follows_its_rounds(windows):
             next(run.rounds(8))
         page.goto(Control.of(peers[1].home).post("/links")["url"])
         page.get_by_role("link", name="See request").click()
-        window.wait_for_text("They are not masked")
+        window.wait_for_text("see them unmasked")
         assert audit_page(page, "custom-request") == []
         page.get_by_label("Cluster").fill("north")
-        page.get_by_role("button", name="Allow").click()
+        page.get_by_role("button", name="Accept").click()
         window.wait_for_text("Learns from your script’s data")
         page.evaluate("location.hash = '#/'")
         window.wait_for_text("0 of 8 rounds done")

@@ -83,6 +83,10 @@ def drop(page: Page, file: Path) -> None:
 def test_first_page_says_nothing_is_shared(people: list[Person]) -> None:
     for person in people:
         person.reads("Nothing is shared yet, and nothing will be without your permission.")
+    page = people[0].page
+    page.locator(".letter button").first.click()
+    page.locator(".letter").wait_for(state="detached")
+    assert "default_updates" in (people[0].device.home / "config.toml").read_text()
 
 
 def test_file_is_uploaded_by_drop_or_keyboard(people: list[Person]) -> None:
@@ -121,15 +125,15 @@ def test_both_screens_show_same_verification_words(people: list[Person]) -> None
 
 def test_other_owner_sees_and_accepts_offer(people: list[Person]) -> None:
     first, second = people
-    first.goes_to("My data")
-    first.page.get_by_label("Describe it as a question").fill(QUESTION)
+    first.page.get_by_role("link", name="New task").click()
+    first.page.get_by_label("Purpose").fill(QUESTION)
     first.page.locator("#confirm-open").check()
-    first.page.get_by_role("button", name="Ask the others").click()
+    first.page.get_by_role("button", name="Create and ask the others").click()
     press(second.page, "Sharing")
     second.reads(QUESTION)
     second.reads("Your newest three rows, as the task would see them.")
     assert second.sent() == 0
-    press(second.page, "Allow")
+    press(second.page, "Accept")
     second.reads("Pause everything")
 
 
@@ -199,7 +203,7 @@ def test_headless_device_joins_through_cli(three: list[Device], people: list[Per
     nas.chinwag("task", "accept", "fault", "--yes")
     first.goes_to("Home")
     first.reads(TOGETHER)
-    first.reads("Three devices taught each other, with 312 rows that never left them.")
+    first.reads("Three devices taught each other, with 312 rows in all.")
 
 
 def test_leaving_task_stops_sharing(people: list[Person]) -> None:

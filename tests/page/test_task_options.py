@@ -54,7 +54,8 @@ class Clinics:
         """Open the task form on the first device, with the named sections of its options expanded."""
         is_new, self.target = target != self.target, target
         page = self.upload(0) if is_new else self.open(0, "/data")
-        self.window.wait_for_text("What leaves this device")
+        page.get_by_role("link", name="New task").click()
+        self.window.wait_for_text("What you and the others agree to")
         for title in ("More options", *sections):
             page.locator("summary", has_text=title).click()
         return page
@@ -71,7 +72,7 @@ class Clinics:
 
     def allow(self, **fields):
         """Allow the offer in the page, accept it on the third device with `fields`, and wait for the joint model."""
-        self.window.page.get_by_role("button", name="Allow", exact=True).click()
+        self.window.page.get_by_role("button", name="Accept", exact=True).first.click()
         self.window.wait_for_text("There are no new requests")
         self.wait(2, "/tasks")
         self.controls[2].post(f"/tasks/{self.target}/accept", {"source": str(self.write(2)), **fields}, TIMEOUT_S)
@@ -86,6 +87,10 @@ class Clinics:
                 return tasks[0]
             assert time.monotonic() < deadline, [task.get("why") or task for task in tasks]
             self.window.page.wait_for_timeout(100)
+
+    def wait_for_detail(self, text):
+        """Wait until the text is among the details of a request, which are folded away."""
+        self.window.page.get_by_text(text).first.wait_for(state="attached")
 
     def audit(self, name):
         assert audit_page(self.window.page, name, **PHONE) == []
@@ -107,18 +112,18 @@ def test_recommended_trees_need_consent_and_respect_the_owners_limits(clinics):
     page, window = clinics.draft("sepsis", "Model settings"), clinics.window
     assert page.get_by_label("Model", exact=True).input_value() == "lda"
     page.get_by_role("button", name="Use boosted trees").click()
-    window.wait_for_text("These totals can reveal single rows")
+    window.wait_for_text("The totals for trees can reveal single rows")
     for label, value in {"Size": "6", "Maximum depth": "2", "Fraction of columns": "1"}.items():
         page.get_by_label(label).fill(value)
     page.keyboard.press("Tab")
-    window.wait_for_text("and depth 2")
+    clinics.wait_for_detail("and depth 2")
     clinics.audit("tree-form")
     assert clinics.send()["settings"] == {"size": 6, "depth": 2, "column_fraction": 1}
 
     clinics.controls[1].post("/tree-limits", {"min_leaf": 50})
     clinics.review()
     window.wait_for_text("the limit is 50")
-    assert not page.get_by_role("button", name="Allow", exact=True).count()
+    assert not page.get_by_role("button", name="Accept", exact=True).count()
     page.locator("summary", has_text="Limits on boosted trees").click()
     clinics.audit("tree-offer")
     page.get_by_label("Minimum rows per leaf").fill("20")
@@ -133,7 +138,7 @@ def test_device_without_a_column_scores_and_predicts_every_target(clinics):
     page.get_by_role("group", name="Also predict").get_by_label("days").check()
     page.get_by_label("without some of the columns").check()
     page.locator("#updates-immediate").check()
-    window.wait_for_text("It also predicts days")
+    window.wait_for_text("predict 2 targets")
     clinics.audit("targets-form")
     card = clinics.send()
     assert (card["extra_targets"], card["optional_columns"]) == (["days"], True)
@@ -192,7 +197,7 @@ def test_private_task_publishes_only_confirmed_values_and_shows_its_cost(clinics
     page.get_by_label("Highest age").fill("110")
     page.get_by_label("Values of ward").fill("Surgery\nEar, nose and throat")
     page.keyboard.press("Tab")
-    window.wait_for_text("The categories: Ear, nose and throat, Surgery.")
+    clinics.wait_for_detail("The categories: Ear, nose and throat, Surgery.")
     window.wait_for_text("Expected error")
     page.get_by_role("button", name="Ask the others").click()
     window.wait_for_text("confirm that the listed values are public knowledge")

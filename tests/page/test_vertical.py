@@ -53,25 +53,31 @@ def test_uploads_to_joint_predictions(devices, windows, tmp_path):
     lead.page.locator("#file").set_input_files(tmp_path / "customers.csv")
     lead.page.get_by_label("Name", exact=True).fill("churn")
     review(lead.page)
-    lead.wait_for_text("no cryptographic review")
+    lead.wait_for_text("has had no review")
     assert audit_page(lead.page, "vertical-form", ["light"], [320]) == []
     lead.page.get_by_label("Purpose").fill("<b>Retention</b>")
     assert not lead.page.get_by_role("button", name="Create and take part").count()
     review(lead.page)
     lead.page.get_by_role("button", name="Create and take part").click()
 
+    partner.page.get_by_role("link", name="Sharing 1 waiting for you").wait_for()
+    partner.page.get_by_role("link", name="See request").click()
     partner.wait_for_text("<b>Retention</b>")
-    partner.wait_for_text("no cryptographic review")
+    partner.wait_for_text("has had no review")
     assert audit_page(partner.page, "vertical-consent") == []
-    partner.page.get_by_role("button", name="Take part").click()
+    partner.page.get_by_role("button", name="Accept").click()
     lead.wait_for_text("1,800 rows matched")
-    lead.wait_for_text(re.compile(r"AUC: 0\.\d\d alone, 0\.\d\d together"))
+    lead.wait_for_text(re.compile(r"AUC 0\.\d\d\. Alone, this device scores 0\.\d\d"))
     lead.page.get_by_role("link", name="Predict a file").click()
     assert "joint" not in predict(lead.page, tmp_path / "new.csv")
     lead.wait_for_text("has to approve")
     partner.wait_for_text("c2001, c2002")
-    partner.page.get_by_role("button", name="Approve").click()
-    partner.page.get_by_role("button", name="Approve").wait_for(state="detached")
+    partner.page.get_by_role("button", name="Decline").click()
+    partner.wait_for_text("There are no new requests")
+    assert "joint" not in predict(lead.page, tmp_path / "new.csv")
+    partner.page.get_by_role("button", name="Accept").click()
+    partner.wait_for_text("There are no new requests")
+    partner.wait_for_text("Scores for single rows were sent to shop.")
     printed = shop.chinwag("predict", str(tmp_path / "new.csv"), "--task", "churn").out
     assert predict(lead.page, tmp_path / "new.csv") == printed
     assert f"predict new.csv --task churn\n{printed}```" in TUTORIAL

@@ -27,9 +27,15 @@ VIEWS = {
     "joining": "#/devices/join",
     "try": "#/try",
     "data": "#/data",
+    "new-task": "#/new",
 }
 
-LOADED_LAST = {"learning": "Confusion matrix", "try": "Predict a whole file", "data": "What every member sees"}
+LOADED_LAST = {
+    "learning": "Confusion matrix",
+    "try": "Predict a whole file",
+    "data": "Datasets",
+    "new-task": "What you and the others agree to",
+}
 
 
 @pytest.fixture(scope="module")
@@ -92,6 +98,15 @@ def test_view_is_accessible(window: MonitoredWindow, name: str) -> None:
     window.check()
 
 
+def test_new_task_fits_one_screen(window: MonitoredWindow) -> None:
+    window.page.set_viewport_size({"width": 1280, "height": 800})
+    navigate(window, "#/new")
+    window.wait_for_text("What you and the others agree to")
+    button = window.page.get_by_role("button", name="Create and ask the others").bounding_box()
+    assert button is not None
+    assert button["y"] + button["height"] <= 800
+
+
 def test_page_reports_killed_daemon_and_reconnects(group: list[Device], window: MonitoredWindow) -> None:
     page, first = window.page, group[0]
     navigate(window, "#/learning")
@@ -136,7 +151,7 @@ def test_owner_maps_a_column_and_a_label(group: list[Device], window: MonitoredW
     offer.get_by_text("Add your values").wait_for(state="detached")
     offer.get_by_text("Your newest three rows").wait_for()
     offer.screenshot(path=SHOTS / "mapping.png")
-    offer.get_by_role("button", name="Allow").click()
+    offer.get_by_role("button", name="Accept").click()
     offer.wait_for(state="detached")
     assert load_config(Home(first.home)).tasks["wear"].map == {"speed": "rpm", "fault:yes": "broken"}
     window.check()

@@ -3,44 +3,72 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import Any
 
 import click
 
 from ...api_client import Control, ControlError, Exit, match_tasks, quote_segment
+from ...core.tasks.activity import list_sharing
 from ..membership import DurationOption
 from ..output import CommandOutput, format_duration, format_time, get_output
 from ..root_command import Command
+from ..tasks.resolve import fetch_activities
 from ..vertical.display import format_vertical_grant
-from ..vertical.selection import list_accepted_vertical_tasks
 
 
-@click.command(cls=Command, short_help="List the sharing permissions of each task.")
-def grants() -> None:
-    """List the grant for each accepted task: its purpose, the data that it shares, with which devices, when and how often."""
+@click.command(cls=Command, short_help="List what this device has agreed to share.")
+@click.option("--details", is_flag=True, help="Show every disclosure in full.")
+def grants(details: bool) -> None:
+    """List every task and study that this device takes part in, with what it shares and on which terms."""
     out = get_output()
-    response = Control.of(out.home).get("/grants")
-    lines = [line for grant in response["grants"] for line in _format_grant(out, grant)]
-    if vertical := list_accepted_vertical_tasks(out):
-        response["vertical"] = vertical
-        lines += [line for task in vertical for line in format_vertical_grant(out, task)]
-    out.print_result(response, *(lines or ["This device takes part in no task, so it shares nothing derived from its rows."]))
+    control = Control.of(out.home)
+    response = control.get("/grants")
+    activities = list_sharing(fetch_activities(control))
+    forms = {} if details else {activity.id: activity.description.get("form") for activity in activities}
+    lines = [line for grant in response["grants"] for line in _format_grant(out, grant, forms.get(grant["id"]))]
+    for activity in activities:
+        if activity.kind == "vertical":
+            response.setdefault("vertical", []).append(activity.description)
+            lines += format_vertical_grant(out, activity.description)
+        elif activity.kind == "study":
+            response.setdefault("studies", []).append(activity.description)
+            lines += _format_study(out, activity.description, forms.get(activity.id))
+    if not lines:
+        lines.append("This device takes part in no task or study, so it shares nothing derived from its rows.")
+    out.print_result(response, *lines)
     if response["grants"]:
         out.next("chinwag grant TASK --hours 22:00-06:00", "to restrict a grant; chinwag leave TASK to end it")
 
 
-def _format_grant(out: CommandOutput, grant: dict[str, Any]) -> list[str]:
-    columns = ", ".join(grant["columns"])
+def _format_study(out: CommandOutput, study: Mapping[str, Any], form: Mapping[str, Any] | None) -> list[str]:
+    fields = {"for": study["about"] or "(no description)", "reads": ", ".join(column["name"] for column in study["columns"])}
+    fields |= _describe_disclosure(" ".join(study["disclosure"]), form)
+    review = "each after your review" if study["is_reviewed"] else "without review"
+    fields["terms"] = f"answers the questions of {study['analyst']}, {review}; {study['asked']:,} of {study['questions']:,} asked"
+    return _format_fields(out, f"study {study['name']}", fields)
+
+
+def _describe_disclosure(full_text: str, form: Mapping[str, Any] | None) -> dict[str, str]:
+    return {"leaves": full_text} if form is None else {"leaves": form["sends"], "risk": form["risk"]}
+
+
+def _format_fields(out: CommandOutput, title: str, fields: Mapping[str, str]) -> list[str]:
+    return [out.strong(title), *(f"  {label:<8}{text}" for label, text in fields.items())]
+
+
+def _format_grant(out: CommandOutput, grant: dict[str, Any], form: Mapping[str, Any] | None = None) -> list[str]:
+    columns = ", ".join(grant["columns"] if form is None else [*form["targets"], *form["columns"]]) or "your script's data"
     fields = {
         "for": grant["about"] or "(no description)",
         "reads": columns,
-        "leaves": grant["leaves"],
+        **_describe_disclosure(grant["leaves"], form),
         "terms": describe_terms(grant),
     }
     if grant.get("shut"):
         fields["now"] = f"nothing leaves: {grant['shut']}"
-    return [out.strong(grant["name"]), *(f"  {label:<8}{text}" for label, text in fields.items())]
+    return _format_fields(out, grant["name"], fields)
 
 
 def describe_terms(grant: dict[str, Any]) -> str:

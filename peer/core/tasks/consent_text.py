@@ -132,6 +132,8 @@ def _list_secure_disclosures(task: Task, summary: dict[str, Any]) -> list[str]:
         return [*sentences, f"New rows are added, and a departed device's rows are removed, when {quorum} devices have new data."]
     sentences.append(describe_update_policies(None if task.has_submodels else task.quorum)[task.updates])
     sentences.append("All members of the network see whether this device's rows are new or have changed, and which tasks share them.")
+    if task.carries_totals:
+        sentences.append("While this device is off, its last statistics stay in the model, until you leave or pause.")
     if task.updates == "batched":
         sentences.append("If this device is absent for 30 days, the others may agree to go on without it, which exposes its earlier sums.")
     return [*sentences, "A copy of the contributed rows stays on this device, so that new tasks can start from it. You can delete it."]

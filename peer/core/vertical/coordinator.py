@@ -152,6 +152,7 @@ class VerticalCoordinator(Extension):
         return self._save(task, KeepGrant(task.id, signed), *self.context.gate.budgets.mark_exact(task.table.dataset, task.table.label))
 
     def _approve(self, now: Seconds, task: VerticalTask, digest: str) -> list[Action]:
+        """Approve the request for scores that has this digest. An empty digest declines the waiting request."""
         task.approved_request = digest
         task.report.pop("request", None)
         return self._save(task)

@@ -115,9 +115,13 @@ class VerticalAcceptance(VerticalSource, frozen=True):
 
 
 class PredictionApproval(RequestModel, frozen=True):
-    """The owner's approval of another device's prediction request in a vertical task. `digest` identifies the pending request."""
+    """The owner's approval of another device's prediction request in a vertical task. `digest` identifies the pending request.
+
+    If `approve` is false, the request is declined.
+    """
 
     digest: str
+    approve: bool = True
 
 
 class VerticalDeparture(RequestModel, frozen=True):
@@ -224,14 +228,14 @@ class VerticalApi:
             return await self._submit("accept", task, terms=terms, table=table)
 
     async def answer(self, request: Request) -> Mapping[str, Any]:
-        """Approve another device's pending prediction request in a vertical task.
+        """Approve or decline another device's pending prediction request in a vertical task.
 
         Partial predictions are sent when that device asks again.
         """
         body, task = await read_json_body(request, PredictionApproval), self._resolve(request)
         if body.digest != task.report.get("request", {}).get("digest"):
             raise ControlError("This request is no longer waiting for an answer.", "chinwag status", Exit.REFUSED)
-        return await self._submit("approve", task, digest=body.digest)
+        return await self._submit("approve", task, digest=body.digest if body.approve else "")
 
     async def extend(self, request: Request) -> Mapping[str, Any]:
         """Continue training a vertical task on the records that all parties hold and that have not been used yet."""

@@ -36,6 +36,11 @@ export const redeemLoginToken = (token) => post("/session", { word: token });
 export const signIn = (password) => post("/session", { password });
 
 export const load = async () => {
+	const [main, { datasets }, defaultUpdates] = await Promise.all([loadMain(), get("/datasets"), get("/default-updates")]);
+	return { ...main, datasets, defaultUpdates };
+};
+
+const loadMain = async () => {
 	const [{ budgets }, treeLimits, { studies }, { approvals }, status, peers, tasks, declined, pending, sent, data] = await Promise.all([
 		get("/budgets"),
 		get("/tree-limits"),
@@ -119,6 +124,7 @@ const EVENT_TYPES = [
 	"sharing.paused",
 	"sharing.resumed",
 	"study.changed",
+	"study.offered",
 	"sum.added",
 	"task.accepted",
 	"task.changed",

@@ -2,7 +2,7 @@
 
 import { createSelect } from "./controls.js";
 import { h } from "./dom.js";
-import { pluralize } from "./format.js";
+import { pluralize, removeCommands } from "./format.js";
 
 export const ABSENT = "NA"; // The daemon reads a column with this mapping as missing in every row.
 
@@ -31,9 +31,9 @@ export function renderMapping(result, map, loadPreview, renderPreview, target) {
 		if (hasNewColumns) values.replaceChildren(...unmatched.map(chooseValue));
 		if (hasNewColumns && unmatched.length) values.prepend(h("p", {}, "The task does not list these values. Does it have another name for them?"));
 		// The controls replace the commands that the notes suggest.
-		const notes = mapped.notes?.map((note) => note.replace(/ If .*: chinwag data map .*/, ""));
+		const notes = mapped.notes?.map((note) => removeCommands(note));
 		result.proposal = mapped.proposal && Object.assign(mapped.proposal, { isWanted: result.proposal?.isWanted ?? true });
-		rows.replaceChildren(h("div", {}, mapped.error ? h("p", {}, mapped.error) : renderPreview({ ...mapped, notes })));
+		rows.replaceChildren(h("div", {}, mapped.error ? h("p", {}, removeCommands(mapped.error)) : renderPreview({ ...mapped, notes })));
 	};
 	async function update(hasNewColumns) {
 		const request = ++latest;

@@ -5,6 +5,7 @@ import { accept, decline } from "./api.js";
 import { renderPlot, withTableToggle } from "./charts.js";
 import { h, renderCommand } from "./dom.js";
 import { formatBytes, formatNumber, formatTitle, pluralize } from "./format.js";
+import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { capitalize } from "./task-summary.js";
 
 const clusters = new Map(); // The cluster typed for each offer, preserved across renders.
@@ -13,31 +14,16 @@ const formatMetric = (value) => String(Number(value.toPrecision(4)));
 const renderTerms = (card) => Object.entries(card.custom.terms).map(([label, text]) => h("p", {}, h("strong", {}, `${capitalize(label)}: `), text));
 const describeRounds = ({ round, rounds }) => `${formatNumber(round)} of ${pluralize(rounds, "round")} done`;
 
-export function renderCustomOffer(card, heading) {
-	const cluster = h("input", { type: "text", maxlength: 32, value: clusters.get(card.id), oninput: () => clusters.set(card.id, cluster.value) }),
-		allow = () => accept(card.id, { cluster: cluster.value.trim() });
-	return h(
-		"div",
-		{ class: "letter" },
-		heading,
-		h(
-			"div",
-			{ class: "three" },
-			h("div", {}, h("h2", {}, "What it trains"), renderTerms(card)),
-			h("div", {}, h("h2", {}, "What leaves this device"), ...card.disclosure.map((sentence) => h("p", {}, sentence))),
-			h("div", {}, h("h2", {}, "What never leaves"), h("p", {}, "Your script, and the layers that it marks as local or frozen.")),
-		),
-		h("p", { class: "until" }, "May this device help?"),
-		h("p", {}, card.stopping),
+export function renderCustomOffer(card) {
+	const cluster = h("input", { type: "text", maxlength: 32, value: clusters.get(card.id), oninput: () => clusters.set(card.id, cluster.value) });
+	const author = card.author_name;
+	const block = actionButton(`Never from ${author}`, `${author} will not ask again.`, () => decline(card.id, true), { class: "quiet" });
+	return renderRequestCard(
+		renderRequestTitle(card.form, author),
+		renderShortForm(card.form, null, renderTerms(card)),
 		h("label", { class: "matched" }, "Cluster (optional)", cluster),
-		h("p", { class: "soft" }, "Devices that name the same cluster train a model of their own."),
-		h(
-			"div",
-			{ class: "acts" },
-			actionButton("Allow", "Allowed. Start your training script to take part.", allow, { id: `allow-${card.id}` }),
-			actionButton("Not now", "Not now. You can find this request under “Earlier requests”.", () => decline(card.id, false), { class: "button plain" }),
-			actionButton(`Never from ${card.author_name}`, `${card.author_name} will not ask again.`, () => decline(card.id, true), { class: "quiet" }),
-		),
+		h("p", { class: "soft" }, "Devices that name the same cluster train a model of their own. After accepting, start your training script."),
+		renderAnswerButtons(() => accept(card.id, { cluster: cluster.value.trim() }), () => decline(card.id, false), block),
 	);
 }
 
@@ -47,6 +33,7 @@ function renderProgress(task) {
 		traffic = task.bytes_sent ? ` ${formatBytes(task.bytes_sent)} sent.` : "";
 	return [
 		...[task.why, task.notice].map((text) => text && h("p", {}, `${capitalize(text)}.`)),
+		task.custom.epsilon != null && h("p", {}, `Privacy spent so far: ε ${task.custom.epsilon.toFixed(2)}.`),
 		latest && h("p", { class: "soft" }, `Last round: ${pluralize(latest.devices, "device")}${place}, ${pluralize(latest.examples, "example")}.${traffic}`),
 	];
 }

@@ -50,7 +50,7 @@ function renderFilePrediction(route, disclosure) {
 			status.replaceChildren(h("p", { class: "trouble" }, error.message));
 		}
 	};
-	const note = `You get the same rows back with a prediction for each. ${disclosure}`;
+	const note = `You get the same rows back with a prediction for each. The column “probability” belongs to the predicted class. ${disclosure}`;
 	return renderSection("Predict a whole file", renderDropZone("Drop a table here, or", note, predict), status);
 }
 

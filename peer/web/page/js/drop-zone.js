@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 
-const ACCEPTED_FILE_TYPES =
+export const ACCEPTED_FILE_TYPES =
   ".csv,.tsv,.txt,.dat,.xlsx,.xlsm,.xlsb,.xls,.ods,.json,.jsonl,.ndjson,.gz,.zip,.parquet," +
   ".db,.sqlite,.sqlite3,.sav,.zsav,.dta,.sas7bdat,.xpt,text/csv,text/plain";
 

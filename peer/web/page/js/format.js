@@ -13,6 +13,13 @@ export const formatTitle = (name) => {
 	return text[0].toUpperCase() + text.slice(1);
 };
 
+/** Remove the sentences that suggest a command or one of its options. The page has its own controls for those. */
+export const removeCommands = (text) =>
+	text
+		.split(/(?<=[.!?])\s+(?=[A-Z])/)
+		.filter((sentence, index) => !index || !/\bchinwag [a-z]|(^|[\s(])--[a-z]/.test(sentence))
+		.join(" ");
+
 /** Convert a fraction to a whole percentage without ever rounding up to 100. */
 export const toPercent = (share) => (share < 1 ? Math.min(Math.round(100 * share), 99) : 100);
 
@@ -24,9 +31,9 @@ export function formatBytes(n) {
 	return `${n.toFixed(1)}\u00a0GB`;
 }
 
-/** Format a number with fewer decimals as its magnitude grows. */
+/** Format a number with fewer decimals as its magnitude grows. Four digits are not grouped, because they may be a year. */
 export const formatAmount = (n) =>
-	n.toLocaleString("en", { maximumFractionDigits: Math.abs(n) < 10 ? 2 : Math.abs(n) < 100 ? 1 : 0 }).replace("-", "−");
+	n.toLocaleString("en", { useGrouping: "min2", maximumFractionDigits: Math.abs(n) < 10 ? 2 : Math.abs(n) < 100 ? 1 : 0 }).replace("-", "−");
 
 /** Format a nonzero number below `limit` in scientific notation, which needs less room. Return null for any other number. */
 export const formatTiny = (n, limit) => (n && Math.abs(n) < limit ? n.toExponential(1).replace(".0e", "e") : null);

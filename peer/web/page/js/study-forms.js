@@ -2,8 +2,12 @@
 
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
-import { createSelect, renderField } from "./controls.js";
+import { ABSENT } from "./column-mapping.js";
+import { createSelect, renderField, renderFold } from "./controls.js";
+import { findBestDataset, renderDatasetChoice } from "./dataset-choice.js";
 import { h } from "./dom.js";
+import { removeCommands } from "./format.js";
+import { renderAnswerButtons, renderShortForm } from "./request-card.js";
 import { state } from "./state.js";
 import { renderAnswer } from "./study-log.js";
 
@@ -56,11 +60,9 @@ function describeExpressions(columns) {
 	return `Columns: ${columns.map(describeColumn).join(", ")}. You can also use log(x), x^2, cut(x, 60, 70) and x is missing.${dates}`;
 }
 
-export const renderTerms = ({ columns, disclosure }) => [
-	h("p", {}, `Columns: ${columns.map(describeColumn).join(", ")}.`),
-	...disclosure.slice(0, -1).map((sentence) => h("p", {}, sentence)),
-	h("p", {}, h("strong", {}, disclosure.at(-1))),
-];
+export const renderTerms = ({ columns, form }, dataset) => renderShortForm(form, dataset, h("p", {}, `Columns: ${columns.map(describeColumn).join(", ")}.`));
+
+const mayOmitDevices = (study) => ["per-site", "immediate"].includes(study.updates) || study.devices.some((device) => device.decision === "optional");
 
 export function renderQuestionForm(study, path, onAsked) {
 	const inputs = Object.fromEntries(["first", "second", "by"].map((name) => [name, createInput(name, { list: "study-columns" })]));
@@ -100,7 +102,7 @@ export function renderQuestionForm(study, path, onAsked) {
 		fields,
 		renderField("Filter, such as age >= 65 and sex == 'F' (optional)", where),
 		study.epsilon && renderField("Percent of the budget to spend (optional)", spend),
-		study.devices.some((device) => device.decision === "optional") && renderTick(partial, "Do not wait for optional devices"),
+		mayOmitDevices(study) && renderTick(partial, "Go on without absent devices"),
 		h("p", { class: "soft small" }, describeExpressions(study.columns)),
 		h("datalist", { id: "study-columns" }, study.columns.map(({ name, unit }) => h("option", { value: unit === "date" ? `year(${name})` : name }))),
 		h("div", { class: "acts" }, ask, study.epsilon && tryOut),
@@ -112,29 +114,40 @@ export function renderQuestionForm(study, path, onAsked) {
 
 const acceptanceNotes = new Map(); // Notes on the accepted file by study, which must outlive the form.
 
-export const renderAcceptanceNotes = (study) => (acceptanceNotes.get(study.id) ?? []).map((note) => h("p", { class: "trouble" }, note));
+export const renderAcceptanceNotes = (study) => (acceptanceNotes.get(study.id) ?? []).map((note) => h("p", { class: "trouble" }, removeCommands(note)));
+
+const chosenDatasets = new Map(); // The id of the dataset that the owner chose, by study.
+
+/** Return the dataset that a study reads, or would read if the owner accepted it now. */
+export const getStudyDataset = (study) =>
+	state.datasets.find(({ id }) => id === chosenDatasets.get(study.id)) ??
+	state.datasets.find(({ used_by: uses }) => uses.some(({ id }) => id === study.id)) ??
+	findBestDataset(study.form.columns);
 
 export function renderAcceptForm(study, path) {
-	const decline = study.decision === "offered" && !study.is_analyst && actionButton("Decline", "Declined.", () => post(`${path}/leave`), PLAIN);
-	if (!state.data) return h("div", { class: "stack" }, renderMissingFile(), decline);
-	const [review, optional] = [createCheckbox(study.is_reviewed), createCheckbox(study.decision === "optional")];
-	const own = state.data.columns.map((column) => column.name);
-	const options = [["", "Choose a column"], ...own.map((name) => [name, name])];
-	const needed = [...study.columns.map((column) => column.name), study.privacy_unit].filter(Boolean);
-	const choices = needed.filter((name) => !own.includes(name)).map((name, k) => [name, createSelect(`map-${k}`, options)]);
+	const decline = study.decision === "offered" && !study.is_analyst && (() => post(`${path}/leave`));
+	const dataset = getStudyDataset(study);
+	const datasetChoice = renderDatasetChoice(study.id, dataset, ({ id }) => chosenDatasets.set(study.id, id));
+	if (!dataset) return h("div", { class: "stack" }, datasetChoice, renderAnswerButtons(null, decline));
+	const review = createCheckbox(study.is_reviewed);
+	const optional = createCheckbox(study.decision === "optional");
+	const options = [["", "Choose a column"], ...dataset.columns.map((name) => [name, name]), [ABSENT, "not in my table"]];
+	const missing = study.form.columns.filter((name) => !dataset.columns.includes(name));
+	const choices = missing.map((name, k) => [name, createSelect(`map-${k}`, options, dataset.map[name])]);
 	const accept = async () => {
 		const map = Object.fromEntries(choices.map(([name, select]) => [name, select.value]).filter(([, local]) => local));
-		acceptanceNotes.set(study.id, (await post(`${path}/accept`, { map: { ...getCellOverrides(study.columns), ...map }, review: review.checked, optional: optional.checked })).notes);
+		const overrides = dataset.is_default && state.data ? getCellOverrides(study.columns) : {};
+		const body = { source: dataset.source, map: { ...overrides, ...map }, review: review.checked, optional: optional.checked };
+		acceptanceNotes.set(study.id, (await post(`${path}/accept`, body)).notes);
 	};
-	const [button, error] = actionButton(`Accept with ${getFileName(state.data.source)}`, "Accepted.", accept, { id: "accept" });
 	return h(
 		"div",
 		{ class: "stack" },
+		datasetChoice,
 		choices.map(([name, select]) => renderField(`Your column for ${name}`, select)),
 		h("div", {}, renderTick(review, "Hold each question until I approve it")),
-		study.optional_warning && h("div", {}, renderTick(optional, "Let questions go on without this device"), h("p", { class: "soft small" }, study.optional_warning)),
-		h("div", { class: "acts" }, button, decline),
-		error,
+		study.optional_warning && renderFold("More options", renderTick(optional, "Let questions go on without this device"), h("p", {}, study.optional_warning)),
+		renderAnswerButtons(accept, decline),
 	);
 }
 
@@ -202,7 +215,7 @@ export function renderNewStudyForm(data) {
 			acceptanceNotes.set(id, (await post(`/studies/${id}/accept`, { map: getCellOverrides(plan.columns) })).notes);
 			location.hash = `#/studies/${id}`;
 		};
-		proposal.replaceChildren(...renderTerms(plan), ...actionButton("Create and contribute my rows", "The study was created.", create));
+		proposal.replaceChildren(...renderTerms(plan, getFileName(data.source)), ...actionButton("Create and contribute my rows", "The study was created.", create));
 	};
 	return h(
 		"div",

@@ -5,6 +5,7 @@ import { buildUrl, get, post } from "./api.js";
 import { renderSection } from "./controls.js";
 import { h } from "./dom.js";
 import { formatTime } from "./format.js";
+import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 
 export function renderTable([header, ...rows], label) {
 	const head = header.map((name) => h("th", { scope: "col" }, name));
@@ -21,6 +22,7 @@ export function renderAnswer({ number, text, display }, url) {
 		{ class: "stack" },
 		display.has_plot && h("img", { src: buildUrl(`${url}/plot`), alt: `Plot of ${text}. The table below holds its values.` }),
 		renderTable(display.table, text),
+		display.sections?.map(({ title, table }) => [h("h3", {}, title), renderTable(table, title)]),
 		display.statistics && h("p", {}, h("strong", {}, display.statistics)),
 		h("p", { class: "soft small" }, display.footnotes.join(" ")),
 		url && h("p", { class: "acts" }, link("table", "csv", "Download CSV"), display.has_plot && link("plot", "svg", "Download the plot")),
@@ -39,7 +41,7 @@ export function createQuestionLog(path) {
 			const [old, key] = [items.get(question.number), JSON.stringify([question, isHeld])];
 			if (old?.key === key) continue;
 			const isOpen = question.state === "waiting" || (question.number > 1 && (old?.node.firstChild.open ?? question === questions.at(-1)));
-			const node = renderEntry(question, `${path}/questions/${question.number}`, { isOpen, isHeld, mayCancel: study.is_analyst });
+			const node = renderEntry(question, `${path}/questions/${question.number}`, { isOpen, form: study.held_forms[study.held.indexOf(question.number)], mayCancel: study.is_analyst });
 			if (old) old.node.replaceWith(node);
 			else list.prepend(node);
 			items.set(question.number, { key, node });
@@ -53,16 +55,16 @@ export function createQuestionLog(path) {
 	return { section, update, reveal };
 }
 
-function renderEntry(question, path, { isOpen, isHeld, mayCancel }) {
+function renderEntry(question, path, { isOpen, form, mayCancel }) {
 	const body = h("div", { class: "stack" });
 	const plain = { class: "button plain" };
 	if (question.error) body.append(h("p", { class: "trouble" }, question.error));
 	else if (question.state !== "answered") {
 		const actions = [
-			isHeld && actionButton("Approve", "Approved.", () => post(`${path}/review`, { approve: true })),
-			isHeld && actionButton("Decline", "Declined.", () => post(`${path}/review`, { approve: false }), plain),
 			mayCancel && actionButton("Cancel the question", "Cancelled.", () => post(`${path}/cancel`), plain),
 		];
+		const review = (approve) => () => post(`${path}/review`, { approve });
+		if (form) body.append(renderRequestCard(renderRequestTitle(form), renderShortForm(form), renderAnswerButtons(review(true), review(false))));
 		body.append(h("p", { role: "status" }, question.why ?? "Waiting for the devices …"), h("div", { class: "acts" }, actions));
 	}
 	const ontoggle = async ({ target }) => {
@@ -70,7 +72,7 @@ function renderEntry(question, path, { isOpen, isHeld, mayCancel }) {
 		const full = await get(path).catch((error) => ({ error: error.message }));
 		body.replaceChildren(full.error ? h("p", { class: "trouble" }, full.error) : renderAnswer(full, path));
 	};
-	const facts = h("p", { class: "soft small" }, [formatTime(question.at), question.devices.join(", ")].filter(Boolean).join(" · "));
-	const title = `${question.number}. ${question.text}${question.state === "answered" ? "" : ` (${question.state})`}`;
+	const facts = h("p", { class: "soft small" }, [question.title && question.text, formatTime(question.at), question.devices.join(", "), question.absent?.length > 0 && `without ${question.absent.join(", ")}`].filter(Boolean).join(" · "));
+	const title = `${question.number}. ${question.title ?? question.text}${question.state === "answered" ? "" : ` (${question.state})`}`;
 	return h("li", {}, h("details", { open: isOpen, ontoggle }, h("summary", {}, title), facts, body));
 }

@@ -21,15 +21,19 @@ let cached = null; // The form outlives re-rendering, so that a device coming on
 const truncate = (text, bytes) => new TextDecoder().decode(new TextEncoder().encode(text).slice(0, bytes), { stream: true });
 const getOrigin = (column) => column.source ?? column.name;
 
-export function renderTaskForm(profile) {
+/** Render the form for a profile. `tableChoices` holds the controls for the dataset and the target. */
+export function renderTaskForm(profile, tableChoices) {
 	const key = JSON.stringify([profile.source, profile.card, profile.extensible_columns, profile.said]);
 	if (cached?.key === key) cached.plan.update();
 	else cached = { key, ...createForm(profile) };
+	cached.slot.replaceChildren(tableChoices);
 	return cached.element;
 }
 
 function createForm(profile) {
 	const about = h("input", { id: "about", maxlength: 200, placeholder: "Will the pump fail within a week?", autocomplete: "off" }),
+		name = h("input", { id: "task-name", maxlength: MAX_NAME, value: chooseName(profile.target), autocomplete: "off" }),
+		slot = h("div"),
 		columns = createColumnChoice(profile),
 		model = createModelChoice(profile),
 		local = createLocalChoices(profile, columns.exclude),
@@ -40,34 +44,42 @@ function createForm(profile) {
 	function readRequest() {
 		const options = sites.read(),
 			used = columns.read(model.select.value, options.extra_targets),
-			question = truncate(about.value.trim() || `What will ${profile.target} be?`, MAX_ABOUT),
-			card = model.apply({ ...profile.card, columns: used, name: chooseName(profile.target), about: question });
+			question = truncate(about.value.trim(), MAX_ABOUT),
+			card = model.apply({ ...profile.card, columns: used, name: truncate(name.value.trim(), MAX_NAME) || chooseName(profile.target), about: question });
 		return { ...options, noise: noise.read(used.map(getOrigin)), card: { ...card, ...settings.read(model.getFamily()), ...requirements.read() } };
 	}
-	const plan = createTaskPlan(readRequest, (planned) => {
+	const plan = createTaskPlan(readRequest, state.datasets.find((dataset) => dataset.is_default)?.name, (planned) => {
 		model.recommend(planned.recommendation);
 		local.show(planned.card);
 	});
+	let isRetry = false;
 	const publish = createPublisher();
 	async function send() {
+		if (!isRetry && state.tasks.some((task) => task.name === name.value.trim() && task.decision !== "left" && !task.is_closed))
+			throw new Error("There is already a task with this name. Choose another.");
 		noise.check();
 		local.check();
-		await accept(await publish(await plan.getCard()), local.read());
+		const id = await publish(await plan.getCard());
+		isRetry = true;
+		await accept(id, { ...local.read(), source: state.file.source });
 		cached = null;
 		location.hash = "#/";
 	}
-	const element = h(
-		"form",
-		{ onsubmit: (event) => event.preventDefault(), onchange: ({ target }) => target !== about && !plan.element.contains(target) && plan.update() },
-		renderField("Describe it as a question for the other owners", about),
+	const options = [model.elements, plan.controls, ...[settings, sites, noise, requirements, local].map((part) => part.element)];
+	const inputs = h(
+		"div",
+		{ class: "stack" },
+		slot,
+		renderField("Name", name),
+		renderField("Purpose, for the other owners (optional)", about),
 		columns.element,
-		model.elements,
-		renderFold("More options", [settings, sites, noise, requirements, local].map((part) => part.element)),
+		renderFold("More options", ...options),
 		local.cluster,
-		plan.element,
-		actionButton("Ask the others to learn it with you", "Your request was sent to the other devices.", send),
 	);
-	return { element, plan };
+	const summary = h("div", { class: "stack" }, plan.element, h("div", {}, actionButton("Create and ask the others", "Your request was sent.", send)));
+	const onchange = ({ target }) => ![plan.element, plan.controls, slot].some((part) => part.contains(target)) && plan.update();
+	const element = h("form", { class: "halves-wide", onsubmit: (event) => event.preventDefault(), onchange }, inputs, summary);
+	return { element, plan, slot };
 }
 
 /** Return a function that publishes a task and returns its id. A retry after a failed acceptance reuses the task, or closes it if its terms changed. */

@@ -1,4 +1,4 @@
-// The consent prompt for a task offer: the data it reads, what is and is not disclosed, and the owner's three choices.
+// The request to join a task: its short form, the choice of a dataset, a preview of the rows and the owner's answer.
 
 import { actionButton } from "./action-button.js";
 import { renderCustomOffer } from "./custom-models.js";
@@ -6,25 +6,32 @@ import { accept, decline, post, preview } from "./api.js";
 import { ABSENT, needsMapping, renderMapping } from "./column-mapping.js";
 import { renderForecast } from "./budgets.js";
 import { renderFold, renderParagraphs } from "./controls.js";
+import { findBestDataset, renderDatasetChoice } from "./dataset-choice.js";
 import { checkCluster, RARE_COLUMNS_RISK, renderClusterChoice } from "./submodels.js";
 import { renderWeightChoice, takesWeights } from "./boosted-trees.js";
-import { renderCommand, h } from "./dom.js";
+import { h } from "./dom.js";
+import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { state } from "./state.js";
-import { formatAgo, formatList, formatDate, pluralize, formatTitle } from "./format.js";
+import { formatAgo, formatList, formatDate, pluralize, removeCommands } from "./format.js";
 
 // Previews by task, or the whole prompt while it loads or columns are being mapped, so that re-rendering does not shift the page.
 const previewCache = new Map();
 const acceptanceFields = new Map(); // The owner's choices by task, preserved across renders.
+const chosenDatasets = new Map(); // The id of the dataset that the owner chose, by task.
 
-export function renderOffer(card, index) {
-	if (card.custom) return renderCustomOffer(card, index > 0 && h("h2", { class: "big" }, renderOfferTitle(card)));
-	const key = JSON.stringify([card.id, state.data?.source, state.data?.rows, state.data?.layout, state.treeLimits, card.epsilon && state.budgets, index === 0]),
+const getDataset = (card) =>
+	state.datasets.find(({ id }) => id === chosenDatasets.get(card.original_id)) ?? findBestDataset([...card.form.targets, ...card.form.columns]);
+
+export function renderOffer(card) {
+	if (card.custom) return renderCustomOffer(card);
+	const sources = state.datasets.map(({ source }) => source),
+		key = JSON.stringify([card.id, getDataset(card)?.id, sources, state.data?.rows, state.treeLimits, card.epsilon && state.budgets]),
 		cached = previewCache.get(key);
 	if (cached instanceof Element) return cached;
-	const box = h("div", { class: "letter" });
+	const box = renderRequestCard();
 	const show = (result) =>
 		box.replaceChildren(
-			...renderOfferBody(card, result, index === 0)
+			...renderOfferBody(card, result)
 				.flat(3)
 				.filter(Boolean),
 		);
@@ -46,7 +53,8 @@ export function renderOffer(card, index) {
 }
 
 /** Load the preview. If this device has values to add to the card, the preview shows the extended task and holds the `proposal`. */
-async function loadPreview(card, params) {
+async function loadPreview(card, choices) {
+	const params = { ...choices, source: getDataset(card)?.source };
 	const current = await preview(card.id, params);
 	if (!card.accepts_proposals || current.missing.length) return current;
 	// A failed comparison is ignored, because the preview reports the error.
@@ -65,7 +73,7 @@ async function allow(card, { proposal, useBest = true }, map) {
 	const fields = acceptanceFields.get(card.original_id);
 	checkCluster(card.cluster_names, fields);
 	if (proposal?.isWanted) await post(`/tasks/${card.id}/propose`, { classes: proposal.classes, categories: proposal.categories });
-	await accept(card.id, { ...fields, ...(Object.keys(map).length && { map }), ...(card.target && useBest && { use: "best" }) });
+	await accept(card.id, { ...fields, source: getDataset(card).source, ...(Object.keys(map).length && { map }), ...(card.target && useBest && { use: "best" }) });
 }
 
 const renderCheckbox = (label, checked, set) =>
@@ -84,7 +92,9 @@ function renderTaskChoices(card, result) {
 	const fields = acceptanceFields.get(card.original_id),
 		unread = result.columns.filter((name) => !result.used.includes(name));
 	const cluster = renderClusterChoice(`cluster-${card.id}`, card.cluster_names, fields);
+	const useBest = "Predict with the model that works best here: shared, personalized or local. This sends nothing more.";
 	const advanced = [
+		card.target && renderCheckbox(useBest, result.useBest ?? true, (isChosen) => (result.useBest = isChosen)),
 		!card.cluster_names && cluster,
 		takesWeights(card) && !result.error && unread.length > 0 && renderWeightChoice(`weight-${card.id}`, unread, fields),
 		card.optional_columns && renderCheckbox(`Also share rare columns. ${RARE_COLUMNS_RISK}`, fields.share_rare_columns, (isShared) => (fields.share_rare_columns = isShared)),
@@ -94,86 +104,52 @@ function renderTaskChoices(card, result) {
 
 const EMPTY_PREVIEW = { source: "your table", columns: [], used: [], missing: [] };
 
-export const renderOfferTitle = (card) => [
-	h("span", { class: "who-asks" }, `${card.author_name} asks`),
-	card.about ? `“${card.about}”` : formatTitle(card.name),
-];
-
-function renderOfferBody(card, result, isFirst) {
-	const from = card.author_name,
-		map = {};
-	return [
-		!isFirst && h("h2", { class: "big" }, renderOfferTitle(card)),
-		h(
-			"p",
-			{},
-			`Asked ${formatAgo(card.created)}. `,
-			result.rows ? `${pluralize(result.rows, "row")} in your ${result.source} could help to answer it. ` : "",
-			`The model is ${card.model_title}.`,
-			card.min_version && ` It requires Chinwag ${card.min_version} or newer.`,
-		),
-		renderParagraphs(card.structure ?? []),
-		h(
-			"div",
-			{ class: "three" },
-			h(
-				"div",
-				{},
-				h("h2", {}, "What it reads"),
-				result.isReading ? h("p", {}, "Looking at your rows …") : renderRows(card, result, map),
-			),
-			h("div", {}, h("h2", {}, "What leaves this device"), renderDisclosure(card)),
-			h("div", {}, h("h2", {}, "What never leaves"), h("p", {}, describeUndisclosed(card, result))),
-		),
+function renderOfferBody(card, result) {
+	const author = card.author_name;
+	const dataset = getDataset(card);
+	const map = {};
+	const canAccept = dataset && !result.isReading && !result.refusal && (!result.error || needsMapping(result));
+	const facts = [
+		`Asked ${formatAgo(card.created)}. The model is ${card.model_title}.`,
+		card.ends && `The task ends after ${formatDate(card.ends - 1)}.`,
+		card.min_version && `It requires Chinwag ${card.min_version} or newer.`,
+		...(card.structure ?? []),
+		`Not sent: ${describeUndisclosed(card, result)}`,
+	];
+	const label = result.rows ? `${dataset.name} (${pluralize(result.rows, "row")})` : dataset?.name;
+	const block = actionButton(`Never from ${author}`, `${author} will not ask again.`, () => decline(card.id, true), { class: "quiet" });
+	const buttons = renderAnswerButtons(canAccept && (() => allow(card, result, map)), () => decline(card.id, false), card.author !== state.status.peer && block);
+	const rows = h(
+		"div",
+		{},
+		renderDatasetChoice(card.id, dataset, ({ id }) => chosenDatasets.set(card.original_id, id)),
+		result.isReading ? h("p", {}, "Looking at your rows …") : renderRows(card, result, map),
 		result.forecast && renderForecast(result.forecast),
-		h("p", { class: "until" }, card.ends ? `May this device help until ${formatDate(card.ends - 1)}?` : "May this device help?"),
-		h("p", {}, card.stopping),
-		card.target &&
-			renderCheckbox(
-				"Predict with the model that works best here: shared, personalized or local. This sends nothing more.",
-				result.useBest ?? true,
-				(useBest) => (result.useBest = useBest),
-			),
+	);
+	const terms = h("div", {}, renderShortForm(card.form, label, renderParagraphs(facts.filter(Boolean))));
+	return [
+		renderRequestTitle(card.form, author),
+		h("div", { class: "halves-wide" }, terms, rows),
 		renderTaskChoices(card, result),
-		result.refusal && h("p", { class: "trouble" }, `${result.refusal} Ask ${from} for coarser trees, or change your limits below.`),
-		h(
-			"div",
-			{ class: "acts" },
-			!result.isReading &&
-				!result.refusal &&
-				(!result.error || needsMapping(result)) &&
-				actionButton(
-					"Allow",
-					`Allowed. This device now helps with ${formatTitle(card.name)}.`,
-					() => allow(card, result, map),
-					{ id: `allow-${card.id}` },
-				),
-			actionButton("Not now", "Not now. You can find this request under “Earlier requests”.", () => decline(card.id, false), {
-				class: "button plain",
-			}),
-			card.author !== state.status.peer &&
-				actionButton(`Never from ${from}`, `${from} will not ask again.`, () => decline(card.id, true), { class: "quiet" }),
-		),
+		result.refusal && h("p", { class: "trouble" }, `${result.refusal} Ask ${author} for coarser trees, or change your limits below.`),
+		buttons,
 	];
 }
 
 /** Preview the rows, or explain why they do not fit and offer a fix. Mapping choices are written to `map`. */
 function renderRows(card, result, map) {
-	if (!result.source)
-		return [h("p", {}, "Nothing yet: this device has no table."), h("p", {}, h("a", { href: "#/data" }, "Choose your table"))];
+	if (!result.source) return h("p", {}, "This device has no table yet.");
 	if (needsMapping(result)) return renderMapping(result, map, (params) => loadPreview(card, params), renderPreview, card.target);
-	if (result.error) return [h("p", {}, result.error), result.next?.startsWith("chinwag ") && renderCommand(result.next)];
+	if (result.error) return h("p", { class: "trouble" }, removeCommands(result.error));
 	return renderPreview(result);
 }
-
-const renderDisclosure = (card) => card.disclosure.map((sentence) => h("p", {}, sentence));
 
 function describeUndisclosed(card, result) {
 	const unread = result.columns.filter((name) => !result.used.includes(name));
 	const isUncertain = result.error || result.absent_targets?.length, // The owner may yet map one of these columns.
 		exception = takesWeights(card) ? ", unless chosen as row weights" : "";
-	const columns = isUncertain || !unread.length ? "" : ` The ${unread.length > 1 ? "columns" : "column"} ${formatList(unread)}${exception}.`;
-	return `Your file and its rows, apart from what can be worked out as described here.${columns}`;
+	const columns = isUncertain || !unread.length ? "" : ` Not read: ${formatList(unread)}${exception}.`;
+	return `your file and its rows, apart from what can be worked out as described here.${columns}`;
 }
 
 const renderPreview = (result) => {
@@ -223,6 +199,6 @@ const renderPreview = (result) => {
 		),
 		h("p", { class: "soft" }, "Your newest three rows, as the task would see them."),
 		result.proposal && renderProposal(result.proposal),
-		result.notes?.map((note) => h("p", { class: "soft" }, note)),
+		result.notes?.map((note) => h("p", { class: "soft" }, removeCommands(note))),
 	];
 };

@@ -4,6 +4,8 @@ import { post } from "./api.js";
 import { renderForecast } from "./budgets.js";
 import { renderField, renderFold, renderParagraphs } from "./controls.js";
 import { h } from "./dom.js";
+import { removeCommands } from "./format.js";
+import { renderShortForm } from "./request-card.js";
 import { capitalize } from "./task-summary.js";
 
 const MAX_EXPECTED = 63; // A card names at most 64 devices, including its author.
@@ -14,24 +16,24 @@ const PRIVACY_LABELS = {
 
 /**
  * Create the form section for the request that `getRequest` returns. Call `update` when it changes, and `getCard` to submit it.
- * `onPlan` receives each plan that is shown.
+ * `onPlan` receives each plan that is shown. The returned `element` shows the plan, and `controls` holds its privacy options.
  */
-export function createTaskPlan(getRequest, onPlan) {
+export function createTaskPlan(getRequest, dataset, onPlan) {
 	const errorBox = h("div", { class: "fault trouble", role: "alert" }),
-		controls = h("div", {}),
+		controls = h("div", { class: "plan" }),
 		preview = h("div", {}),
 		choices = {};
-	const element = h("div", { class: "plan" }, errorBox, controls, preview);
+	const element = h("div", { class: "plan" }, errorBox, preview);
 	let shown = null,
 		isConfirmed = false,
 		requests = 0;
-	const load = () => post("/tasks/plan", { ...getRequest(), ...(choices.privacy === "open" ? { privacy: "open" } : choices) });
+	const load = () => post("/tasks/plan", { ...getRequest(), is_interactive: true, ...(choices.privacy === "open" ? { privacy: "open" } : choices) });
 	const choose = (change) => {
 		Object.assign(choices, change);
 		return update();
 	};
 	function show(plan) {
-		const focused = element.contains(document.activeElement) && document.activeElement.id;
+		const focused = [element, controls].some((part) => part.contains(document.activeElement)) && document.activeElement.id;
 		const confirm = { id: "confirm-open", type: "checkbox", checked: isConfirmed, onchange: (e) => (isConfirmed = e.target.checked) };
 		const isOpen = controls.querySelector("details")?.open;
 		preview.hidden = false;
@@ -41,7 +43,7 @@ export function createTaskPlan(getRequest, onPlan) {
 		controls.replaceChildren(renderChoices(plan, choose));
 		controls.querySelector("details")?.toggleAttribute("open", Boolean(isOpen));
 		preview.replaceChildren(
-			renderCardPreview(plan),
+			renderCardPreview(plan, dataset),
 			plan.card.privacy === "open" ? renderOption(confirm, "I understand that this task is unmasked.") : "",
 		);
 		if (focused) document.getElementById(focused)?.focus();
@@ -71,10 +73,10 @@ export function createTaskPlan(getRequest, onPlan) {
 			isUnchanged = ["published", "disclosure"].every((key) => String(plan[key]) === String(shown?.[key]));
 		show(plan);
 		if (!isUnchanged) throw new Error("The task has changed. Check what the others will see, and send it again.");
-		if (plan.card.privacy === "open" && !isConfirmed) throw new Error("Confirm that this task is unmasked, or choose a masked task.");
+		if (plan.card.privacy === "open" && !isConfirmed) throw new Error("Confirm that this task is unmasked, or choose a masked task under “More options”.");
 		return plan.card;
 	}
-	return { element, update, getCard };
+	return { element, controls, update, getCard };
 }
 
 const listCandidates = (plan) => plan.members.filter((member) => member.is_current).slice(0, MAX_EXPECTED);
@@ -102,7 +104,7 @@ function renderChoices(plan, choose) {
 	return h(
 		"div",
 		{},
-		renderGroup("Privacy", radios("privacy", PRIVACY_LABELS), plan.open_reason && h("p", {}, `${capitalize(plan.open_reason)}.`)),
+		renderGroup("Privacy", radios("privacy", PRIVACY_LABELS)),
 		card.privacy === "sums" && [
 			!card.epsilon && renderGroup("When rows change", radios("updates", plan.update_policies)),
 			renderFold(
@@ -111,19 +113,19 @@ function renderChoices(plan, choose) {
 				renderField("Fewest devices in a model", h("input", { id: "min-peers", type: "number", min: 3, value: card.thresholds.min_peers, onchange })),
 			),
 		],
-		renderParagraphs(plan.warnings, "trouble"),
 	);
 }
 
-function renderCardPreview(plan) {
-	const paragraphs = (texts) => texts.filter((text) => text !== plan.update_policies[plan.card.updates]).map((text) => h("p", {}, text));
+function renderCardPreview(plan, dataset) {
+	const published = [h("h3", {}, "What every member sees besides the name and purpose"), renderParagraphs(plan.published)];
 	return h(
 		"div",
 		{},
-		h("h3", {}, "What every member sees besides your question"),
-		paragraphs(plan.published),
-		h("h3", {}, "What leaves this device"),
-		paragraphs(plan.disclosure),
+		h("h2", {}, "What you and the others agree to"),
+		renderShortForm(plan.form, dataset, ...published),
+		h("p", { class: "soft" }, "Every member sees the names of the columns, classes and categories."),
+		plan.open_reason && h("p", {}, `${capitalize(plan.open_reason)}.`),
+		renderParagraphs(plan.warnings.map(removeCommands), "trouble"),
 		plan.forecast && renderForecast(plan.forecast),
 	);
 }

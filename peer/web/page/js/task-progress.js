@@ -4,7 +4,8 @@ import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
 import { h, renderCommand } from "./dom.js";
 import { formatList, formatTitle } from "./format.js";
-import { state } from "./state.js";
+import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
+import { declineApproval, state } from "./state.js";
 import { capitalize } from "./task-summary.js";
 
 export const toSentence = (text) => capitalize(text).replace(/[^.!?]$/, "$&.");
@@ -27,34 +28,45 @@ export function renderBlock(task) {
 	);
 }
 
+/** The page's own wording for the commands that the daemon suggests. */
+const CONTROLS = [
+	[/^(task accept|approve)/, "answer the request under Sharing"],
+	[/^study (accept|review)/, "answer the request under Studies"],
+	[/^resume/, "choose “Resume sharing” under Sharing"],
+	[/^grants?\b/, "check the limits under Sharing"],
+	[/^task start/, "choose “Start without them” on Home"],
+	[/^peers/, "see who is online under Devices"],
+	[/^start/, "switch the device on"],
+];
+
+/** Render a suggested step, which may be meant for other devices. Only a step that has no control is shown as a command. */
+export function renderNextStep(next) {
+	const [, place = "", command] = next.match(/^(on .*: )?chinwag (.*)$/) ?? [];
+	if (!command) return h("p", {}, `Next step: ${next}.`);
+	const control = CONTROLS.find(([pattern]) => pattern.test(command))?.[1];
+	if (control) return h("p", {}, `Next step${place ? ` ${place}` : ": "}${control}.`);
+	return place ? h("p", {}, `Next step ${next}`) : renderCommand(next);
+}
+
 function renderRemedy(task) {
 	const { next } = task.blocked;
 	if (task.approval) return h("p", {}, h("a", { href: "#/sharing" }, "See what you are asked to approve"));
 	if (task.blocked.cause === "budget" && next?.startsWith("chinwag budget")) return h("p", {}, h("a", { href: "#/studies" }, "See your privacy budgets"));
-	if (!next?.startsWith("chinwag ")) return next && h("p", {}, `Next step${next.startsWith("on ") ? "" : ":"} ${next}`);
-	if (!next.startsWith("chinwag task start")) return renderCommand(next);
+	if (!next?.startsWith("chinwag task start")) return next && renderNextStep(next);
 	const start = () => post(`/tasks/${task.id}/start`);
 	return h("div", { class: "acts" }, actionButton("Start without them", "The task no longer waits.", start, { class: "button plain" }));
 }
 
-/** Render a request for this owner's approval of an update. */
-export function renderApproval({ id, name, why, exposes }) {
-	return h(
-		"section",
-		{},
-		h("h2", {}, `${formatTitle(name)} needs your approval`),
-		h(
-			"div",
-			{},
-			why && h("p", {}, toSentence(why)),
-			h("p", {}, h("strong", {}, toSentence(exposes))),
-			h(
-				"div",
-				{ class: "acts" },
-				actionButton("Approve", "Approved.", () => post(`/approvals/${id}`, { exposes }), { id: `approve-${id}` }),
-				h("p", { class: "soft" }, "This cannot be undone. If you do nothing, you stay protected and the update waits."),
-			),
-		),
+/** Render a request for this owner's approval of an update. If a waiver has a milder alternative, Accept chooses that. */
+export function renderApproval(approval) {
+	const { id, form, exposes, per_site: perSite } = approval;
+	const approve = (choice) => () => post(`/approvals/${id}`, { exposes, ...choice });
+	const waive = perSite && actionButton("Accept, and expose single edits too", "Accepted.", approve({}), { class: "quiet" });
+	const shown = perSite ? { ...form, risk: perSite, details: [`If you expose single edits too: ${exposes}`, ...form.details.slice(1)] } : form;
+	return renderRequestCard(
+		renderRequestTitle(form, formatTitle(form.name)),
+		renderShortForm(shown, null, approval.why && h("p", {}, toSentence(approval.why))),
+		renderAnswerButtons(approve(perSite && { per_site: true }), () => declineApproval(approval), waive),
 	);
 }
 

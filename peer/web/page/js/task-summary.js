@@ -1,6 +1,7 @@
 // Plain-language descriptions of a task's score and state, for every model family.
 
 import { spellCount, formatList, formatDate, formatNumber, toPercent, pluralize } from "./format.js";
+import { getReport } from "./model-api.js";
 import { listTargets } from "./submodels.js";
 
 const digits = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
@@ -22,12 +23,58 @@ const MODEL_DESCRIPTIONS = {
 const SCORE_PHRASES = {
 	error: ["Usually off by ", "", "is off by "],
 	accuracy: ["Right in ", " of 100", "gets "],
+	auc: ["AUC ", "", "scores "],
+	balanced_accuracy: ["Right in ", " of 100, averaged over the classes", "gets "],
 	explained: ["Keeps ", "% of the variation between rows", "scores "],
 	r2: ["Explains ", "% of the variation", "scores "],
 };
 
-/** Return a task's local and federated scores with their formatter and scale, or null if it has no score. */
+const reports = new Map(); // By task: the evaluation of the served model, and the state of the task that it belongs to.
+
+const servesSharedModel = ({ serving }) => !serving || (serving.use === "shared" && serving.class_weight === "none" && serving.threshold === 0.5);
+
+/** Fetch the scores of the served model if the status, which describes the plain shared model, does not have them. */
+export async function loadServedScores(task, onLoaded) {
+	const key = JSON.stringify([task.assessment, task.serving]);
+	const known = reports.get(task.id);
+	if (!task.assessment || servesSharedModel(task) || known?.isLoading || known?.key === key) return;
+	reports.set(task.id, { ...known, isLoading: true });
+	const report = await getReport(task.id).catch(() => null);
+	reports.set(task.id, { key, report });
+	onLoaded();
+}
+
+/** Return the evaluation that the headline shows, with the name of the model that it describes under `served`. */
+function getAssessment(task) {
+	const report = !servesSharedModel(task) && reports.get(task.id)?.report;
+	return report || (task.assessment && { ...task.assessment, served: "shared" });
+}
+
+/** Say which model the headline score belongs to. */
+export function describeServedModel(task) {
+	const assessment = getAssessment(task);
+	if (!servesSharedModel(task) && !reports.get(task.id)?.report) return "This is the score of the shared model.";
+	const advice = assessment?.better ? ` The ${assessment.better} model does better here. Choose it under “How it learned”.` : "";
+	return `This device answers with the ${assessment?.served ?? "shared"} model.${advice}`;
+}
+
+/** Return the served model's score in the metric that the daemon chose for the task, or null if the status has a better-known one. */
+function getServedScore(task) {
+	const assessment = getAssessment(task);
+	if (!assessment || (assessment.served === "shared" && task.typical_error)) return null;
+	// Accuracy is the plainest metric, but it says little if one class is rare.
+	const metric = task.metric === "accuracy" && !assessment.rare_class ? "accuracy" : assessment.metric;
+	const now = assessment.scores[assessment.served]?.[metric]?.value;
+	if (now == null || !SCORE_PHRASES[metric]) return null;
+	const alone = assessment.scores.local?.[metric]?.value;
+	const scale = metric === "auc" ? { format: (value) => value.toFixed(2), low: 0.5, ends: ["0.5", "1"] } : { format: formatScore, low: 0, ends: ["0", "100"] };
+	return { phrases: SCORE_PHRASES[metric], alone, now, unit: "", high: 1, ...scale };
+}
+
+/** Return a task's local and served scores with their formatter and scale, or null if it has no score. */
 export function getScore(task) {
+	const served = isShared(task) && getServedScore(task);
+	if (served) return served;
 	const error = task.typical_error;
 	if (error) {
 		// The scale starts at the error of always predicting the mean, so a useless model shows no progress.
@@ -84,10 +131,11 @@ export function describeScoreBasis(task) {
 	return [
 		task.cluster && `This device is in the cluster “${task.cluster}”.`,
 		isShared(task) &&
-			`${spellCount(task.peers, "device")} taught each other, with ${formatNumber(task.rows_total)} rows that never left them.`,
+			`${spellCount(task.peers, "device")} taught each other, with ${formatNumber(task.rows_total)} rows in all.`,
 		isScored && heldOut === 0 && "No rows were set aside for testing, so this score is optimistic.",
 		isScored && heldOut > 0 && heldOut < 50 && `Tested on only ${pluralize(heldOut, "row")} of this device, so this is a rough estimate.`,
 		isScored && heldOut >= 50 && `Tested on ${pluralize(heldOut, "row")} of this device.`,
+		task.assessment?.rare_class && `Only ${formatError(100 * task.assessment.rare_class.share)} % of the rows are “${task.assessment.rare_class.name}”.`,
 		task.assessment && describeBaseline(task.assessment),
 	]
 		.filter(Boolean)

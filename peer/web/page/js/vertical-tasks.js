@@ -5,6 +5,7 @@ import { post } from "./api.js";
 import { renderScoreBar } from "./charts.js";
 import { h, renderCommand } from "./dom.js";
 import { formatBytes, formatList, formatNumber, formatTitle, pluralize } from "./format.js";
+import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { getVerticalTasks, state } from "./state.js";
 
 const METRICS = { auc: ["AUC", 0.5], r2: ["R²", 0], accuracy: ["Accuracy", 0] }; // The label and the low end of the bar.
@@ -15,7 +16,7 @@ let rendered = "";
 
 /** Return the element that lists the vertical tasks and unused offers. It is rebuilt only when they change, so that unsent choices survive. */
 export function renderVerticalTasks() {
-	const tasks = getVerticalTasks(),
+	const tasks = getVerticalTasks().filter((task) => task.state !== "offered"),
 		partners = tasks.filter((task) => task.is_lead).flatMap((task) => task.parties),
 		isUsed = ({ name, columns }) => partners.some((party) => party.name === name && `${party.columns}` === `${columns}`),
 		offers = (state.status.vertical?.offers ?? []).filter((offer) => !isUsed(offer)),
@@ -45,7 +46,6 @@ function renderTask(task) {
 		h("h2", {}, formatTitle(task.name)),
 		h("p", {}, `${lead} joins its table with columns from ${formatList(partners)} ${purpose}. ${task.about}`),
 	];
-	if (task.state === "offered") return h("div", { class: "letter" }, heading, renderCard(task), renderTerms(task));
 	return h(
 		"article",
 		{},
@@ -55,7 +55,6 @@ function renderTask(task) {
 		renderResults(task.report),
 		task.why && h("p", { class: task.next ? "trouble" : "soft" }, task.why),
 		task.next && renderRemedy(task),
-		task.report.request && renderRequest(task, lead),
 		h("details", {}, h("summary", {}, "What is shared"), renderCard(task), renderTerms(task)),
 		["ready", "failed"].includes(task.state) && renderActions(task),
 	);
@@ -63,6 +62,7 @@ function renderTask(task) {
 
 function renderRemedy(task) {
 	if (!task.next.startsWith("chinwag ")) return h("p", {}, `To fix this: ${task.next}.`);
+	if (task.next.endsWith(" --disclose-values")) return h("p", {}, "You can allow such scores under “What is shared”.");
 	if (!task.next.endsWith(" --reuse-identifiers")) return renderCommand(task.next);
 	const reuse = actionButton("Reuse the identifiers", "Training is tried again.", () => send(task, "accept", { reuse_identifiers: true }), PLAIN);
 	return [h("p", {}, task.reuse_warning), h("div", { class: "acts" }, reuse)];
@@ -84,17 +84,16 @@ function renderActions(task) {
 /** Render the columns, cost and disclosures that an owner reads before consenting. */
 export function renderCard(task) {
 	const time = task.estimated_s < 90 ? pluralize(task.estimated_s, "second") : pluralize(Math.round(task.estimated_s / 60), "minute");
-	return [
-		task.parties.map((party) => h("p", {}, h("strong", {}, `${party.name}: `), party.columns.join(", ") || "only the target")),
-		h("p", {}, `Rows are matched on ${task.join_on}. Training takes about ${time} and ${formatBytes(task.estimated_bytes)} of traffic.`),
-		task.disclosures.map((sentence) => h("p", {}, sentence)),
-		h("p", { class: "trouble" }, task.warning),
-	];
+	const parties = task.parties.map((party) => h("p", {}, h("strong", {}, `${party.name}: `), party.columns.join(", ") || "only the target"));
+	const cost = h("p", {}, `Rows are matched on ${task.join_on}. Training takes about ${time} and ${formatBytes(task.estimated_bytes)} of traffic.`);
+	return renderShortForm(task.form, getFileName(task), parties, cost);
 }
+
+const getFileName = (task) => task.source.split(/[\\/]/).at(-1);
 
 function renderTerms(task) {
 	const isNew = task.state === "offered";
-	const leave = actionButton(isNew ? "Decline" : "Leave this task", "This device does not take part.", () => send(task, "leave"), PLAIN);
+	const leave = actionButton("Leave this task", "This device does not take part.", () => send(task, "leave"), PLAIN);
 	if (task.is_lead) return h("div", { class: "acts" }, leave);
 	const current = isNew ? "ask" : task.predictions;
 	const describe = (value) => ({ never: "Never", ask: "Ask me each time" })[value] ?? `Up to ${pluralize(parseInt(value), "row")} a day`;
@@ -110,18 +109,18 @@ function renderTerms(task) {
 		"div",
 		{ class: "terms" },
 		h("label", {}, h("span", {}, "Predictions"), policy),
-		task.reveals_values && h("label", { class: "tick" }, disclose, "Allow scores that reveal the approximate values of my few columns"),
-		h("div", { class: "acts" }, actionButton(isNew ? "Take part" : "Save", "This device takes part.", accept), leave),
+		task.reveals_values && h("label", { class: "tick" }, disclose, "Allow scores that reveal the approximate values of my columns"),
+		isNew ? renderAnswerButtons(accept, () => send(task, "leave")) : h("div", { class: "acts" }, actionButton("Save", "Saved.", accept), leave),
 	);
 }
 
-function renderResults(report) {
+export function renderResults(report) {
 	if (!report.batches) return null;
 	const [label, low] = METRICS[report.metric] ?? [];
 	const score = (kind, value) => h("b", { class: kind }, value.toFixed(2));
 	const tested = report.test_rows ? `, and ${formatNumber(report.test_rows)} held-out rows tested the model` : "";
 	return [
-		label && h("p", { class: "big" }, `${label}: `, score("alone", report.alone), " alone, ", score("now", report.joint), " together."),
+		label && h("p", { class: "big" }, `${label} `, score("now", report.joint), ". Alone, this device scores ", score("alone", report.alone), "."),
 		label && renderScoreBar(report.alone, report.joint, low, 1, [String(low), "1"]),
 		!label && report.joint != null && h("p", {}, `The components explain ${Math.round(100 * report.joint)}% of the variance.`),
 		h("p", {}, `${pluralize(report.matched_rows, "row")} matched${tested}.`),
@@ -131,12 +130,15 @@ function renderResults(report) {
 	];
 }
 
-function renderRequest(task, lead) {
-	const { digest, rows, examples } = task.report.request;
-	return h(
-		"div",
-		{ class: "ask" },
-		h("p", {}, `${lead} asks for the scores of ${pluralize(rows, "row")}: ${examples.join(", ")}${rows > examples.length ? ", …" : "."}`),
-		actionButton("Approve", `${lead} may have these scores.`, () => send(task, "answer", { digest }), PLAIN),
-	);
+const requestCards = new Map(); // The card of each offered task, so that unsent choices survive re-rendering.
+
+/** Render the request to join a vertical task, or to score rows in one. */
+export function renderVerticalRequest(task) {
+	if (task.state === "offered") {
+		if (!requestCards.has(task.id)) requestCards.set(task.id, renderRequestCard(renderRequestTitle(task.form), renderCard(task), renderTerms(task)));
+		return requestCards.get(task.id);
+	}
+	const answer = (approve) => () => send(task, "answer", { digest: task.report.request.digest, approve });
+	const form = task.request_form;
+	return renderRequestCard(renderRequestTitle(form), renderShortForm(form, getFileName(task)), renderAnswerButtons(answer(true), answer(false)));
 }

@@ -16,6 +16,22 @@ def grant(**more: Any) -> dict[str, Any]:
     return about | {"until": None, "hours": None, "every_s": 0.0, "only": None} | more
 
 
+@pytest.fixture(autouse=True)
+def no_other_activities(daemon: Any) -> None:
+    daemon.respond("GET /status", {"tasks": []})
+    daemon.respond("GET /tasks", {"tasks": []})
+
+
+def test_device_that_answers_a_study_is_not_told_that_it_shares_nothing(chinwag: Run, daemon: Any) -> None:
+    study = {"id": "34" * 32, "name": "cohort", "about": "", "analyst": "north", "decision": "accepted", "state": "running"}
+    study |= {"columns": [{"name": "age"}], "disclosure": ["Only masked sums leave."], "is_reviewed": False, "asked": 3, "questions": 500}
+    daemon.respond("GET /grants", {"grants": []})
+    daemon.respond("GET /studies", {"studies": [study]})
+    out = chinwag("grants").out
+    assert "shares nothing" not in out
+    assert "study cohort\n  for     (no description)\n  reads   age\n  leaves  Only masked sums leave." in out
+
+
 def test_grants_lists_disclosures_and_terms(chinwag: Run, daemon: Any) -> None:
     until = time.mktime((2099, 12, 31, 12, 0, 0, 0, 0, -1))
     narrow = grant(about="which pump fails next", hours=["22:00", "06:00"], every_s=600.0, only=[NAS, PI], until=until)

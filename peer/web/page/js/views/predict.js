@@ -188,6 +188,9 @@ function createSlider(column, values, requestPrediction, id, label) {
 const renderTitle = (schema) => h("span", { class: "asked" }, schema.about || formatTitle(schema.name));
 const toConfidence = (chance) => Math.min(Math.max(Math.round(100 * (chance ?? 0)), 1), 99); // Never show 0 or 100.
 
+const renderProbability = (label, chance) =>
+	h("label", { class: "probability" }, `${label}: `, h("b", {}, `${toConfidence(chance)} %`), h("meter", { value: chance ?? 0 }));
+
 /** Render one row of predictions for each target of a task that has several. */
 function renderTargets(schema, { targets }) {
 	const cell = (prediction) => {
@@ -220,9 +223,9 @@ function renderPredictions(schema, { now, alone, variant }) {
 			h(
 				"div",
 				{ class: "verdict" },
-				h("p", { class: "soft" }, `How likely “${of}” is, in percent:`),
-				renderDisc("large", alone ? toConfidence(alone.chances[of]) : "–", toConfidence(now.chances[of])),
-				ends,
+				h("p", { class: "soft" }, `The probability of “${of}”:`),
+				renderProbability(variant === "shared" ? "Together" : `The ${variant} model`, now.chances[of]),
+				alone && renderProbability("Alone", alone.chances[of]),
 			),
 			alone && h("p", {}, `Alone, this device would say ${alone.answer === now.answer ? "the same" : `“${alone.answer}”`}.`),
 		];

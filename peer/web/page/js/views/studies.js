@@ -6,8 +6,9 @@ import { renderBudgets } from "../budgets.js";
 import { renderSection } from "../controls.js";
 import { h } from "../dom.js";
 import { pluralize } from "../format.js";
-import { needsOwner, state } from "../state.js";
-import { renderAcceptanceNotes, renderAcceptForm, renderNewStudyForm, renderQuestionForm, renderTerms } from "../study-forms.js";
+import { renderRequestCard, renderRequestTitle } from "../request-card.js";
+import { getApprovals, needsOwner, state } from "../state.js";
+import { getStudyDataset, renderAcceptanceNotes, renderAcceptForm, renderNewStudyForm, renderQuestionForm, renderTerms } from "../study-forms.js";
 import { createQuestionLog, renderTable } from "../study-log.js";
 import { renderApproval } from "../task-progress.js";
 
@@ -80,20 +81,22 @@ function createStudyPage(path) {
 	const load = async () => {
 		const [study, { questions }] = await Promise.all([get(path), get(`${path}/questions`)]);
 		const isInvited = study.state !== "closed" && !study.source && !study.is_analyst;
+		const approval = getApprovals().find(({ id }) => id === study.id);
 		const mayAsk = study.is_analyst && study.state === "running";
-		const consentKey = [study.state === "closed", study.decision, study.source, study.is_reviewed, state.data?.source];
-		head.show([summarize(study), study.why, study.approval, renderAcceptanceNotes(study).length], () => [
+		const consentKey = [study.state === "closed", study.decision, study.source, study.is_reviewed, getStudyDataset(study)?.source, state.datasets.length];
+		head.show([summarize(study), study.why, approval, renderAcceptanceNotes(study).length], () => [
 			h("h1", {}, study.name),
 			study.about && h("p", {}, study.about),
 			h("p", { class: "soft" }, summarize(study)),
 			study.why && h("p", { role: "status" }, study.why),
 			...renderAcceptanceNotes(study),
-			study.approval && renderApproval({ id: study.id, name: study.name, exposes: study.approval.exposes }),
+			approval && renderApproval(approval),
 		]);
-		consent.show(consentKey, () => isInvited && renderSection("Take part?", renderTerms(study), renderAcceptForm(study, path)));
+		const dataset = getStudyDataset(study)?.name;
+		consent.show(consentKey, () => isInvited && renderRequestCard(renderRequestTitle(study.form), renderTerms(study, dataset), renderAcceptForm(study, path)));
 		form.show([mayAsk, study.columns], () => mayAsk && renderSection("Ask a question", renderQuestionForm(study, path, log.reveal)));
 		devices.show([study.devices, study.state], () => !isInvited && renderDevices(study, path));
-		terms.show(consentKey, () => !isInvited && renderSection("Terms", renderTerms(study), renderChanges(study, path)));
+		terms.show(consentKey, () => !isInvited && renderSection("Terms", renderTerms(study, dataset), renderChanges(study, path)));
 		log.update(questions, study);
 	};
 	return { page: h("div", { class: "studies" }, head, consent, form, log.section, devices, terms), load };

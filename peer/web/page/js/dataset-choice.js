@@ -1,0 +1,62 @@
+// The controls that list this device's datasets and choose one for a request.
+
+import { actionButton } from "./action-button.js";
+import { post } from "./api.js";
+import { createSelect, renderField, renderSection } from "./controls.js";
+import { h } from "./dom.js";
+import { ACCEPTED_FILE_TYPES } from "./drop-zone.js";
+import { formatList } from "./format.js";
+import { refresh, state } from "./state.js";
+
+const PLAIN = { class: "button plain" };
+
+/** Return the dataset that has most of the named columns. The default dataset wins a tie. */
+export function findBestDataset(columns) {
+	const score = (dataset) => columns.filter((name) => dataset.columns.includes(name) || name in dataset.map).length + dataset.is_default / 2;
+	return state.datasets.toSorted((a, b) => score(b) - score(a))[0];
+}
+
+/** Render a button that uploads a further dataset. `onAdded` receives it. */
+function renderUpload(id, label, onAdded) {
+	const errorBox = h("p", { class: "trouble", role: "alert" });
+	const upload = async () => {
+		const [file] = input.files;
+		input.value = ""; // Otherwise choosing the same file again would fire no event.
+		try {
+			const { dataset } = await post(`/datasets/upload?${new URLSearchParams({ name: file.name })}`, file);
+			onAdded(dataset);
+			await refresh();
+		} catch (error) {
+			errorBox.textContent = error.message;
+		}
+	};
+	const input = h("input", { type: "file", id, class: "hidden", accept: ACCEPTED_FILE_TYPES, onchange: upload });
+	return h("div", { class: "upload" }, input, h("label", { for: id, ...PLAIN }, label), errorBox);
+}
+
+/** Render the choice among the stored datasets, and an upload. `onChange` receives the chosen dataset. */
+export function renderDatasetChoice(id, current, onChange) {
+	const options = state.datasets.map((dataset) => [dataset.id, dataset.name]);
+	const select = createSelect(`dataset-${id}`, options, current?.id, () => {
+		onChange(state.datasets.find((dataset) => dataset.id === select.value));
+		refresh();
+	});
+	const upload = renderUpload(`upload-${id}`, options.length ? "Use another file" : "Choose a file", onChange);
+	return h("div", { class: "dataset-choice" }, options.length > 0 && renderField("Dataset", select), upload);
+}
+
+function renderDataset(dataset) {
+	const uses = dataset.used_by.map((use) => use.name);
+	const description = [`${dataset.label}.`, dataset.is_default && "Shown above.", uses.length > 0 && `Used by ${formatList(uses)}.`];
+	const button = (label, verb) => actionButton([label, h("span", { class: "hidden" }, ` ${dataset.name}`)], "Done.", () => post(`/datasets/${dataset.id}/${verb}`), PLAIN);
+	return h(
+		"li",
+		{},
+		h("div", {}, h("h3", {}, dataset.name), h("p", { class: "soft" }, description.filter(Boolean).join(" "))),
+		h("div", { class: "acts" }, !dataset.is_default && button("Show", "select"), !uses.length && button("Remove", "remove")),
+	);
+}
+
+export const renderDatasetList = () =>
+	state.datasets.length > 0 &&
+	renderSection("Datasets", h("ul", { class: "rows" }, state.datasets.map(renderDataset)), renderUpload("add-dataset", "Add a dataset", () => {}));

@@ -1,0 +1,49 @@
+// The card on which an owner reads and answers a request of any kind. The daemon supplies its text as a short form.
+
+import { actionButton } from "./action-button.js";
+import { renderFold, renderParagraphs } from "./controls.js";
+import { h } from "./dom.js";
+
+/** The control that ends each kind of consent. */
+const STOP_CONTROLS = {
+	task: "“Stop” under Sharing",
+	custom: "“Stop” under Sharing",
+	vertical: "“Leave this task” under Sharing",
+	scores: "“Leave this task” under Sharing",
+	study: "“Leave the study” under Studies",
+	question: "“Leave the study” under Studies",
+};
+
+const renderEntry = (label, content, className) => h("div", { class: className }, h("dt", {}, label), h("dd", {}, content));
+
+function describeReading(form, dataset) {
+	if (form.reads) return form.reads;
+	const targets = form.targets.map((name) => [h("strong", {}, name), " (the target), "]);
+	return [`From ${dataset || "your dataset"}: `, ...targets.flat(), `${form.columns.join(", ")}.`];
+}
+
+/** Render the five answers of a short form, followed by its details. `moreDetails` are further elements for those. */
+export function renderShortForm(form, dataset, ...moreDetails) {
+	const control = STOP_CONTROLS[form.kind];
+	const entries = h(
+		"dl",
+		{ class: "short-form" },
+		renderEntry("Why", form.about ? `${form.purpose} “${form.about}”` : form.purpose),
+		renderEntry("Reads", describeReading(form, dataset)),
+		renderEntry("Sends", form.sends),
+		renderEntry("Risk", form.risk, "risk"),
+		renderEntry("Stop", control ? `Any time: choose ${control}. ${form.stop}` : form.stop),
+	);
+	return [entries, renderFold("Details", renderParagraphs(form.details), ...moreDetails)];
+}
+
+export const renderRequestTitle = (form, requester = form.requester) => h("h2", {}, `${requester} asks you to ${form.request}.`);
+
+/** Render the Accept and Decline buttons. Without `accept`, the request can only be declined. */
+export function renderAnswerButtons(accept, decline, ...moreButtons) {
+	const acceptButton = accept && actionButton("Accept", "Accepted.", accept);
+	const declineButton = decline && actionButton("Decline", "Declined.", decline, { class: "button plain" });
+	return h("div", { class: "acts" }, acceptButton, declineButton, moreButtons);
+}
+
+export const renderRequestCard = (...parts) => h("div", { class: "letter request" }, ...parts);
