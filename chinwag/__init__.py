@@ -16,18 +16,20 @@ if TYPE_CHECKING:
 
     from .custom_models.training_loop import participate
     from .networks import GossipClassifier, GossipClusterer, GossipRegressor, GossipTransformer, Network, NetworkWarning
+    from .standing_consent import allow, disallow
     from .studies import Study, StudyError
     from .vertical import VerticalTask, VerticalTaskError
 
 __all__ = [
     "GossipClassifier", "GossipClusterer", "GossipRegressor", "GossipTransformer", "Network", "NetworkWarning", "Run", "Scenario",
-    "Study", "StudyError", "VerticalTask", "VerticalTaskError", "__version__", "main", "participate",
+    "Study", "StudyError", "VerticalTask", "VerticalTaskError", "__version__", "allow", "disallow", "main", "participate",
 ]  # fmt: skip
 
 _LAZY_MODULES = {
     **dict.fromkeys(("Run", "Scenario"), "scenarios.notebook"),
     **dict.fromkeys(("Study", "StudyError"), "chinwag.studies"),
     **dict.fromkeys(("VerticalTask", "VerticalTaskError"), "chinwag.vertical"),
+    **dict.fromkeys(("allow", "disallow"), "chinwag.standing_consent"),
     "participate": "chinwag.custom_models.training_loop",
 }
 """Modules of the public names that do not come from `chinwag.networks`."""

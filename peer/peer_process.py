@@ -17,14 +17,19 @@ class RestServer:
 
     def __init__(self, home: Home, config: Config) -> None:
         self._web = WebServer(home.control, config.control.port, RemoteAccessConfig.load(home.path, config.control))
+        self._api: Api | None = None
 
     async def start(self, daemon: Daemon) -> str:
         """Start serving the daemon's API and return its loopback URL."""
-        await self._web.start(Api(daemon).app(self._web.token, self._web.sessions))
+        self._api = Api(daemon)
+        await self._web.start(self._api.app(self._web.token, self._web.sessions))
+        self._api.standing_acceptor.start()
         return self._web.url
 
     async def stop(self) -> None:
         """Stop serving, if the server was started."""
+        if self._api is not None:
+            self._api.standing_acceptor.stop()
         await self._web.stop()
 
 

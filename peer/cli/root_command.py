@@ -53,6 +53,8 @@ SECTIONS: Final[dict[str, dict[str, str]]] = {
         "approve": "consent.approve:approve",
         "grants": "consent.grants:grants",
         "grant": "consent.grants:grant",
+        "allow": "consent.standing_consent:allow",
+        "disallow": "consent.standing_consent:disallow",
         "pause": "consent.pause:pause",
         "resume": "consent.pause:resume",
         "budget": "datasets.budget:budget",

@@ -66,6 +66,8 @@ class Grant:
         Destination where predictions may be published to readers outside the task.
     is_whole
         False if the stored terms are corrupt, in which case they allow nothing.
+    standing
+        The id of the standing grant that accepted the task, or "" if the owner did.
     """
 
     until: float | None = None
@@ -76,6 +78,7 @@ class Grant:
     not_metered: bool = False
     publish: PublishTarget | None = None
     is_whole: bool = True
+    standing: str = ""
 
     def __post_init__(self) -> None:
         """Raise ValueError with a user-facing message if the allowed hours, minimum sending interval or recipient list is invalid."""
@@ -88,7 +91,9 @@ class Grant:
 
     def to_dict(self) -> dict[str, Any]:
         """Return the owner's consent terms (expiry, hours, recipients and other limits) as a JSON-compatible dictionary."""
-        terms = {name: value for name, value in asdict(self).items() if name != "is_whole"}
+        terms = {name: value for name, value in asdict(self).items() if name not in ("is_whole", "standing")}
+        if self.standing:
+            terms["standing"] = self.standing
         return terms | {"only": [peer.hex() for peer in self.only] if self.only is not None else None}
 
     def to_json(self) -> str:
@@ -108,7 +113,9 @@ class Grant:
             when = (int(hours[0]), int(hours[1])) if hours is not None else None
             on_battery, metered = (bool(terms.get(name, False)) for name in ("not_on_battery", "not_metered"))
             outlet = PublishTarget(**terms["publish"]) if terms.get("publish") else None
-            return cls(terms["until"], when, float(terms["every_s"]), peers, on_battery, metered, outlet)
+            return cls(
+                terms["until"], when, float(terms["every_s"]), peers, on_battery, metered, outlet, standing=terms.get("standing", "")
+            )
         except (ValueError, KeyError, TypeError, IndexError):
             return DAMAGED
 

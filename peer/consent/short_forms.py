@@ -18,6 +18,8 @@ from protocol.studies.study_definition import StudyCard
 from protocol.tasks import Task
 from protocol.vertical import VerticalCard
 
+from .standing_consent import MIN_CELL, StandingTerms
+
 MAX_WORDS: Final = 120
 """Maximum length of a displayed form, without its list of columns. It takes about half a minute to read."""
 
@@ -37,6 +39,13 @@ _PURPOSES_WITHOUT_TARGET: Final = {
 _RISKS_OF_SHOWN_VALUES: Final = {
     "min-max-scaling": "The smallest and largest value of each column belong to single rows, and every participant sees them.",
     "categories": "Every participant sees every text value in these columns, even one that occurs in a single row.",
+}
+
+_STANDING_AUDIENCES: Final = {
+    None: "Members see only results with random noise.",
+    "batched": "Members see results and totals over three or more devices.",
+    "per-site": "Members see results and can work out your site's totals, but not single edits.",
+    "immediate": "Members see results and can work out each change to your rows.",
 }
 
 _APPROVAL_REQUESTS: Final = {
@@ -279,6 +288,54 @@ def build_approval_form(name: str, approval: Mapping[str, Any]) -> ShortForm:
         stop="An approval cannot be undone. Without it, the update waits.",
         details=details,
     )
+
+
+def build_standing_form(terms: StandingTerms, last_day: str) -> ShortForm:
+    """Build the short form of a standing grant. `last_day` is its end as a local date."""
+    kinds = []
+    if terms.updates is not None:
+        kinds.append("models, including boosted trees" if terms.trees else "models other than trees")
+    if terms.exact_answers:
+        kinds.append("studies with exact answers")
+    if terms.epsilon is not None:
+        kinds.append(f"requests with noise up to epsilon {terms.epsilon:g}")
+    if terms.trees or terms.exact_answers:
+        risk = "Members can work out single rows from trees or exact answers, and you will not see each request first."
+    elif terms.updates == "immediate":
+        risk = "Members can work out any single row that you add, edit or remove, and you will not see each request first."
+    elif terms.updates is None:
+        risk = "The noise hides one row at a time, and each request spends privacy budget without your review."
+    else:
+        risk = "Totals can expose a rare case, and you will not see each request first."
+    return ShortForm(
+        kind="standing",
+        name=terms.device_name,
+        request=f"accept requests from {terms.device_name} automatically",
+        purpose=f"To join, through {last_day}: {'; '.join(kinds)}. Anything else still asks.",
+        columns=list(terms.columns),
+        sends=f"Masked sums over your rows. {_STANDING_AUDIENCES[terms.updates]}",
+        risk=risk,
+        stop="Tasks accepted so far go on until you leave them.",
+        details=_list_standing_details(terms, last_day),
+    )
+
+
+def _list_standing_details(terms: StandingTerms, last_day: str) -> list[str]:
+    details = [
+        "Each acceptance is announced on this device, and the audit log names this standing consent. Each task or study then has its own "
+        "details.",
+        f"After {last_day}, nothing more is accepted, and nothing more is shared for the tasks and studies accepted this way.",
+        "A task may add your classes and frequent categories to its definition, and a study lists frequent categories. Every member sees "
+        "these names, and whether your rows are new or have changed.",
+        "These still ask: every waiver or approval, unmasked tasks, custom models, vertical tasks, exact event times, cells with fewer "
+        f"than {MIN_CELL} rows, and a request with the name of one that you have left or declined.",
+        "If several other participants share what they know, they may be able to work out this device's own sums.",
+    ]
+    if terms.updates in ("per-site", "immediate"):
+        details.append(f"The first request with {terms.updates} updates ends the protection of batched updates for this dataset, for good.")
+    if terms.epsilon is not None:
+        details.append("The limit on epsilon applies to each request. The dataset's privacy budget limits their total.")
+    return details
 
 
 def _shorten(text: str) -> str:

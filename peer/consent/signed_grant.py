@@ -86,4 +86,5 @@ class SignedGrant:
             fields.get("not_on_battery", False),
             fields.get("not_metered", False),
             PublishTarget(**fields["publish"]) if fields.get("publish") else None,
+            standing=fields.get("standing", ""),
         )

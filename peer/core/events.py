@@ -121,6 +121,8 @@ class AcceptTask:
 
     task: TaskId
     at_once: bool = False
+    grant: Grant | None = None
+    """The terms of the acceptance, if a standing grant sets them."""
 
 
 @dataclass(frozen=True, slots=True)

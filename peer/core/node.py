@@ -247,9 +247,9 @@ class Node:
                 if self._gate.paused_since is not None:
                     return [Notify("command.refused", {"reason": "sharing is paused, and a new task would be announced to all devices"})]
                 return self._cards.add_task(card, None, now)
-            case ev.AcceptTask(task, at_once):
+            case ev.AcceptTask(task, at_once, grant):
                 approval = self._exchanges.secagg.approve_in_advance(task, now) if at_once else []
-                return [*approval, *self._commands.accept(task, now, at_once=at_once)]
+                return [*approval, *self._commands.accept(task, now, at_once=at_once, grant=grant)]
             case ev.Approve(task):
                 return self.ledger.approve(task, now)
             case ev.DeleteSnapshots(task):

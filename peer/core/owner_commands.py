@@ -41,10 +41,11 @@ class OwnerCommands:
         self._connections, self._exchanges, self._cards = connections, exchanges, cards
         self._me = membership.identity.peer
 
-    def accept(self, task: TaskId, now: Seconds, *, at_once: bool) -> list[Action]:
+    def accept(self, task: TaskId, now: Seconds, *, at_once: bool, grant: Grant | None = None) -> list[Action]:
         """Record the owner's signed consent to a task and start loading its dataset.
 
-        If `at_once` is true, the data is aggregated immediately, without protection against differencing attacks.
+        If `at_once` is true, the data is aggregated immediately, without protection against differencing attacks. Without a `grant`,
+        the task keeps any earlier terms.
         """
         participation = self._table.supported.get(task)
         if participation is None:
@@ -54,10 +55,10 @@ class OwnerCommands:
             newest = self._table.supported[self._table.lineage.find_newest(task)]
             if newest.is_closed or newest.task.amends != (participation.task.amends or task):
                 return [Notify("command.refused", {"reason": f"its author has closed or revised {participation.task.name}"})]
-            return self.accept(newest.task_id, now, at_once=at_once)  # A proposal arrived while the rows were being checked.
+            return self.accept(newest.task_id, now, at_once=at_once, grant=grant)  # A proposal arrived while the rows were checked.
         record = (
             KeepTask(task, participation.card, "accepted"),
-            self._gate.allow(participation, None, now),
+            self._gate.allow(participation, grant, now),
             *participation.statistics.set_differencing_waiver(at_once=at_once),
         )
         accepted = [Persist(record), Notify("task.accepted", {"task": participation.task.name}), *participation.accept()]

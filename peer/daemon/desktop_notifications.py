@@ -52,6 +52,8 @@ def build_notification(kind: str, facts: Mapping[str, Any], tasks: Callable[[], 
         return f"{facts['author']} asks for your help", f"{facts['task']}. Open Chinwag to see what would leave this device."
     if kind == "study.offered":
         return f"{facts['analyst']} invites you to a study", f"{facts['study']}. Open Chinwag to see what would leave this device."
+    if kind == "standing.accepted":
+        return f"This device joined {facts['task']}", f"{facts['author']} has your standing consent for {facts['dataset']}."
     if kind == "approval.requested":
         return f"{facts['task']} waits for your approval", "Open Chinwag to see what the others could then work out."
     if kind == "member.joined" and facts.get("is_waiting"):

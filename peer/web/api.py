@@ -48,6 +48,7 @@ from .routes import (
     prometheus_metrics,
     relays,
     sharing,
+    standing_grants,
     studies,
     task_lifecycle,
     task_preview,
@@ -55,6 +56,7 @@ from .routes import (
 )
 from .routes.grant_schemas import Terms, describe_grant, parse_full_id
 from .routing import json_route, parse_query, read_json_body, resolve_task, submit_command
+from .standing_acceptance import StandingAcceptor
 
 if TYPE_CHECKING:
     from ..daemon.process_lifecycle import Daemon
@@ -71,6 +73,7 @@ class Api:
     def __init__(self, daemon: Daemon) -> None:
         self._daemon = daemon
         self._streams = 0
+        self.standing_acceptor = StandingAcceptor(daemon)
 
     def app(self, token: str, sessions: Sessions) -> ASGIApp:
         """Build the ASGI application, which accepts the given bearer token and browser sessions."""
@@ -93,6 +96,7 @@ class Api:
             *privacy_budgets.routes(self._daemon),
             *studies.routes(self._daemon),
             *sharing.routes(self._daemon),
+            *standing_grants.routes(self._daemon, self.standing_acceptor),
             *task_preview.routes(self._daemon),
             *boosting_privacy_limits.routes(self._daemon),
             *disclosure_approvals.routes(self._daemon),

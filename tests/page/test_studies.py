@@ -53,6 +53,8 @@ def test_study_from_creation_to_export(windows, tmp_path, capsys):
         page.get_by_role("link", name="<i>wards").click()
         page.get_by_label("Hold each question").check()
         page.get_by_role("button", name="Accept", exact=True).click()
+        window.wait_for_text("Accept similar requests from")
+        page.get_by_role("button", name="Decline").click()
         assert run(1, "study", "start")[1]["state"] == "running"
         assert run(1, "ask", "mean", "age", "--by", "sex", "--timeout", "0")[0] == 8
         page.get_by_role("button", name="Accept", exact=True).click()

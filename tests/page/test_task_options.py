@@ -118,7 +118,7 @@ def test_recommended_trees_need_consent_and_respect_the_owners_limits(clinics):
     page.keyboard.press("Tab")
     clinics.wait_for_detail("and depth 2")
     clinics.audit("tree-form")
-    assert clinics.send()["settings"] == {"size": 6, "depth": 2, "column_fraction": 1}
+    assert clinics.send()["settings"] == {"size": 6, "depth": 2, "column_fraction": 1, "auto_bins": True}
 
     clinics.controls[1].post("/tree-limits", {"min_leaf": 50})
     clinics.review()

@@ -107,6 +107,19 @@ def test_new_task_fits_one_screen(window: MonitoredWindow) -> None:
     assert button["y"] + button["height"] <= 800
 
 
+def test_owner_gives_and_revokes_standing_consent(window: MonitoredWindow) -> None:
+    page = window.page
+    navigate(window, "#/sharing")
+    page.locator("summary", has_text="requests in advance").click()
+    page.get_by_label("Device", exact=True).select_option(label="nas")
+    page.get_by_role("button", name="Review the consent").click()
+    window.wait_for_text("Anything else still asks")
+    assert audit_page(page, "standing-form", ["light"]) == []
+    page.locator("section", has_text="Standing consent").get_by_role("button", name="Accept", exact=True).click()
+    page.get_by_role("button", name="Revoke", exact=True).click()
+    window.wait_for_text("Every request asks you first")
+
+
 def test_page_reports_killed_daemon_and_reconnects(group: list[Device], window: MonitoredWindow) -> None:
     page, first = window.page, group[0]
     navigate(window, "#/learning")

@@ -16,12 +16,13 @@ from ..output import CommandOutput, format_duration, format_time, get_output
 from ..root_command import Command
 from ..tasks.resolve import fetch_activities
 from ..vertical.display import format_vertical_grant
+from .short_form import format_columns
 
 
 @click.command(cls=Command, short_help="List what this device has agreed to share.")
 @click.option("--details", is_flag=True, help="Show every disclosure in full.")
 def grants(details: bool) -> None:
-    """List every task and study that this device takes part in, with what it shares and on which terms."""
+    """List every task and study that this device takes part in, with what it shares and on which terms, and the standing consent."""
     out = get_output()
     control = Control.of(out.home)
     response = control.get("/grants")
@@ -37,9 +38,45 @@ def grants(details: bool) -> None:
             lines += _format_study(out, activity.description, forms.get(activity.id))
     if not lines:
         lines.append("This device takes part in no task or study, so it shares nothing derived from its rows.")
+    for standing in fetch_standing_grants(control):
+        response.setdefault("standing", []).append(standing)
+        if standing["state"] in ("active", "damaged") or standing["running"]:
+            lines += _format_standing_grant(out, standing, has_details=details)
     out.print_result(response, *lines)
     if response["grants"]:
         out.next("chinwag grant TASK --hours 22:00-06:00", "to restrict a grant; chinwag leave TASK to end it")
+
+
+def fetch_standing_grants(control: Control) -> list[dict[str, Any]]:
+    """Fetch all standing grants. The daemon of a release without standing consent has none."""
+    try:
+        standing: list[dict[str, Any]] = control.get("/standing-grants")["grants"]
+    except ControlError as error:
+        if error.exit != Exit.USAGE:
+            raise
+        return []
+    return standing
+
+
+def format_standing_requests(grant: Mapping[str, Any]) -> list[str]:
+    """List the requests that a standing grant has accepted, and those that wait for the owner."""
+    lines = [f"  {'joined':<8}{request['name']} ({request['kind']}), {format_time(request['at'])}" for request in grant["accepted"]]
+    return lines + [f"  {'asks':<8}{request['name']} is not covered. {request['why']}" for request in grant["waiting"]]
+
+
+def _format_standing_grant(out: CommandOutput, grant: Mapping[str, Any], *, has_details: bool) -> list[str]:
+    terms = grant["terms"]
+    form = grant["form"]
+    fields = {"for": form["purpose"], "reads": f"{terms['dataset_name']}: {format_columns(form)}", "leaves": form["sends"]}
+    fields["risk"] = form["risk"]
+    if grant["state"] == "damaged":
+        fields["now"] = "nothing is accepted: this device did not sign the stored terms; give them again with chinwag allow"
+    elif grant["state"] != "active":
+        fields["now"] = f"{grant['state']}; still taking part in {', '.join(grant['running'])}"
+    lines = _format_fields(out, f"standing consent {grant['id'][:8]} for {terms['device_name']}", fields)
+    if has_details:
+        lines += [f"  {'':<8}{sentence}" for sentence in form["details"]]
+    return lines + format_standing_requests(grant)
 
 
 def _format_study(out: CommandOutput, study: Mapping[str, Any], form: Mapping[str, Any] | None) -> list[str]:
@@ -84,7 +121,8 @@ def describe_terms(grant: dict[str, Any]) -> str:
     if (publisher := grant.get("publish")) is not None:
         limits += f", and predictions are published at {publisher['broker']} under {publisher['topic']}"
     end = grant["until"] if grant["until"] is not None else grant["ends"]
-    return f"{recipients}, {when}{limits}, until {format_time(end) if end is not None else 'you leave the task'}"
+    origin = f", under standing consent {grant['standing'][:8]}" if grant.get("standing") else ""
+    return f"{recipients}, {when}{limits}, until {format_time(end) if end is not None else 'you leave the task'}{origin}"
 
 
 class HoursOption(click.ParamType):  # type: ignore[type-arg]  # generic only in click 8.4 and later

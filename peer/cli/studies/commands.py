@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from ..consent.short_form import format_request
+from ..consent.standing_consent import offer_standing_consent
 from ..datasets.options import ColumnValueParam, resolve_storable_source, select_sheet, sheet_option
 from ..output import CommandOutput, align_columns, format_time, get_output, plural
 from ..root_command import Group
@@ -134,6 +135,7 @@ def accept(name: str, source: str | None, sheet: str | None, mapping: tuple[str,
     require_consent(out, is_sure, "Contribute your rows to this study?")
     result = client.post("/accept", {"source": source, "map": entries, "optional": optional, "review": review})
     _print_acceptance(out, result, "Accepted", shown=check["notes"])
+    offer_standing_consent(out, result["id"], is_sure=is_sure)
 
 
 @study.command(short_help="Fix the cohort and freeze its rows.")

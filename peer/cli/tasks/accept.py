@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ..consent.standing_consent import offer_standing_consent
 from ..datasets.options import accept_task, add_dataset_options, build_dataset_fields, parse_mapping, resolve_storable_source, select_sheet
 from ..datasets.profile_cache import is_large
 from ..output import CommandOutput, get_output
@@ -76,6 +77,7 @@ def accept(name: str, **chosen: Any) -> None:
     proposed = send_proposal(control, card, proposal)
     answer = accept_task(out, control, card["id"], card["name"], fields, mapping or None, mapping) | proposed
     out.print_result(answer, f"This device takes part in {out.strong(card['name'])}.", *format_acceptance(answer.get("report") or {}))
+    offer_standing_consent(out, answer["id"], is_sure=chosen["is_sure"])
     out.next("chinwag watch")
 
 

@@ -7,14 +7,6 @@ from typing import Any
 from ..output import CommandOutput
 
 
-def list_accepted_vertical_tasks(out: CommandOutput) -> list[dict[str, Any]]:
-    """Return the vertical tasks in which this device takes part."""
-    from ...api_client import Control
-
-    status = Control.of(out.home).get("/status") if _is_feature_used(out) else {}
-    return [task for task in status.get("vertical", {}).get("tasks", ()) if task["state"] not in ("offered", "left")]
-
-
 def _is_feature_used(out: CommandOutput) -> bool:
     return (out.home / "vertical").is_dir()  # The worker creates it when it first inspects a table.
 

@@ -13,7 +13,6 @@ from protocol.studies.study_definition import QUESTION, Question
 from protocol.wire import WireError
 
 from ...consent.signed_grant import SignedGrant
-from ..egress import NO_TERMS
 from ..events import Action, Notify, Persist, Seconds, merge_persists
 from ..persisted_records import KeepGrant
 from .member import Member
@@ -42,7 +41,9 @@ def accept(
         log.record.spellings = spellings
     shown: dict[str, Any] = {"name": card.name, "about": card.about, "leaves": " ".join(disclosure), "ends": None}
     shown["columns"] = [{"name": column.name} for column in card.columns]
-    grant = SignedGrant.signed(log.id, shown, NO_TERMS, now, context.membership.identity.key, lambda peer: context.view.name(PeerId(peer)))
+    grant = SignedGrant.signed(
+        log.id, shown, enrolment.grant, now, context.membership.identity.key, lambda peer: context.view.name(PeerId(peer))
+    )
     is_optional = (is_optional and not card.epsilon and not card.is_per_site) or log.record.decision == "optional"
     log.record.decision, log.record.enrolment, log.record.grant_name = "optional" if is_optional else "accepted", enrolment, grant.name
     actions = [Persist((KeepGrant(log.id, grant),)), *member.reset_dataset(now), *member.advance()]

@@ -53,7 +53,9 @@ class Member:
     @property
     def consent(self) -> Consent:
         is_granted = self.has_data or self.log.analyst == self.context.me
-        return Consent(self.log.id, self.log.card.name, NO_TERMS if is_granted else None, self.log.record.grant_name)
+        enrolment = self.log.record.enrolment
+        grant = NO_TERMS if enrolment is None else enrolment.grant
+        return Consent(self.log.id, self.log.card.name, grant if is_granted else None, self.log.record.grant_name)
 
     @property
     def is_running(self) -> bool:

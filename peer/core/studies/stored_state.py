@@ -12,6 +12,7 @@ from protocol.signed_envelopes import Signed, card_id
 from protocol.studies.study_definition import Question, StudyCard
 from protocol.wire import decode
 
+from ...consent.grants import Grant
 from ..events import Action, Notify, Persist, TaskId
 from ..persisted_records import StoreValue
 
@@ -32,6 +33,13 @@ class Enrolment(msgspec.Struct, frozen=True):
     label: str
     is_reviewed: bool = False
     dataset: str = ""
+    until: float | None = None
+    standing: str = ""
+    """The id of the standing grant that accepted the study, which ends at the Unix time `until`."""
+
+    @property
+    def grant(self) -> Grant:
+        return Grant(until=self.until, standing=self.standing)
 
     @property
     def dataset_id(self) -> str:

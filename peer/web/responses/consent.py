@@ -16,10 +16,11 @@ class Partner(ResponseModel, frozen=True):
     name: str
 
 
-class Allowed(ResponseModel, frozen=True):
+class Allowed(ResponseModel, frozen=True, kw_only=True):
     """The terms under which the owner allows a task to share data, with a summary of the task.
 
-    `hours` holds start and end times such as "22:00". `every_s` is the minimum number of seconds between exchanges.
+    `hours` holds start and end times such as "22:00". `every_s` is the minimum number of seconds between exchanges. `standing` is the id
+    of the standing grant that accepted the task.
     """
 
     id: str
@@ -35,6 +36,7 @@ class Allowed(ResponseModel, frozen=True):
     not_on_battery: bool
     not_metered: bool
     publish: Outlet | None
+    standing: str | UnsetType = UNSET
 
 
 class GrantTold(Allowed, frozen=True, kw_only=True):

@@ -80,6 +80,7 @@ class PlainGrant(ResponseModel, frozen=True, kw_only=True):
     is_whole: bool
     record: str | None
     shut: str | None
+    standing: str | UnsetType = UNSET
 
 
 class Leaving(ResponseModel, frozen=True):

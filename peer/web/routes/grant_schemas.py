@@ -65,4 +65,6 @@ def describe_grant(task: Mapping[str, Any], names: Mapping[str, str]) -> dict[st
     summary = {key: task[key] for key in ("id", "name", "about", "leaves", "ends")}
     columns = [column["name"] for column in task["columns"]]
     terms = {name: grant[name] for name in ("until", "every_s", "not_on_battery", "not_metered", "publish", "is_whole", "record", "shut")}
+    if "standing" in grant:
+        terms["standing"] = grant["standing"]
     return summary | {"columns": columns, "hours": hours, "only": only} | terms

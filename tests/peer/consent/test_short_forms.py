@@ -2,12 +2,14 @@
 
 from dataclasses import replace
 
+import msgspec
 import pytest
 
 from peer.analytics import consent_text as study_text
 from peer.cli.consent.short_form import format_columns, format_request
 from peer.cli.output import CommandOutput, GlobalOptions
 from peer.consent import short_forms
+from peer.consent.standing_consent import StandingTerms
 from peer.core.custom_models import training_run
 from peer.core.disclosure_ledger.blocking_reasons import CORRECTION_EXPOSURE
 from peer.core.tasks import consent_text, summary
@@ -93,6 +95,14 @@ def list_requests(about):
     requests["request for scores"] = describe_vertical(1, about, "request_form")
     approval = {"kind": "correction", "exposes": CORRECTION_EXPOSURE, "devices": []}
     requests["correction"] = {"form": short_forms.build_approval_form("mortality", approval).to_dict()}, [CORRECTION_EXPOSURE]
+    widest = StandingTerms(device="", device_name="north", dataset="", dataset_name="patients", columns=list(COLUMNS), until=0.0)
+    limits = {
+        "standing consent": {},
+        "widest standing consent": {"updates": "per-site", "trees": True, "exact_answers": True, "epsilon": 3},
+    }
+    for name, changes in limits.items():
+        form = short_forms.build_standing_form(msgspec.structs.replace(widest, **changes), "2027-03-31")
+        requests[name] = {"form": form.to_dict()}, [sentence for sentence in form.details if "every waiver" in sentence]
     return requests
 
 

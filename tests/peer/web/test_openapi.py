@@ -68,6 +68,10 @@ def test_every_route_is_documented_and_matches_its_schema(tmp_path: Path, called
                 await post(pi, f"/declined/{task}/undo")
                 await post(pi, f"/tasks/{task}/accept", {"source": rows[1]})
                 await until(pi, lambda f: f["tasks"][0]["evaluation"] is not None)
+                assert (await post(pi, "/standing-grants/suggest", {"id": task}))["draft"] is None
+                standing = await post(pi, "/standing-grants", {"device": "laptop", "source": rows[1]})
+                assert (await get(pi, "/standing-grants"))["grants"]
+                await post(pi, f"/standing-grants/{standing['id']}/revoke")
                 assert (await get(pi, f"/predict/{task}"))["columns"]
                 await post(pi, f"/predict/{task}", {"values": {"temp": 20}})
                 await tour_model_routes(pi, task, rows[1])

@@ -36,8 +36,8 @@ export const redeemLoginToken = (token) => post("/session", { word: token });
 export const signIn = (password) => post("/session", { password });
 
 export const load = async () => {
-	const [main, { datasets }, defaultUpdates] = await Promise.all([loadMain(), get("/datasets"), get("/default-updates")]);
-	return { ...main, datasets, defaultUpdates };
+	const [main, { datasets }, { grants }, defaultUpdates] = await Promise.all([loadMain(), get("/datasets"), get("/standing-grants"), get("/default-updates")]);
+	return { ...main, datasets, standing: grants, defaultUpdates };
 };
 
 const loadMain = async () => {
@@ -123,6 +123,9 @@ const EVENT_TYPES = [
 	"step.refused",
 	"sharing.paused",
 	"sharing.resumed",
+	"standing.accepted",
+	"standing.changed",
+	"standing.reviewed",
 	"study.changed",
 	"study.offered",
 	"sum.added",

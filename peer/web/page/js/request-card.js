@@ -12,6 +12,7 @@ const STOP_CONTROLS = {
 	scores: "“Leave this task” under Sharing",
 	study: "“Leave the study” under Studies",
 	question: "“Leave the study” under Studies",
+	standing: "“Revoke” under Sharing",
 };
 
 const renderEntry = (label, content, className) => h("div", { class: className }, h("dt", {}, label), h("dd", {}, content));

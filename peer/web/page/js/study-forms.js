@@ -8,6 +8,7 @@ import { findBestDataset, renderDatasetChoice } from "./dataset-choice.js";
 import { h } from "./dom.js";
 import { removeCommands } from "./format.js";
 import { renderAnswerButtons, renderShortForm } from "./request-card.js";
+import { offerStandingConsent } from "./standing-consent.js";
 import { state } from "./state.js";
 import { renderAnswer } from "./study-log.js";
 
@@ -139,6 +140,7 @@ export function renderAcceptForm(study, path) {
 		const overrides = dataset.is_default && state.data ? getCellOverrides(study.columns) : {};
 		const body = { source: dataset.source, map: { ...overrides, ...map }, review: review.checked, optional: optional.checked };
 		acceptanceNotes.set(study.id, (await post(`${path}/accept`, body)).notes);
+		if (decline) await offerStandingConsent(study.id, study.analyst);
 	};
 	return h(
 		"div",

@@ -11,6 +11,7 @@ import { checkCluster, RARE_COLUMNS_RISK, renderClusterChoice } from "./submodel
 import { renderWeightChoice, takesWeights } from "./boosted-trees.js";
 import { h } from "./dom.js";
 import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
+import { offerStandingConsent, renderStandingExcess } from "./standing-consent.js";
 import { state } from "./state.js";
 import { formatAgo, formatList, formatDate, pluralize, removeCommands } from "./format.js";
 
@@ -73,7 +74,8 @@ async function allow(card, { proposal, useBest = true }, map) {
 	const fields = acceptanceFields.get(card.original_id);
 	checkCluster(card.cluster_names, fields);
 	if (proposal?.isWanted) await post(`/tasks/${card.id}/propose`, { classes: proposal.classes, categories: proposal.categories });
-	await accept(card.id, { ...fields, source: getDataset(card).source, ...(Object.keys(map).length && { map }), ...(card.target && useBest && { use: "best" }) });
+	const { id } = await accept(card.id, { ...fields, source: getDataset(card).source, ...(Object.keys(map).length && { map }), ...(card.target && useBest && { use: "best" }) });
+	await offerStandingConsent(id, card.author_name);
 }
 
 const renderCheckbox = (label, checked, set) =>
@@ -126,7 +128,7 @@ function renderOfferBody(card, result) {
 		result.isReading ? h("p", {}, "Looking at your rows …") : renderRows(card, result, map),
 		result.forecast && renderForecast(result.forecast),
 	);
-	const terms = h("div", {}, renderShortForm(card.form, label, renderParagraphs(facts.filter(Boolean))));
+	const terms = h("div", {}, renderShortForm(card.form, label, renderParagraphs(facts.filter(Boolean))), renderStandingExcess(card.id));
 	return [
 		renderRequestTitle(card.form, author),
 		h("div", { class: "halves-wide" }, terms, rows),

@@ -9,7 +9,7 @@ const SETTING_LABELS = {
 	size: "Size (rounds or random features)",
 	depth: "Maximum depth",
 	min_leaf: "Minimum rows per leaf",
-	bins: "Bins per column",
+	bins: "Bins per column (automatic if empty)",
 	learning_rate: "Learning rate",
 	column_fraction: "Fraction of columns per level",
 	patience: "Rounds without gain before stopping",

@@ -7,6 +7,7 @@ import { renderSection } from "../controls.js";
 import { h } from "../dom.js";
 import { pluralize } from "../format.js";
 import { renderRequestCard, renderRequestTitle } from "../request-card.js";
+import { renderStandingOffer } from "../standing-consent.js";
 import { getApprovals, needsOwner, state } from "../state.js";
 import { getStudyDataset, renderAcceptanceNotes, renderAcceptForm, renderNewStudyForm, renderQuestionForm, renderTerms } from "../study-forms.js";
 import { createQuestionLog, renderTable } from "../study-log.js";
@@ -76,7 +77,7 @@ const renderStudyRow = (study) =>
 	);
 
 function createStudyPage(path) {
-	const [head, consent, form, devices, terms] = Array.from({ length: 5 }, createSlot);
+	const [head, consent, offer, form, devices, terms] = Array.from({ length: 6 }, createSlot);
 	const log = createQuestionLog(path);
 	const load = async () => {
 		const [study, { questions }] = await Promise.all([get(path), get(`${path}/questions`)]);
@@ -94,12 +95,13 @@ function createStudyPage(path) {
 		]);
 		const dataset = getStudyDataset(study)?.name;
 		consent.show(consentKey, () => isInvited && renderRequestCard(renderRequestTitle(study.form), renderTerms(study, dataset), renderAcceptForm(study, path)));
+		offer.show(Boolean(renderStandingOffer()), renderStandingOffer);
 		form.show([mayAsk, study.columns], () => mayAsk && renderSection("Ask a question", renderQuestionForm(study, path, log.reveal)));
 		devices.show([study.devices, study.state], () => !isInvited && renderDevices(study, path));
 		terms.show(consentKey, () => !isInvited && renderSection("Terms", renderTerms(study, dataset), renderChanges(study, path)));
 		log.update(questions, study);
 	};
-	return { page: h("div", { class: "studies" }, head, consent, form, log.section, devices, terms), load };
+	return { page: h("div", { class: "studies" }, head, consent, offer, form, log.section, devices, terms), load };
 }
 
 function renderDevices(study, path) {

@@ -1,0 +1,103 @@
+"""`chinwag.allow` and `chinwag.disallow`, which give and revoke standing consent through the running daemon."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from datetime import date, datetime, time, timedelta
+from pathlib import Path
+from typing import Any
+
+from peer.api_client import READ_TIMEOUT_S, Control, ControlError
+from peer.cli.consent.short_form import format_request
+from peer.cli.consent.standing_consent import revoke_grants
+from peer.cli.output import CommandOutput, GlobalOptions
+from peer.formatting import escape_unprintable
+from peer.home.config import Home
+from peer.home.datasets import DatasetRegistry
+
+__all__ = ["allow", "disallow"]
+
+
+def allow(
+    device: str,
+    data: str | Path | None = None,
+    *,
+    columns: Sequence[str] | None = None,
+    updates: str | None = None,
+    trees: bool = False,
+    exact_answers: bool = False,
+    epsilon: float | None = None,
+    noisy_only: bool = False,
+    until: date | str | None = None,
+    dry_run: bool = False,
+    home: str | Path | None = None,
+) -> dict[str, Any]:
+    """Accept a device's tasks and studies on one dataset without asking, like `chinwag allow`.
+
+    The call gives the owner's consent and prints its terms to standard error. To read them first, use `dry_run=True`.
+
+    Parameters
+    ----------
+    device : str
+        The name or id of the device whose requests are accepted.
+    data : str or path, optional
+        The name of a dataset, or a file. By default, the device's default dataset is used.
+    columns : sequence of str, optional
+        The columns that requests may read. By default, they may read all.
+    updates : {"batched", "per-site", "immediate"}, optional
+        The least protective update policy to accept. By default, it is the device's default policy.
+    trees, exact_answers : bool
+        Whether to accept boosted trees and studies without noise. Both can reveal single rows.
+    epsilon : float, optional
+        The largest privacy cost of one differentially private request. By default, such requests ask.
+    noisy_only : bool
+        Whether to accept only differentially private requests.
+    until : date or str, optional
+        The last day of the consent. By default, it lasts 90 days.
+    home : path, optional
+        The home folder of the daemon.
+
+    Returns
+    -------
+    dict
+        The grant, with its `terms` and the requests that it has `accepted`.
+
+    Raises
+    ------
+    ValueError
+        If an argument is invalid, or the daemon is not running.
+    """
+    if noisy_only and updates is not None:
+        raise ValueError("noisy_only excludes updates, which applies to requests without noise.")
+    folder = Home.find(home).path
+    body: dict[str, Any] = {"device": device, "trees": trees, "exact_answers": exact_answers, "epsilon": epsilon, "dry_run": dry_run}
+    if columns is not None:
+        body["columns"] = [columns] if isinstance(columns, str) else list(columns)
+    if updates is not None or noisy_only:
+        body["updates"] = updates
+    if until is not None:
+        last_day = date.fromisoformat(until) if isinstance(until, str) else until
+        body["until"] = datetime.combine(last_day + timedelta(days=1), time.min).timestamp()
+    try:
+        if data is not None:
+            is_name = DatasetRegistry(folder).get(str(data)) is not None
+            body["source"] = str(data) if is_name else str(Path(data).absolute())
+        grant = Control.of(folder).post("/standing-grants", body, READ_TIMEOUT_S)
+    except ControlError as error:
+        raise ValueError(error.sentence) from None
+    lines = format_request(CommandOutput(GlobalOptions(is_plain=True)), grant, dataset=grant["terms"]["dataset_name"])
+    print(escape_unprintable("\n".join(lines)), file=sys.stderr)
+    return grant
+
+
+def disallow(device: str, data: str | None = None, *, leave: bool = False, home: str | Path | None = None) -> list[dict[str, Any]]:
+    """Revoke a device's standing consent, like `chinwag disallow`, and return the revoked grants.
+
+    `data` limits this to the dataset with that name. With `leave`, this device also leaves the tasks and studies that the consent
+    accepted. Raises ValueError if the device has no standing consent, or the daemon is not running.
+    """
+    try:
+        return revoke_grants(Control.of(Home.find(home).path), device, data, leave=leave)
+    except ControlError as error:
+        raise ValueError(error.sentence) from None

@@ -1,0 +1,156 @@
+"""The `chinwag allow` and `disallow` commands, which give and revoke standing consent, and its offer after a first acceptance."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any
+
+import click
+
+from ...api_client import READ_TIMEOUT_S, Control, ControlError, Exit
+from ...formatting import escape_unprintable
+from ..datasets.options import resolve_storable_source
+from ..output import CommandOutput, get_output
+from ..root_command import Command
+from ..tasks.display import require_consent
+from .grants import DeadlineOption, fetch_standing_grants, format_standing_requests
+from .short_form import format_request
+
+
+@click.command(cls=Command, short_help="Accept a device's requests in advance.")
+@click.argument("device")
+@click.option("--data", "source", metavar="DATASET", help="The dataset or file that its requests may read (default: the default dataset).")
+@click.option("--columns", metavar="A,B,…", multiple=True, help="The columns that they may read (default: all).")
+@click.option(
+    "--updates",
+    type=click.Choice(["batched", "per-site", "immediate"]),
+    help="The least protective update policy to accept (default: this device's default).",
+)
+@click.option("--trees", is_flag=True, help="Also accept boosted trees without noise, whose totals can reveal single rows.")
+@click.option("--exact-answers", is_flag=True, help="Also accept studies without noise, whose answers can reveal single rows.")
+@click.option("--epsilon", type=click.FloatRange(0.1, 100), help="Also accept differentially private requests up to this cost each.")
+@click.option("--noisy-only", is_flag=True, help="With --epsilon, accept nothing without noise.")
+@click.option("--until", type=DeadlineOption(["%Y-%m-%d"]), help="The last day of the consent (default: in 90 days).")
+@click.option("--dry-run", "is_dry_run", is_flag=True, help="Show the terms in full, but allow nothing.")
+@click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
+def allow(
+    device: str,
+    source: str | None,
+    columns: tuple[str, ...],
+    updates: str | None,
+    trees: bool,
+    exact_answers: bool,
+    epsilon: float | None,
+    noisy_only: bool,
+    until: datetime | None,
+    is_dry_run: bool,
+    is_sure: bool,
+) -> None:
+    """Give DEVICE standing consent: accept its tasks and studies on one dataset without asking, within the given limits.
+
+    Each acceptance is announced and logged. A request beyond the limits, and every waiver, still asks. Running the command again for the
+    same dataset replaces the limits.
+
+    \b
+    Example:
+      chinwag allow north --data patients --updates per-site --exact-answers
+    """
+    out = get_output()
+    if noisy_only and updates is not None:
+        raise click.UsageError("--noisy-only excludes --updates, which applies to requests without noise.")
+    body: dict[str, Any] = {"device": device, "trees": trees, "exact_answers": exact_answers, "epsilon": epsilon}
+    if source is not None:
+        body["source"] = resolve_storable_source(source)
+    if columns:
+        body["columns"] = [name.strip() for text in columns for name in text.split(",") if name.strip()]
+    if updates is not None or noisy_only:
+        body["updates"] = updates
+    if until is not None:
+        body["until"] = until.timestamp()
+
+    control = Control.of(out.home)
+    draft = control.post("/standing-grants", body | {"dry_run": True}, READ_TIMEOUT_S)
+    if is_dry_run:
+        form = format_request(out, draft, dataset=draft["terms"]["dataset_name"])
+        out.print_result(draft, *form, "", *draft["form"]["details"], "Dry run: nothing was allowed.")
+        return
+    out.print_info(*format_request(out, draft, dataset=draft["terms"]["dataset_name"], details="add --dry-run"), "")
+    require_consent(out, is_sure, "Give this standing consent?")
+    # Sending the displayed columns keeps a file that changes meanwhile from widening the grant.
+    grant = control.post("/standing-grants", body | {"columns": draft["terms"]["columns"]}, READ_TIMEOUT_S)
+    out.print_result(grant, *_format_outcome(out, grant))
+    out.next("chinwag grants", "to see what it accepts")
+
+
+@click.command(cls=Command, short_help="Revoke a device's standing consent.")
+@click.argument("device")
+@click.option("--data", "dataset", metavar="DATASET", help="Revoke it only for the dataset with this name.")
+@click.option("--leave", is_flag=True, help="Also leave the tasks and studies that it accepted.")
+def disallow(device: str, dataset: str | None, leave: bool) -> None:
+    """Revoke the standing consent of DEVICE, so that its requests ask again."""
+    out = get_output()
+    revoked = revoke_grants(Control.of(out.home), device, dataset, leave=leave)
+    lines = [f"Requests from {revoked[0]['terms']['device_name']} ask again."]
+    running = [name for grant in revoked for name in grant["running"]]
+    if running:
+        lines.append(f"This device still takes part in: {', '.join(running)}.")
+    out.print_result({"grants": revoked}, *lines)
+    if running:
+        out.next(shlex.join(["chinwag", "disallow", device, "--leave"]), "to leave these too")
+
+
+def revoke_grants(control: Control, device: str, dataset: str | None, *, leave: bool) -> list[dict[str, Any]]:
+    """Revoke the standing grants of a device, given its name or id, and return them. Raises ControlError if it has none."""
+    ids = {peer["id"] for peer in control.get("/peers")["peers"] if device in (peer["name"], peer["short"])}
+    revoked = []
+    for grant in fetch_standing_grants(control):
+        terms = grant["terms"]
+        is_named = device in (terms["device"], terms["device_name"]) or terms["device"] in ids
+        has_effect = grant["state"] != "revoked" or bool(grant["running"])
+        if is_named and has_effect and dataset in (None, terms["dataset"], terms["dataset_name"]):
+            revoked.append(control.post(f"/standing-grants/{grant['id']}/revoke", {"leave": leave}))
+    if not revoked:
+        scope = f" for {dataset}" if dataset else ""
+        raise ControlError(f"{device} has no standing consent{scope}.", "chinwag grants", Exit.USAGE)
+    return revoked
+
+
+def offer_standing_consent(out: CommandOutput, request_id: str, *, is_sure: bool) -> None:
+    """Offer standing consent to an owner who has just accepted a device's first request at a prompt."""
+    if is_sure or not out.is_terminal:
+        return
+    control = Control.of(out.home)
+    try:
+        draft = control.post("/standing-grants/suggest", {"id": request_id}, READ_TIMEOUT_S)["draft"]
+    except ControlError:
+        return  # The daemon is older than this command.
+    if draft is None:
+        return
+    terms = draft["terms"]
+    if not _is_first_request(control, terms):
+        return
+    name = escape_unprintable(terms["device_name"], is_one_line=True)
+    out.print_info("")
+    if not click.confirm(f"Accept similar requests from {name} in future without asking?", default=False):
+        return
+    body: dict[str, Any] = {"like": request_id}
+    if terms["updates"] is not None and not terms["trees"]:
+        body["trees"] = click.confirm("Also boosted trees, whose totals can reveal single rows?", default=False)
+    draft = control.post("/standing-grants", body | {"dry_run": True}, READ_TIMEOUT_S)
+    out.print_info(*format_request(out, draft, dataset=terms["dataset_name"], details="afterwards, chinwag grants --details"), "")
+    if click.confirm("Give this standing consent?", default=False):
+        out.print_info(*_format_outcome(out, control.post("/standing-grants", body, READ_TIMEOUT_S)))
+
+
+def _is_first_request(control: Control, terms: Mapping[str, Any]) -> bool:
+    if any(grant["terms"]["device"] == terms["device"] for grant in fetch_standing_grants(control)):
+        return False
+    activities = control.get("/activities")["activities"]
+    return sum(each["author"] == terms["device_name"] and each["decision"] != "offered" for each in activities) <= 1
+
+
+def _format_outcome(out: CommandOutput, grant: Mapping[str, Any]) -> list[str]:
+    terms = grant["terms"]
+    return [f"{out.strong(terms['device_name'])} has standing consent for {terms['dataset_name']}.", *format_standing_requests(grant)]

@@ -1,0 +1,108 @@
+"""Storage of the owner's standing grants (`peer/consent/standing_consent.py`) in `standing-grants.json`.
+
+Each grant is signed with the device's key, together with the text that the owner saw. An altered grant, or one that another identity
+signed, allows nothing. Grants stay in the file after they have ended, because the consent records in the audit log refer to them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from hashlib import sha256
+from pathlib import Path
+from typing import Final, Literal
+
+import msgspec
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from ..api_client import ControlError, Exit
+from ..consent.short_forms import ShortForm
+from ..consent.signed_grant import NAME_DIGITS
+from ..consent.standing_consent import StandingTerms
+from .atomic_files import write_atomic
+
+FILE: Final = "standing-grants.json"
+
+SIGNATURE_PREFIX: Final = b"chinwag/1 standing grant\0"
+"""Domain separation prefix, which prevents the signature from being valid in any other context."""
+
+GrantState = Literal["active", "ended", "revoked", "damaged"]
+
+
+class Statement(msgspec.Struct, frozen=True):
+    """The signed part of a standing grant: its terms, the text that the owner saw, and the Unix time of the decision."""
+
+    terms: StandingTerms
+    form: ShortForm
+    at: float
+
+
+class AcceptedRequest(msgspec.Struct, frozen=True):
+    """A task or study that a standing grant accepted at the Unix time `at`."""
+
+    id: str
+    name: str
+    kind: Literal["task", "study"]
+    at: float
+
+
+class StandingGrant(msgspec.Struct):
+    """A stored standing grant.
+
+    `text` is a `Statement` as JSON. `refused_names` holds the names of the device's requests that the owner has left or declined. A
+    revision or successor has a new id but the same name, and it must not undo that decision.
+    """
+
+    text: str
+    signature: bytes
+    revoked_at: float | None = None
+    accepted: list[AcceptedRequest] = []
+    refused_names: list[str] = []
+
+    @classmethod
+    def sign(cls, statement: Statement, key: Ed25519PrivateKey) -> StandingGrant:
+        text = msgspec.json.encode(statement)
+        return cls(text.decode(), key.sign(SIGNATURE_PREFIX + text))
+
+    @property
+    def id(self) -> str:
+        """The short hash by which the consent records of tasks and studies refer to this grant."""
+        return sha256(self.text.encode() + self.signature).hexdigest()[:NAME_DIGITS]
+
+    @property
+    def statement(self) -> Statement:
+        """The content of the grant. It is authentic only if `get_state` does not report damage."""
+        return msgspec.json.decode(self.text, type=Statement)
+
+    def get_state(self, key: Ed25519PrivateKey, now: float) -> GrantState:
+        """Return whether the grant is in force for the device with this key."""
+        if self.revoked_at is not None:
+            return "revoked"
+        try:
+            key.public_key().verify(self.signature, SIGNATURE_PREFIX + self.text.encode())
+        except InvalidSignature:
+            return "damaged"
+        return "active" if now < self.statement.terms.until else "ended"
+
+
+def load_standing_grants(home: Path) -> list[StandingGrant]:
+    """Return all standing grants, oldest first. Raises ControlError if the file is unusable."""
+    path = home / FILE
+    try:
+        grants = msgspec.json.decode(path.read_bytes(), type=list[StandingGrant])
+        for grant in grants:
+            msgspec.json.decode(grant.text, type=Statement)
+    except FileNotFoundError:
+        return []
+    except (OSError, msgspec.DecodeError) as error:
+        message = f"{path} cannot be read, so no standing consent applies: {error}."
+        raise ControlError(message, "delete the file, then run chinwag allow again", Exit.FAILED) from None
+    return grants
+
+
+def save_standing_grants(home: Path, grants: Sequence[StandingGrant]) -> None:
+    """Replace the stored standing grants. Raises ControlError."""
+    try:
+        write_atomic(home / FILE, msgspec.json.encode(grants))
+    except OSError as error:
+        raise ControlError(f"The standing consent cannot be saved: {error.strerror}.", "free some disk space", Exit.FAILED) from None

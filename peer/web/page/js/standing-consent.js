@@ -1,0 +1,125 @@
+// Standing consent: the list of grants, the form that gives one, and its offer after a first acceptance.
+
+import { actionButton } from "./action-button.js";
+import { post } from "./api.js";
+import { createCheckbox, createSelect, readEndOfDay, renderCheckbox, renderField, renderFold, renderSection } from "./controls.js";
+import { h } from "./dom.js";
+import { formatList } from "./format.js";
+import { renderAnswerButtons, renderRequestCard, renderShortForm } from "./request-card.js";
+import { state } from "./state.js";
+
+const PLAIN = { class: "button plain" };
+const TREES_LABEL = "Boosted trees, whose totals can reveal single rows";
+const POLICIES = [
+	["batched", "Only totals over several devices (batched)"],
+	["per-site", "This site’s totals (per-site)"],
+	["immediate", "Every change to its rows (immediate)"],
+	["", "Only results with noise"],
+];
+
+let offer = null; // The card that follows a first acceptance, until the owner answers it.
+let form = null; // An open form is kept so that input survives re-rendering.
+
+const preview = (body) => post("/standing-grants", { ...body, dry_run: true });
+const renderTerms = (draft) => renderShortForm(draft.form, draft.terms.dataset_name);
+
+/** Prepare the offer of standing consent, if the request `id` is the first that the owner has accepted from `author`. */
+export async function offerStandingConsent(id, author) {
+	const hasEarlierTask = state.tasks.some((card) => card.author_name === author && card.decision !== "offered");
+	const hasEarlierStudy = state.studies.some((study) => study.analyst === author && study.decision !== "offered");
+	if (hasEarlierTask || hasEarlierStudy || state.standing.some((grant) => grant.terms.device_name === author)) return;
+	const { draft } = await post("/standing-grants/suggest", { id });
+	if (!draft) return;
+	const trees = createCheckbox();
+	const terms = h("div", {}, renderTerms(draft));
+	const readBody = () => ({ like: id, ...(trees.checked && { trees: true }) });
+	trees.addEventListener("change", async () => terms.replaceChildren(...renderTerms(await preview(readBody()))));
+	const close = () => (offer = null);
+	const accept = () => post("/standing-grants", readBody()).then(close);
+	offer = renderRequestCard(
+		h("h2", {}, `Accept similar requests from ${author} without asking?`),
+		terms,
+		draft.terms.updates && !draft.terms.trees && renderCheckbox(trees, `Also accept: ${TREES_LABEL.toLowerCase()}`),
+		renderAnswerButtons(accept, close),
+	);
+}
+
+export const renderStandingOffer = () => offer;
+
+/** Say why a request asks although its author has standing consent. */
+export function renderStandingExcess(id) {
+	const request = state.standing.flatMap((grant) => grant.waiting).find((each) => each.id === id);
+	return request && h("p", { class: "soft" }, `Your standing consent does not cover this. ${request.why}`);
+}
+
+export function renderStandingConsent() {
+	const grants = state.standing.filter((grant) => grant.state === "active" || grant.running.length);
+	const peers = state.peers.filter((peer) => peer.state !== "revoked" && peer.id !== state.status.peer);
+	if (!form?.open) form = peers.length > 0 && state.datasets.length > 0 ? renderForm(peers) : null;
+	if (!grants.length && !form) return null;
+	const list = grants.length ? h("ul", { class: "rows" }, grants.map(renderGrant)) : h("p", {}, "None. Every request asks you first.");
+	return renderSection("Standing consent", list, form);
+}
+
+function renderGrant(grant) {
+	const revoke = (label, leave) => actionButton(label, "Revoked.", () => post(`/standing-grants/${grant.id}/revoke`, { leave }), PLAIN);
+	const isActive = grant.state === "active";
+	const description = h(
+		"div",
+		{},
+		h("h3", {}, `${grant.terms.device_name}, for ${grant.terms.dataset_name}${isActive ? "" : ` (${grant.state})`}`),
+		grant.running.length > 0 && h("p", {}, h("mark", {}, `Accepted without asking: ${formatList(grant.running)}.`)),
+		renderTerms(grant),
+	);
+	const buttons = [isActive && revoke("Revoke", false), grant.running.length > 0 && revoke(isActive ? "Revoke and leave these" : "Leave these", true)];
+	return h("li", {}, description, h("div", { class: "acts" }, buttons));
+}
+
+function renderForm(peers) {
+	const device = createSelect("standing-device", peers.map((peer) => [peer.id, peer.name]));
+	const dataset = createSelect("standing-dataset", state.datasets.map(({ id, name }) => [id, name]), undefined, showColumns);
+	const columns = h("fieldset", { class: "ticks" });
+	const policy = createSelect("standing-updates", POLICIES, state.defaultUpdates.updates ?? "batched");
+	const trees = createCheckbox();
+	const exactAnswers = createCheckbox();
+	const epsilon = h("input", { id: "standing-epsilon", type: "number", min: 0.1, max: 100, step: "any" });
+	const until = h("input", { id: "standing-until", type: "date" });
+	const review = h("div");
+	function showColumns() {
+		const names = state.datasets.find(({ id }) => id === dataset.value).columns;
+		const ticks = names.map((name) => h("label", { class: "tick" }, h("input", { type: "checkbox", value: name, checked: true }), name));
+		columns.replaceChildren(h("legend", {}, "Columns that requests may read"), ...ticks);
+	}
+	async function showReview() {
+		const body = {
+			device: device.value,
+			source: dataset.value,
+			columns: [...columns.querySelectorAll(":checked")].map((box) => box.value),
+			updates: policy.value || null,
+			trees: trees.checked,
+			exact_answers: exactAnswers.checked,
+			epsilon: epsilon.valueAsNumber || null,
+			until: readEndOfDay(until.value) ?? undefined,
+		};
+		if (!body.columns.length) throw new Error("Tick at least one column.");
+		const close = () => (form = null);
+		const accept = () => post("/standing-grants", body).then(close);
+		review.replaceChildren(renderRequestCard(renderTerms(await preview(body)), renderAnswerButtons(accept, close)));
+	}
+	showColumns();
+	const element = renderFold(
+		"Accept a device’s requests in advance",
+		renderField("Device", device),
+		renderField("Dataset that they may read", dataset),
+		columns,
+		renderField("The most that members may work out", policy),
+		renderCheckbox(trees, TREES_LABEL),
+		renderCheckbox(exactAnswers, "Studies with exact answers, which can reveal single rows"),
+		renderField("Requests with noise, up to this epsilon (optional)", epsilon),
+		renderField("Last day of the consent (by default in 90 days)", until),
+		h("div", {}, actionButton("Review the consent", "The terms are shown.", showReview, PLAIN)),
+		review,
+	);
+	element.addEventListener("input", () => review.replaceChildren());
+	return element;
+}

@@ -1,0 +1,289 @@
+"""REST endpoints that give, list and revoke standing consent."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import msgspec
+from msgspec import UNSET, Meta, UnsetType
+from starlette.requests import Request
+from starlette.routing import Route
+
+from ...api_client import ControlError, Exit
+from ...consent.short_forms import ShortForm, build_standing_form
+from ...consent.standing_consent import StandingTerms, UpdatePolicy, derive_limits, find_excess_disclosure, list_local_columns
+from ...core.events import ExtensionCommand, LeaveTask, TaskId
+from ...core.studies.coordinator import Studies
+from ...home.config import load_config
+from ...home.datasets import Dataset
+from ...home.standing_grants import AcceptedRequest, GrantState, StandingGrant, Statement
+from ..auth import RequestRefused
+from ..requests import RequestModel
+from ..responses import ResponseModel
+from ..routing import json_route, read_json_body, submit_command
+from ..standing_acceptance import OwnerRequest, StandingAcceptor
+from .default_updates import read_default_updates
+from .devices import resolve_peer
+
+if TYPE_CHECKING:
+    from ...daemon.process_lifecycle import Daemon
+
+DEFAULT_DURATION_S: Final = 90 * 86_400
+"""Duration of a standing grant without an end date. It covers a typical analysis, and a forgotten grant does not last for years."""
+
+MAX_TIME: Final = 2**35
+"""The latest end of a standing grant as a Unix time, which every platform can still format as a date."""
+
+
+class NewStandingGrant(RequestModel, frozen=True):
+    """A request to accept one device's tasks and studies on one dataset automatically, within the limits of `StandingTerms`.
+
+    `device` is a name or id, and `source` a dataset or file. By default, the grant covers all columns of the default dataset under the
+    device's default update policy for 90 days. With `like`, the id of an accepted task or study, the defaults are the narrowest that
+    cover it. With `dry_run`, the consent text is returned and nothing is granted.
+    """
+
+    device: str | None = None
+    like: str | None = None
+    source: str | None = None
+    columns: Annotated[list[str], Meta(min_length=1)] | UnsetType = UNSET
+    until: Annotated[float, Meta(le=MAX_TIME)] | UnsetType = UNSET
+    updates: UpdatePolicy | UnsetType | None = UNSET
+    trees: bool | UnsetType = UNSET
+    exact_answers: bool | UnsetType = UNSET
+    epsilon: Annotated[float, Meta(ge=0.1, le=100)] | UnsetType | None = UNSET
+    dry_run: bool = False
+
+
+class StandingRevocation(RequestModel, frozen=True):
+    """A request to revoke a standing grant. With `leave`, the device also leaves the tasks and studies that the grant accepted."""
+
+    leave: bool = False
+
+
+class SuggestionQuery(RequestModel, frozen=True):
+    """A request for the standing grant that would cover requests like the accepted task or study with this id."""
+
+    id: str
+
+
+class UncoveredRequest(ResponseModel, frozen=True):
+    """A request that waits for the owner although its author has standing consent, and the reason."""
+
+    id: str
+    name: str
+    why: str
+
+
+class StandingGrantSummary(ResponseModel, frozen=True):
+    """A standing grant with the text that the owner saw at the Unix time `at`.
+
+    `accepted` lists the requests that it has accepted, and `running` the names of those in which the device still takes part under it.
+    """
+
+    id: str
+    state: GrantState
+    terms: StandingTerms
+    form: ShortForm
+    at: float
+    accepted: list[AcceptedRequest]
+    running: list[str]
+    waiting: list[UncoveredRequest]
+
+
+class StandingGrants(ResponseModel, frozen=True):
+    """All standing grants, oldest first."""
+
+    grants: list[StandingGrantSummary]
+
+
+class StandingSuggestion(ResponseModel, frozen=True):
+    """A grant that has not been given, or null if standing consent cannot cover such requests."""
+
+    draft: StandingGrantSummary | None
+
+
+def routes(daemon: Daemon, acceptor: StandingAcceptor) -> list[Route]:
+    api = StandingGrantApi(daemon, acceptor)
+    path = "/standing-grants"
+    summary = StandingGrantSummary
+    return [
+        json_route("GET", path, api.list_grants, StandingGrants, command="chinwag grants"),
+        json_route("POST", path, api.create, summary, takes=NewStandingGrant, command="chinwag allow"),
+        json_route("POST", path + "/suggest", api.suggest, StandingSuggestion, takes=SuggestionQuery, command="chinwag task accept"),
+        json_route("POST", path + "/{id}/revoke", api.revoke, summary, takes=StandingRevocation, command="chinwag disallow"),
+    ]
+
+
+class StandingGrantApi:
+    """The REST endpoints for standing consent."""
+
+    def __init__(self, daemon: Daemon, acceptor: StandingAcceptor) -> None:
+        self._daemon = daemon
+        self._acceptor = acceptor
+
+    async def list_grants(self, request: Request) -> Mapping[str, Any]:
+        """List the standing grants, with the requests that each has accepted or does not cover."""
+        return {"grants": [self._describe(grant) for grant in self._acceptor.load()]}
+
+    async def create(self, request: Request) -> Mapping[str, Any]:
+        """Give a device standing consent, replacing its earlier one for the same dataset, and accept the requests that it covers."""
+        params = await read_json_body(request, NewStandingGrant)
+        terms = await self._build_terms(params)
+        grant = self._sign(terms)
+        if params.dry_run:
+            return self._describe(grant) | {"id": ""}
+
+        await self._daemon.datasets.keep(self._daemon.datasets.require(terms.dataset).source)
+        grants = self._acceptor.load()
+        for earlier in grants:
+            before = earlier.statement.terms
+            if (before.device, before.dataset) == (terms.device, terms.dataset) and earlier.revoked_at is None:
+                earlier.revoked_at = grant.statement.at
+        self._acceptor.save([*grants, grant])
+        self._daemon.publish("standing.changed", {"name": terms.device_name})
+        await self._acceptor.review()
+        self._acceptor.start()
+        return next(self._describe(stored) for stored in self._acceptor.load() if stored.id == grant.id)
+
+    async def suggest(self, request: Request) -> Mapping[str, Any]:
+        """Draft the narrowest standing grant that covers requests like an accepted one. Nothing is granted."""
+        params = await read_json_body(request, SuggestionQuery)
+        try:
+            terms = await self._build_terms_like(params.id)
+        except ControlError:
+            return {"draft": None}
+        return {"draft": self._describe(self._sign(terms)) | {"id": ""}}
+
+    def _sign(self, terms: StandingTerms) -> StandingGrant:
+        last_day = time.strftime("%Y-%m-%d", time.localtime(terms.until - 1))
+        statement = Statement(terms, build_standing_form(terms, last_day), self._daemon.clock.now())
+        return StandingGrant.sign(statement, self._daemon.identity.key)
+
+    async def revoke(self, request: Request) -> Mapping[str, Any]:
+        """Revoke a standing grant, so that further requests ask again."""
+        params = await read_json_body(request, StandingRevocation)
+        grants = self._acceptor.load()
+        grant = next((grant for grant in grants if grant.id == request.path_params["id"]), None)
+        if grant is None:
+            raise RequestRefused(404, "There is no such standing grant.", "chinwag grants", Exit.USAGE)
+        if grant.revoked_at is None:
+            grant.revoked_at = self._daemon.clock.now()
+            self._acceptor.save(grants)
+        if params.leave:
+            for running in self._list_running(grant):
+                if running.kind == "task":
+                    await submit_command(self._daemon, LeaveTask(TaskId(running.id), False))
+                else:
+                    await submit_command(self._daemon, ExtensionCommand(Studies.name, "leave", {"study": running.id}))
+        self._daemon.publish("standing.changed", {"name": grant.statement.terms.device_name})
+        return self._describe(grant)
+
+    async def _build_terms(self, params: NewStandingGrant) -> StandingTerms:
+        if (params.device is None) == (params.like is None):
+            raise ControlError("Name either a device or a request that you have accepted.", "chinwag allow DEVICE", Exit.USAGE)
+        if params.like is not None and params.source is not None:
+            raise ControlError("A grant that is modelled on a request covers that request's dataset.", None, Exit.USAGE)
+        if params.like is None:
+            terms = await self._build_default_terms(str(params.device), params.source)
+        else:
+            terms = await self._build_terms_like(params.like)
+        names = ("columns", "until", "updates", "trees", "exact_answers", "epsilon")
+        given = {name: getattr(params, name) for name in names if getattr(params, name) is not UNSET}
+        terms = msgspec.structs.replace(terms, **given)
+        self._check_terms(terms)
+        return terms
+
+    async def _build_default_terms(self, device: str, source: str | None) -> StandingTerms:
+        peer = resolve_peer(self._daemon, device).hex()
+        if peer == self._daemon.identity.peer.hex():
+            raise ControlError("This device needs no consent from itself.", "chinwag peers", Exit.USAGE)
+        names = {known["id"]: known["name"] for known in self._daemon.peers()}
+        dataset = await self._find_dataset(source)
+        terms = StandingTerms(
+            device=peer,
+            device_name=names[peer],
+            dataset=dataset.id,
+            dataset_name=dataset.name,
+            columns=dataset.columns,
+            until=self._daemon.clock.now() + DEFAULT_DURATION_S,
+        )
+        return msgspec.structs.replace(terms, updates=read_default_updates(self._daemon) or "batched")
+
+    async def _build_terms_like(self, reference: str) -> StandingTerms:
+        uses = {use.id: use for use in self._daemon.datasets.list_uses()}
+        for request in self._acceptor.list_requests():
+            use = uses.get(request.id.hex())
+            original = getattr(request.card, "amends", None) or request.id
+            if use is None or reference not in (use.id, original.hex()):
+                continue
+            terms = await self._build_default_terms(request.author, use.source)
+            terms = derive_limits(terms, request.card)
+            excess = find_excess_disclosure(terms, request.card)
+            if excess is not None:
+                raise ControlError(f"Standing consent cannot cover a request like {use.name}: {excess}.", None, Exit.REFUSED)
+            available = self._daemon.datasets.require(terms.dataset).columns
+            columns = [name for name in list_local_columns(request.card, use.mapping) if name in available]
+            return msgspec.structs.replace(terms, columns=columns)
+        raise RequestRefused(404, f"This device takes part in no task or study {reference[:64]!r}.", "chinwag task list", Exit.USAGE)
+
+    async def _find_dataset(self, reference: str | None) -> Dataset:
+        catalog = self._daemon.datasets
+        source = reference or load_config(self._daemon.home).rows.source
+        if source is None:
+            raise ControlError("This device has no dataset yet.", "chinwag data add FILE", Exit.SCHEMA)
+        source = catalog.registry.resolve(source)
+        await catalog.register([source])
+        dataset = catalog.registry.find(source)
+        if dataset is None:
+            added = await catalog.add(source, None, replace=False, mapping={})  # This raises the reason why the file cannot be read.
+            return catalog.require(added["dataset"]["id"])
+        return dataset
+
+    def _check_terms(self, terms: StandingTerms) -> None:
+        available = self._daemon.datasets.require(terms.dataset).columns
+        unknown = [name for name in terms.columns if name not in available]
+        if unknown:
+            message = f"{terms.dataset_name} has no column {unknown[0][:64]!r}. Its columns are: {', '.join(available)}."
+            raise ControlError(message, None, Exit.USAGE)
+        if not terms.until > self._daemon.clock.now():
+            raise ControlError("The end date has passed.", None, Exit.USAGE)
+        if terms.updates is None and (terms.epsilon is None or terms.trees or terms.exact_answers):
+            message = "A grant only for requests with noise needs an epsilon, and cannot allow trees or answers without noise."
+            raise ControlError(message, None, Exit.USAGE)
+
+    def _list_running(self, grant: StandingGrant) -> list[OwnerRequest]:
+        """Return the tasks and studies whose consent record cites the standing grant."""
+        studies = self._acceptor.studies
+        running = []
+        for request in self._acceptor.list_requests():
+            if request.decision != "accepted":
+                continue
+            if request.kind == "task":
+                terms = studies.context.gate.get_restrictions(TaskId(request.id))
+            else:
+                terms = studies.members[request.id].consent.grant
+            if terms is not None and terms.standing == grant.id:
+                running.append(request)
+        return running
+
+    def _describe(self, grant: StandingGrant) -> dict[str, Any]:
+        statement = grant.statement
+        state = grant.get_state(self._daemon.identity.key, self._daemon.clock.now())
+        waiting = []
+        for request in self._acceptor.list_requests():
+            is_waiting = state == "active" and request.decision == "offered" and request.author == statement.terms.device
+            if is_waiting and request.id in self._acceptor.reasons:
+                waiting.append({"id": request.id.hex(), "name": request.card.name, "why": self._acceptor.reasons[request.id]})
+        return {
+            "id": grant.id,
+            "state": state,
+            "terms": statement.terms,
+            "form": statement.form,
+            "at": statement.at,
+            "accepted": grant.accepted,
+            "running": [request.card.name for request in self._list_running(grant)],
+            "waiting": waiting,
+        }

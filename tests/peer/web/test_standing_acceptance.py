@@ -1,0 +1,62 @@
+"""Standing consent among five real daemons: one action per owner covers a study and three models, and nothing beyond them."""
+
+import json
+
+import pytest
+
+from benchmarks.studies import start_sites
+from chinwag import allow, main
+from peer.demo.analytics import _wait_until
+
+pytestmark = pytest.mark.slow
+
+MODELS = ("lda", "logistic", "boosted-classifier")
+
+
+def test_study_and_three_models_need_one_action_per_owner(capsys):
+    with start_sites(5, 200) as (network, controls, sources):
+
+        def run(index, *words):
+            code = main(["--home", str(network.peers[index].home), *map(str, words)])
+            captured = capsys.readouterr()
+            assert code == 0, captured
+            return captured.out
+
+        def create_task(name, *options):
+            run(0, "task", "new", name, "--data", sources[0], "--target", "death", "--updates", "per-site", *options, "--yes")
+
+        def get_grant(index):
+            return controls[index].get("/standing-grants")["grants"][-1]
+
+        def list_waiting(index):
+            return {request["name"]: request["why"] for request in get_grant(index)["waiting"]}
+
+        analyst = controls[0].get("/status")["name"]
+        _wait_until(lambda: all(control.get("/status")["live_peers"] == 4 for control in controls))
+        for index in (1, 2, 3):
+            run(index, "allow", analyst, "--data", sources[index], "--updates", "per-site", "--exact-answers", "--trees", "--yes")
+        allow(analyst, sources[4], updates="per-site", exact_answers=True, trees=True, home=network.peers[4].home)
+
+        run(0, "study", "new", "cohort", "--data", sources[0], "--yes")
+        _wait_until(lambda: [device["decision"] for device in controls[0].get("/studies/cohort")["devices"]] == ["accepted"] * 5)
+        for model in MODELS:
+            create_task(model, "--model", model, *(["--size", "3"] if model.startswith("boosted") else []))
+        _wait_until(lambda: [task["peers"] for task in controls[0].get("/status")["tasks"]] == [5, 5, 5])
+        run(0, "study", "start", "cohort")
+        assert json.loads(run(0, "--json", "ask", "mean", "age"))["answer"]["rows"] == 1000
+
+        grant = get_grant(1)
+        assert sorted(request["name"] for request in grant["accepted"]) == sorted(["cohort", *MODELS])
+        assert "study cohort" in run(1, "grants")
+        _wait_until(lambda: controls[1].get("/sent?last=5000")["grants"])
+        assert {record["standing"] for record in controls[1].get("/sent?last=5000")["grants"].values()} == {grant["id"]}
+
+        # A request beyond the limits asks, also if it revises an accepted task.
+        run(0, "task", "revise", "lda", "--updates", "immediate", "--yes")
+        _wait_until(lambda: list_waiting(1) == {"lda": "Its updates are immediate."})
+
+        run(1, "disallow", analyst, "--leave")
+        assert "shares nothing" in run(1, "grants")
+        create_task("later")
+        _wait_until(lambda: "later" in get_grant(2)["running"])
+        assert {task["name"]: task["decision"] for task in controls[1].get("/tasks")["tasks"]}["later"] == "offered"
