@@ -11,6 +11,7 @@ UNTESTABLE: Final[Mapping[str, str]] = {
     "5.3.6": "by 7.4.1 no honest weights come near these numbers: tests/protocol/test_tensors.py, and the vectors",
     "7.1.7": "binds later versions of this document",
     "13.4.2": "the kit cannot accept a study for the owner: tests/peer/core/studies/test_coordinator.py",
+    "13.6.1": "the kit cannot accept a study for the owner: tests/chinwag/test_study_analysis.py",
     "13.4.3": "noise and charges are hidden by the masks: tests/peer/core/studies/test_coordinator.py",
     "18.2.2": "the kit cannot pin a release key for the owner: tests/peer/software_updates/test_bundles.py",
 }
