@@ -5,9 +5,21 @@ from __future__ import annotations
 from protocol.identity import Identity
 from protocol.secagg.fixed_cohort_sessions import STEPS, SumKey
 from protocol.signed_envelopes import card_id, sign_card
-from protocol.studies.messages import STUDIES, STUDIES_2, Attempt, StudyAnswer, StudyAsk, StudyOffer, StudyReport, StudyState
+from protocol.studies.messages import (
+    STUDIES,
+    STUDIES_2,
+    Attempt,
+    ColumnSpellings,
+    StudyAnswer,
+    StudyAsk,
+    StudyOffer,
+    StudyReport,
+    StudySpellings,
+    StudyState,
+)
 from protocol.studies.queries import Definition, Node, Query, StudyColumn, Variable
 from protocol.studies.study_definition import QUESTION, STUDY, Question, StudyCard
+from protocol.tasks import PER_SITE
 
 from ..case import case
 from ..peer_test_harness import Trial, Wire
@@ -65,4 +77,17 @@ def revision_2_without_consent(t: Trial) -> None:
     question = Question(study, 1, query, (), (), False, 0.5, revision=2)
     wire.send_messages(StudyAsk(sign_card(QUESTION, question.encode(), me.key)), StudyState(study, False, False, (1,)))
     wire.expect_silence(SILENCE_S, [StudyReport])
+    close_study(wire, offer)
+
+
+@case("13.3.4", "spellings are neither answered nor forwarded", profile=RECORDS)
+def spellings_stay_local(t: Trial) -> None:
+    wire = t.handshake(me := t.borrow_member(), needs=(STUDIES, PER_SITE))
+    wire.send_messages(offer := make_offer(me, "spelt"))
+    study = wire.expect(StudyReport).study
+    other = t.handshake(needs=(STUDIES, PER_SITE))
+    columns = (ColumnSpellings("sex", ("F", "M")),)
+    wire.send_messages(StudySpellings(study, columns), StudySpellings(bytes(32), columns))
+    wire.expect_silence(SILENCE_S, [StudyReport, StudySpellings])
+    other.expect_silence(SILENCE_S, [StudySpellings])
     close_study(wire, offer)
