@@ -117,6 +117,9 @@ def replan_outdated(member: Member, now: Seconds) -> list[Action]:
         if log.is_discovery(number) or entry.snapshot == snapshot:
             continue
         question = replan_question(log, number)
+        if question.sites and not set(log.cohort) <= {site.peer for site in question.sites}:
+            actions += log.finish(number, None, "A refresh added a site before this question ran, so it must be asked again.")
+            continue
         if question == log.questions[number]:
             entry.snapshot = snapshot
             continue

@@ -1,4 +1,4 @@
-"""Updates of queued questions whose categories or sites a refresh has changed.
+"""Updates of queued questions whose categories a refresh has changed.
 
 A question carries the categories and ranges by which all devices lay out their vectors. If it ran unchanged on the rows of a later
 refresh, the rows of a new category would silently count as missing.
