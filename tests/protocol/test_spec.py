@@ -67,6 +67,7 @@ STRUCTURES: dict[str, type[Structure]] = {
         for name in ("StudyColumn", "Query", "Term", "Variable", "Comparison", "Definition", "Node", "JointTest")
     },
     **{name: getattr(study_messages, name) for name in ("StudyOffer", "StudyState", "StudyReport", "StudyAsk", "StudyAnswer")},
+    **{name: getattr(study_messages, name) for name in ("StudySpellings", "ColumnSpellings")},
     **{name: getattr(study_messages, name) for name in ("Attempt", "Readiness")},
     **{name: getattr(participation_records, name) for name in ("Statements", "Statement", "Account", "Version", "Offer", "Request")},
     **{name: getattr(custom_cards, name) for name in ("CustomTask", "SharedTensor", "RoundSettings", "AppSettings")},
