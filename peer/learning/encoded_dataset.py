@@ -42,6 +42,8 @@ class Rows:
     """The labels (n, t) of a task with several targets, with NaN where one is missing. `y` then only stratifies the split."""
     share_rare_columns: bool = False
     """True if the owner allows sums of optional columns that less than a quorum of devices has."""
+    positions: NDArray[np.intp] | None = None
+    """The number (n,) of each row in the dataset's file, by which the release rule recognizes it."""
     conventions: InputConventions | None = None
     max_bins: int | None = None
     """The owner's limit on the bins per column, for trees that choose their number."""
@@ -57,4 +59,5 @@ class Rows:
     def take(self, indices: NDArray[np.intp]) -> Rows:
         """Return the rows at the given indices."""
         weight, targets = (None if array is None else array[indices] for array in (self.weight, self.targets))
-        return replace(self, X=self.X[indices], y=self.y[indices], weight=weight, targets=targets)
+        positions = None if self.positions is None else self.positions[indices]
+        return replace(self, X=self.X[indices], y=self.y[indices], weight=weight, targets=targets, positions=positions)

@@ -12,6 +12,7 @@ import hashlib
 import os
 import shutil
 from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -21,7 +22,7 @@ import numpy as np
 
 from ..home.atomic_files import make_private_folder, write_atomic
 from ..learning.errors import DataError
-from ..learning.secagg.table_cell_hashes import Cells
+from ..learning.secagg.table_cell_hashes import Cells, Indices, SourceRows
 from ..tabular.io.file_validation import source_id
 from ..tabular.io.source_spec import join_options, list_files, split_options, split_sheet_source, stat_source
 
@@ -42,7 +43,8 @@ Reader = Callable[[Mapping[str, Any]], tuple[T, Cells]]
 class View(msgspec.Struct):
     """The hashes of the training rows that a task or study read from a dataset snapshot, kept to detect later changes.
 
-    `scope` is the id of that task or study. If `is_compacted`, rows that an earlier aggregate included are omitted.
+    `scope` is the id of that task or study. `names` and `hashes` hold the encoded rows, and the fields after `is_compacted` hold the
+    `SourceRows`, which release 0.3.0 did not store. A view that `is_compacted` holds released rows, but not exactly one release.
     """
 
     id: str
@@ -54,10 +56,43 @@ class View(msgspec.Struct):
     names: tuple[str, ...]
     hashes: bytes
     is_compacted: bool = False
+    source_names: tuple[str, ...] = ()
+    source_hashes: bytes = b""
+    read: tuple[str, ...] = ()
+    packed_positions: bytes = b""
+    packed_held_out: bytes = b""
 
     @property
     def cells(self) -> Cells:
-        return Cells(self.names, np.frombuffer(self.hashes, "<u4").reshape(len(self.names), -1))
+        source = None
+        if self.source_names:
+            file_cells = Cells(self.source_names, np.frombuffer(self.source_hashes, "<u4").reshape(len(self.source_names), -1))
+            source = SourceRows(file_cells, self.read, self.positions, np.frombuffer(self.packed_held_out, "<i4"))
+        return Cells(self.names, np.frombuffer(self.hashes, "<u4").reshape(len(self.names), -1), source)
+
+    @property
+    def positions(self) -> Indices:
+        """The number of each row in its file."""
+        return np.frombuffer(self.packed_positions, "<i4")
+
+    def with_source(self, source: SourceRows | None) -> View:
+        """Return a copy of the view that knows where its rows stand in their file."""
+        if source is None:
+            return self
+        return msgspec.structs.replace(
+            self,
+            source_names=source.cells.names,
+            source_hashes=source.cells.hashes.astype("<u4").tobytes(),
+            read=source.read,
+            packed_positions=source.positions.astype("<i4").tobytes(),
+            packed_held_out=source.held_out.astype("<i4").tobytes(),
+        )
+
+    def has_same_rows(self, other: View) -> bool:
+        """Return True if both views are known to select the same rows of the same snapshot, in the same order."""
+        if self.id == other.id:
+            return True
+        return bool(self.packed_positions) and (self.snapshot, self.packed_positions) == (other.snapshot, other.packed_positions)
 
 
 class SnapshotStore:
@@ -70,6 +105,8 @@ class SnapshotStore:
         self.opened: dict[bytes, list[str]] = {}
         """The views of each scope's live source that the core may still use, oldest first."""
         self._readers: dict[bytes, tuple[Mapping[str, Any], Reader[Any]]] = {}
+        self._histories: dict[str, bytes] = {}
+        self._unsplit: set[bytes] = set()
 
     def open(self, scope: bytes, settings: Mapping[str, Any], read: Reader[T]) -> tuple[T, str]:
         """Snapshot and read the dataset of a task or study. Return the data and an id with which the same rows can be loaded again.
@@ -104,11 +141,12 @@ class SnapshotStore:
 
         Return None if the snapshot cannot be read.
         """
-        if base.scope == scope:
-            return base
         if scope not in self._readers:  # The trainer has restarted since a study read its rows.
-            return next((v for v in self.views.values() if (v.scope, v.snapshot, v.is_compacted) == (scope, base.snapshot, False)), None)
+            views = (base, *self.views.values())
+            return next((v for v in views if (v.scope, v.snapshot, v.is_compacted) == (scope, base.snapshot, False)), None)
         settings, read = self._readers[scope]
+        if base.scope == scope and base.mapping == (settings.get("map") or {}):
+            return base
         own = {key: settings[key] for key in SNAPSHOT_SETTINGS if key in settings and key not in FILE_SETTINGS} | base.settings
         wanted = scope, base.snapshot, _describe_split(own), settings.get("map") or {}, False
         known = (v for v in self.views.values() if (v.scope, v.snapshot, _describe_split(v.settings), v.mapping, v.is_compacted) == wanted)
@@ -120,9 +158,53 @@ class SnapshotStore:
             return None
         return self._add_view(scope, base.origin, base.snapshot, own, cells)
 
-    def compact(self, view: View, cells: Cells) -> None:
-        """Save space by replacing the row hashes stored in `view` with their subset `cells`."""
-        self.save(msgspec.structs.replace(view, hashes=cells.hashes.astype("<u4").tobytes(), is_compacted=True))
+    def restore_source(self, view_id: str, current: View) -> View:
+        """Add the file's values to a view that release 0.3.0 stored, if they can be found, and return the view.
+
+        The snapshot is read as the view's own scope would read it, or else as the scope of `current` would.
+        """
+        view = self.views[view_id]
+        if view.source_names:
+            return view
+        source = self._read_source(view.scope, view) or self._read_source(current.scope, view)
+        if source is None and view.snapshot == current.snapshot:
+            source = current.cells.source
+        if source is not None and len(source.cells) == len(view.cells):
+            source = replace(source, positions=np.arange(len(source.cells)), held_out=source.held_out[:0])
+        if source is not None and len(source.positions) == len(view.cells):
+            self.save(view.with_source(source))
+        return self.views[view_id]
+
+    def _read_source(self, scope: bytes, base: View) -> SourceRows | None:
+        if scope not in self._readers or base.snapshot not in self.copies:
+            return None
+        settings, read = self._readers[scope]
+        mapping = {"map": base.mapping} if scope == base.scope else {}
+        try:
+            return read({**settings, **self._locate(base.snapshot, base.settings), **mapping})[1].source
+        except DataError:
+            return None
+
+    def is_unsplit(self, scope: bytes) -> bool:
+        """Return True if a task must train on its test rows too, for as long as they are too few to be left out."""
+        return scope in self._unsplit
+
+    def mark_unsplit(self, scope: bytes) -> None:
+        self._unsplit.add(scope)
+
+    def list_histories(self) -> list[bytes]:
+        """Return the scopes after which stored histories are named."""
+        return [bytes.fromhex(name) for name in self._histories]
+
+    def read_history(self, name: str) -> bytes:
+        """Return a dataset's stored history, or no bytes if there is none."""
+        return self._histories.get(name, b"")
+
+    def write_history(self, name: str, content: bytes) -> None:
+        self._histories[name] = content
+
+    def delete_history(self, name: str) -> None:
+        del self._histories[name]
 
     def save(self, view: View) -> None:
         self.views[view.id] = view
@@ -146,7 +228,7 @@ class SnapshotStore:
     def _add_view(self, scope: bytes, origin: str, snapshot: str, own: dict[str, Any], cells: Cells) -> View:
         hashes, mapping = cells.hashes.astype("<u4").tobytes(), dict(self._readers[scope][0].get("map") or {})
         key = hashlib.sha256(scope + snapshot.encode() + hashes).hexdigest()[:32]
-        view = View(key, scope, origin, snapshot, own, mapping, cells.names, hashes)
+        view = View(key, scope, origin, snapshot, own, mapping, cells.names, hashes).with_source(cells.source)
         if self.views.get(key) != view:
             self.save(view)
         return view
@@ -171,13 +253,37 @@ class SnapshotFolder(SnapshotStore):
             try:
                 self.views[path.stem] = msgspec.msgpack.decode(path.read_bytes(), type=View)
             except (OSError, msgspec.DecodeError):
-                continue  # `ReleaseHistory` makes up for a missing view.
+                continue  # `HistoryTracker` makes up for a missing view.
+        self._unsplit = {bytes.fromhex(path.stem) for path in folder.glob("*.unsplit")}
         self.copies = {path.name for path in folder.glob("*") if path.is_dir()}
 
     def save(self, view: View) -> None:
         with self._report_write_errors():
             write_atomic(self._folder / f"{view.id}.view", msgspec.msgpack.encode(view))
         super().save(view)
+
+    def mark_unsplit(self, scope: bytes) -> None:
+        with self._report_write_errors():
+            write_atomic(self._folder / f"{scope.hex()}.unsplit", b"")
+        super().mark_unsplit(scope)
+
+    def list_histories(self) -> list[bytes]:
+        return [bytes.fromhex(path.stem) for path in self._folder.glob("*.history")]
+
+    def read_history(self, name: str) -> bytes:
+        try:
+            return (self._folder / f"{name}.history").read_bytes()
+        except FileNotFoundError:
+            return b""
+        except OSError as error:
+            raise DataError(f"The history of releases in {self._folder} cannot be read: {error.strerror}.", "chinwag doctor") from None
+
+    def write_history(self, name: str, content: bytes) -> None:
+        with self._report_write_errors():
+            write_atomic(self._folder / f"{name}.history", content)
+
+    def delete_history(self, name: str) -> None:
+        (self._folder / f"{name}.history").unlink(missing_ok=True)
 
     def delete_view(self, view_id: str) -> None:
         (self._folder / f"{view_id}.view").unlink(missing_ok=True)

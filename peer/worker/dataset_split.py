@@ -78,6 +78,7 @@ def load_split(task: Task, settings: Mapping[str, Any], on_progress: ProgressCal
     mapping, fraction = settings.get("map") or {}, float(settings.get("holdout", 0.2))
     options: dict[str, Any] = {"is_growing": bool(settings.get("is_growing")), "on_progress": on_progress}
     rows, table, is_kept = read_rows_and_table(task, settings["source"], mapping, **options)
+    rows = replace(rows, positions=np.flatnonzero(is_kept))
     suggested: dict[str, str]
     if task.epsilon is not None:
         train, test = _split_independently(rows, table, is_kept, settings)

@@ -41,6 +41,7 @@ from ..learning.secagg.table_cell_hashes import Cells
 from ..tabular.io.file_validation import source_label
 from .dataset_registration import describe_shared_budget, register_source
 from .dataset_snapshots import get_store
+from .release_rule.source_cells import attach_all_rows
 
 _RUNS: dict[Path, AlgorithmRuns] = {}
 """The unfinished question of each study, by the study's folder."""
@@ -125,7 +126,8 @@ def _open_view(study: bytes, card: StudyCard, settings: Mapping[str, Any]) -> tu
         columns: dict[str, Any] = {f"{c.name}\0{c.unit}" if c.unit else c.name: frame.values[c.name] for c in card.columns if c.is_numeric}
         for name, labels in frame.labels.items():
             columns[name] = np.array([*labels, ""], object)[np.nan_to_num(frame.values[name], nan=-1).astype(np.int64)]
-        return frame, Cells.from_columns(columns)
+        names = [column.name for column in card.columns]
+        return frame, attach_all_rows(Cells.from_columns(columns), located["source"], names, located["map"])
 
     store = get_store(str(Path(settings["home"], "snapshots")))
     return store.open(study, {"source": _find_source(settings), "map": settings.get("map"), "view": settings.get("view")}, read)

@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from dataclasses import replace
+from typing import Any, Final
+
+import numpy as np
 
 from protocol.tasks import Task
 
-from ..learning.encoded_dataset import Rows
+from ..learning.encoded_dataset import WEIGHT_KEY, Rows
 from ..learning.secagg.table_cell_hashes import Cells
 from ..tabular.io.growing_file_reader import ProgressCallback
 from .dataset_snapshots import SnapshotStore, get_store
 from .dataset_split import DatasetSplit, load_split
+from .release_rule.source_cells import read_source_rows
+
+UNSPLIT_NOTE: Final = (
+    "This task trains on all rows here and has no local test score. An earlier analysis used them all, so leaving out only {test_rows} "
+    "test rows would reveal those. Test rows are held out again once there are {min_rows}."
+)
 
 
 class TaskSnapshots:
@@ -34,13 +43,8 @@ class TaskSnapshots:
         """
         if not task.has_private_sums or task.epsilon is not None:
             return load_split(task, settings, on_progress), {}
-
-        def read(located: Mapping[str, Any]) -> tuple[DatasetSplit, Cells]:
-            split = load_split(task, located, on_progress)
-            return split, Cells.from_rows(task, split.train)
-
         store = get_store(settings.get("snapshots"))
-        split, view = store.open(task_id, settings, read)
+        split, view = open_split(store, task_id, task, settings, on_progress)
         self._opened[task_id] = store, view
         return split, {"view": view}
 
@@ -58,3 +62,32 @@ class TaskSnapshots:
             train, test = split.train, split.test
         self.released_test[task_id] = test if test is not train else Rows(test.X[:0], test.y[:0])
         return train
+
+
+def open_split(
+    store: SnapshotStore, task_id: bytes, task: Task, settings: Mapping[str, Any], on_progress: ProgressCallback | None = None
+) -> tuple[DatasetSplit, str]:
+    """Take a snapshot of a task's data, and return its train/test split and the id of the view of its training rows."""
+
+    def read(located: Mapping[str, Any]) -> tuple[DatasetSplit, Cells]:
+        split = load_split(task, located, on_progress)
+        return split, hash_training_rows(task, split, located)
+
+    split, view = store.open(task_id, settings, read)
+    if store.is_unsplit(task_id) and not settings.get("test") and 0 < len(split.test) < task.thresholds.min_rows:
+        note = UNSPLIT_NOTE.format(test_rows=len(split.test), min_rows=task.thresholds.min_rows)
+        split, view = store.open(task_id, {**settings, "holdout": 0.0}, read)
+        split = replace(split, notes=(*split.notes, note))
+    return split, view
+
+
+def hash_training_rows(task: Task, split: DatasetSplit, settings: Mapping[str, Any]) -> Cells:
+    """Hash a task's training rows, both as they are encoded and as they stand in the file that `settings` names."""
+    assert split.train.positions is not None
+    held_out = split.test.positions if split.test.positions is not None else np.empty(0, np.intp)
+    names = [column.origin for column in task.columns]
+    names += [target.name for target in (task.target, *(task.extra_targets or ()))]
+    mapping = settings.get("map") or {}
+    read = {mapping.get(name, name) for name in (*names, WEIGHT_KEY)}
+    source = read_source_rows(settings["source"], read, split.train.positions, held_out, is_growing=bool(settings.get("is_growing")))
+    return replace(Cells.from_rows(task, split.train), source=source)

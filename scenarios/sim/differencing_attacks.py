@@ -14,7 +14,7 @@ from typing import Any
 
 import numpy as np
 
-from peer.core.disclosure_ledger.task_state import Permit
+from peer.core.disclosure_ledger.task_state import Permit, ScopeState
 from peer.core.events import TaskId
 from peer.core.persisted_records import KeepShown
 from peer.core.secagg.statistics import SecureStatistics
@@ -52,6 +52,9 @@ class ExposureChecker:
         self.abandoned: set[int] = set()
         self.find_subsets: Callable[[TaskId, ObservedSession], Iterable[Collection[int]]] = draw_subsets
         """Returns the sets of devices over which a session of a task with clusters or several targets computed subtotals."""
+        self.site_totals: dict[int, list[set[float]]] = {}
+        """The rows of each contribution that a device has made under the per-site rule."""
+        self._approved_rows: dict[int, set[float]] = {}
         self._known_rows: set[tuple[int, float]] = set()
         self._by_version: dict[tuple[int, bytes], list[Counter[float]]] = {}
 
@@ -90,6 +93,23 @@ class ExposureChecker:
         session.is_protected = bool(permit.protected)
         marks = session.inputs[host.number] = Counter(fingerprint_rows(session.rows[host.number]).tolist())
         self.record_permit(host, permit, marks)
+        if permit.role == "waived" and ledger.scopes[task].dataset.policy == "per-site":
+            self._record_site_total(host.number, ledger.scopes[task], permit, set(marks))
+
+    def _record_site_total(self, number: int, state: ScopeState, permit: Permit, rows: set[float]) -> None:
+        """Record a contribution under the per-site rule, and the rows in which an approved one differs from the closest earlier one."""
+        is_approved = state.record.correctable_view == permit.view or state.record.waiver_since is not None
+        if is_approved:
+            earlier = [set(session.inputs[number]) for session in self.sessions.values() if number in session.inputs]
+            differences = [rows ^ other for other in earlier if other != rows]
+            smallest = min(map(len, differences), default=0)
+            approved = self._approved_rows.setdefault(number, set())
+            approved.update(*(difference for difference in differences if len(difference) == smallest))
+        self.site_totals.setdefault(number, []).append(rows)
+
+    def list_approved_rows(self, number: int) -> set[float]:
+        """Return the rows whose exposure the owner of a device has approved, under either policy."""
+        return self._approved_rows.get(number, set()) | {mark for device, mark in self._known_rows if device == number}
 
     def record_permit(self, host: SimulatedHost, permit: Permit, marks: Counter[float]) -> None:
         """Record which data rows an approved secure aggregation may reveal, so that they are not reported as privacy leaks.

@@ -5,7 +5,7 @@
                 yields the model, provided that enough devices remain.
 
 Run them with `python -m scenarios.sim.lifecycle_soak FIRST_SEED COUNT`. With `--clusters`, owners also declare and change clusters, and
-some tasks find clusters themselves.
+some tasks find clusters themselves. `--per-site` uses that update policy, and `--partitions` splits the network.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ import argparse
 import gc
 from collections import Counter
 from collections.abc import Callable
-from itertools import cycle
+from itertools import combinations, cycle
 from random import Random
 from typing import Any, ClassVar, Final
 
 from peer.core import events as ev
-from peer.core.disclosure_ledger.blocking_reasons import CORRECTION_EXPOSURE
+from peer.core.disclosure_ledger.exposure_text import CORRECTION_EXPOSURE
 from peer.core.events import TaskId
 from peer.learning.secagg.row_fingerprints import fingerprint_rows
 from protocol.connection import DEAD_S
@@ -27,11 +27,14 @@ from protocol.secagg.differencing_protection import LOST_AFTER_S
 from protocol.task_notices import NOTICES
 
 from .inputs_and_results import Latency
+from .network import Barrier
+from .row_isolation import count_isolated_rows
 from .secagg_test_network import DAY_S, INITIAL_ROWS, MIN_ROWS, Consortium, Device
 
 QUORUM: Final = 3
 STEPS: Final = 10
 CLUSTERS: Final = ("north", "south")
+UNBATCHED: Final = ("immediate", "per-site")
 MAX_TASKS: Final = 3
 MAX_ADVICE_ROUNDS: Final = 12
 SETTLE_S: Final = 25.0
@@ -68,6 +71,7 @@ class Month:
         steps: dict[Callable[[Device], None], int] = {self._add_batch: 2, self._accept: 4, self._leave: 3, self._sleep: 1, self._wake: 2}
         if not self._is_legacy:
             steps |= {self._create: 2, self._edit: 5, self._approve: 5, self._lose: 1, self._cut: 1, self._skip: 1, self._delete_copy: 1}
+        steps |= self._list_further_steps()
         self._create(world.devices[0])
         for step in random.choices(list(steps), list(steps.values()), k=STEPS):
             self._pause()
@@ -85,6 +89,9 @@ class Month:
 
     # Steps
 
+    def _list_further_steps(self) -> dict[Callable[[Device], None], int]:
+        return {}
+
     def _pause(self) -> None:
         """Advance the virtual clock by a random interval, sometimes after crashing one or two devices in the middle of a secure
         aggregation.
@@ -99,10 +106,15 @@ class Month:
     def _create(self, author: Device) -> None:
         if len(self.world.tasks) < MAX_TASKS:
             members = [author, *(device for device in self.world.online if device is not author and self._random.random() < 0.8)]
-            updates = None if self._is_legacy else "immediate" if self._random.random() < 0.15 else "batched"
+            updates = self._draw_policy()
             expected = self.world.online if self._random.random() < 0.2 else members
             self.world.create_task(members, updates, expected, **self._draw_task_options())
-            self._consents["waiver"] |= {device.number for device in members if updates == "immediate"}
+            self._consents["waiver"] |= {device.number for device in members if updates in UNBATCHED}
+
+    def _draw_policy(self) -> str | None:
+        if self._is_legacy:
+            return None
+        return "immediate" if self._random.random() < 0.15 else "batched"
 
     def _draw_task_options(self) -> dict[str, Any]:
         return {}
@@ -113,7 +125,7 @@ class Month:
         self._join(newcomer, task, at_once=self._random.random() < 0.6)
 
     def _join(self, device: Device, task: TaskId, *, at_once: bool = False) -> None:
-        if at_once or self.world.tasks[task].updates == "immediate":
+        if at_once or self.world.tasks[task].updates in UNBATCHED:
             self._consents["waiver"].add(device.number)
         device.feed(ev.AcceptTask(device.resolve(task), at_once))
 
@@ -141,7 +153,10 @@ class Month:
                     self._consents[approval["kind"]].add(device.number)
                     if CORRECTION_EXPOSURE in approval["exposes"]:  # One request can cover a lost device and a correction.
                         self._consents["correction"].add(device.number)
-                    device.feed(ev.Approve(device.resolve(task)))
+                    self._give_approval(device, task)
+
+    def _give_approval(self, device: Device, task: TaskId) -> None:
+        device.feed(ev.Approve(device.resolve(task)))
 
     def _sleep(self, device: Device) -> None:
         if len(self.world.online) > 2:
@@ -214,6 +229,8 @@ class Month:
     def _follow_advice(self) -> None:
         for _ in range(MAX_ADVICE_ROUNDS):
             self.world.run(SETTLE_S)
+            if self._release_waiting_rows() or self._approve_site_changes():
+                continue
             outdated = [(t, d) for t in self.world.tasks for d in self.world.online if d.has_accepted(t) and not self._is_current(t, d)]
             blocks = [(task, device, self._check_cause(task, device)) for task, device in outdated]
             if not (blocks := [block for block in blocks if len(self._list_members(*block[:2])) >= QUORUM]):
@@ -227,6 +244,29 @@ class Month:
             elif self.world.queue.now < 55 * DAY_S:  # Certificates last for 90 days.
                 self.world.skip_days(30.1)
         raise InvariantViolation(f"liveness: the advice does not help: {blocks[0][2]['why']}")
+
+    def _approve_site_changes(self) -> bool:
+        """Let the owners approve what the per-site rule asks them, for which no other device waits. Return True if any was asked."""
+        states = [(device, state) for device in self.world.online if device.node for state in device.node.ledger.scopes.values()]
+        asking = [(device, state.terms.scope) for device, state in states if state.asks_owner]
+        for device, scope in asking:
+            self._consents["correction"].add(device.number)
+            device.feed(ev.Approve(TaskId(scope)))
+        return bool(asking)
+
+    def _release_waiting_rows(self) -> bool:
+        """Let the owners release added rows that wait for more, about which nobody is asked. Return True if there were any."""
+        waiting = []
+        for device in self.world.online:
+            assert device.node is not None
+            for task in self.world.tasks:
+                status = device.get_status(task)
+                if (status.get("snapshot") or {}).get("waiting_rows") and not status["approval"]:
+                    waiting += [(device, task)] if device.node.ledger.find_approval(device.resolve(task)) else []
+        for device, task in waiting:
+            self._consents["correction"].add(device.number)
+            device.feed(ev.Approve(device.resolve(task)))
+        return bool(waiting)
 
     def _start(self, tasks: set[TaskId]) -> None:
         for task in sorted(tasks):
@@ -301,16 +341,81 @@ class ClusteredMonth(Month):
         super()._accept(device)
 
 
+class PerSiteMonth(Month):
+    """A month with per-site tasks, in some of which batched tasks share the network and owners answer waiver requests with per-site.
+
+    Besides the usual invariants, no combination of a site's totals may isolate fewer than `MIN_ROWS` of its rows. If all tasks are
+    per-site, no owner may be asked for anything but a correction of their own rows.
+    """
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed)
+        self._is_legacy = False
+        self._is_mixed = seed % 2 == 1
+
+    def _draw_policy(self) -> str:
+        return "batched" if self._is_mixed and self._random.random() < 0.5 else "per-site"
+
+    def _join(self, device: Device, task: TaskId, *, at_once: bool = False) -> None:
+        super()._join(device, task)
+
+    def _give_approval(self, device: Device, task: TaskId) -> None:
+        device.feed(ev.ExtensionCommand("ledger", "per-site", {"scope": device.resolve(task)}))
+
+    def _check_safety(self) -> None:
+        super()._check_safety()
+        for number, totals in self.world.exposure.site_totals.items():
+            approved = self.world.exposure.list_approved_rows(number)
+            if count := count_isolated_rows(totals, approved, MIN_ROWS):
+                raise InvariantViolation(f"safety: {count} rows of device {number} can be isolated")
+        kinds = {facts["kind"] for _, _, event, facts in self.world.events if event == "approval.requested"}
+        if not self._is_mixed and kinds - {"correction"}:
+            raise InvariantViolation(f"liveness: per-site tasks asked for {sorted(kinds)}")
+
+
+class PartitionedMonth(Month):
+    """A month in which the network splits for a while into two parts that each have a quorum."""
+
+    sizes = (6, 6, 7)
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed)
+        self._is_legacy = False
+
+    def _list_further_steps(self) -> dict[Callable[[Device], None], int]:
+        return {self._partition: 6}
+
+    def _partition(self, device: Device) -> None:
+        world = self.world
+        side = frozenset(self._random.sample(range(len(world.devices)), QUORUM))
+        barrier = Barrier(side, is_both=True)
+        world.network.raise_barrier(barrier)
+        world.run(DEAD_S + SETTLE_S)
+        self._add_batch(device)
+        world.run(SETTLE_S)
+        self._approve(device)
+        world.run(SETTLE_S)
+        world.network.lift_barrier(barrier)
+        for first, second in combinations(world.online, 2):
+            first.feed(ev.Candidate(second.address))
+        self._half_open_until = world.queue.now + DEAD_S
+
+
+MONTHS: Final = {"clusters": ClusteredMonth, "per-site": PerSiteMonth, "partitions": PartitionedMonth}
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description="Check the safety and liveness of secure aggregation over random months.")
     parser.add_argument("first_seed", type=int)
     parser.add_argument("count", type=int)
-    parser.add_argument("--clusters", action="store_true", help="include declared and automatic clusters")
+    variants = parser.add_mutually_exclusive_group()
+    for name, variant in MONTHS.items():
+        variants.add_argument(f"--{name}", dest="month", action="store_const", const=variant, help=str(variant.__doc__).partition("\n")[0])
     options = parser.parse_args()
     gc.set_threshold(100_000)  # A month allocates many short-lived objects and few cycles.
     totals = Counter(months=options.count, violations=0)
     for seed in range(options.first_seed, options.first_seed + options.count):
-        month = ClusteredMonth(seed) if options.clusters else Month(seed)
+        month = (options.month or Month)(seed)
         try:
             month.run()
         except (InvariantViolation, RuntimeError) as violation:

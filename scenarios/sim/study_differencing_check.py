@@ -19,8 +19,10 @@ from peer.core.disclosure_ledger.dataset_history import DatasetTable
 from peer.core.disclosure_ledger.task_state import Permit, ScopeState
 from peer.core.events import TaskId
 from peer.learning.secagg.table_cell_hashes import Cells
-from peer.worker.aggregated_row_comparison import ReleaseHistory
 from peer.worker.dataset_snapshots import SnapshotStore
+from peer.worker.release_rule.history_checkpoints import track_history
+from peer.worker.release_rule.release_history import Release
+from peer.worker.release_rule.row_comparison import RowComparison
 from protocol.exchange import Epoch
 from protocol.identity import PeerId
 from protocol.secagg.differencing_protection import Absences, Plan, ReleasePlanner, Terms
@@ -66,8 +68,10 @@ class Site:
         state, settings = self.states[scope], {"source": len(self.files) - 1}
         _, state.view = self._store.open(scope, settings, lambda s: (None, Cells(("id",), np.array([self.files[s["source"]]], np.uint32))))
         if not state.is_compared:
-            releases = [release.describe(self.peer) for release in self.dataset.releases]
-            state.report = ReleaseHistory(self._store, self._store.views[state.view], releases, MIN_ROWS).compare()
+            releases = [Release(*release.describe(self.peer)) for release in self.dataset.releases]
+            view = self._store.views[state.view]
+            history = track_history(self._store, list(self.states), releases, view, MIN_ROWS).history
+            state.report = RowComparison(self._store, history, view, MIN_ROWS).compare(is_per_site=False)
             state.compared = state.view, self.dataset.revision
 
     def approve(self, scope: bytes, request: Request) -> None:

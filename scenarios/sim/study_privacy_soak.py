@@ -2,9 +2,10 @@
 
     exposure    No device's data can be derived from the aggregates without its owner's approval, despite edits, other tasks and crashes.
     release     The same property is checked much faster, without cryptography or a network (see `study_differencing_check.py`).
+    files       It is checked on the values that tasks and studies read from files (see `file_differencing_check.py`).
     spending    Every noisy input that a device sends has been charged to its privacy budget on disk, however often it is killed.
 
-Run them with `python -m scenarios.sim.study_privacy_soak exposure|release|spending FIRST_SEED COUNT`.
+Run them with `python -m scenarios.sim.study_privacy_soak exposure|release|files|spending FIRST_SEED COUNT`.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from protocol.messages import Share
 from protocol.studies.messages import Attempt
 from protocol.wire import decode
 
+from .file_differencing_check import check_files
 from .lifecycle_soak import InvariantViolation
 from .secagg_test_network import INITIAL_ROWS, Consortium, Device
 from .studies import SimulatedStudy
@@ -133,7 +135,7 @@ def check_spending(seed: int) -> Counter[str]:
 
 
 def main() -> int:
-    checks = {"exposure": check_exposure, "release": check_release_rule, "spending": check_spending}
+    checks = {"exposure": check_exposure, "release": check_release_rule, "files": check_files, "spending": check_spending}
     parser = argparse.ArgumentParser(description="Check the safety of studies over random schedules.")
     parser.add_argument("property", choices=checks)
     parser.add_argument("first_seed", type=int)

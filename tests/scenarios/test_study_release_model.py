@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from peer.core.disclosure_ledger.aggregation_permits import LedgerCoordinator
-from peer.worker.aggregated_row_comparison import ReleaseHistory
+from peer.worker.release_rule.row_comparison import RowComparison
 from protocol.secagg.differencing_protection import ReleasePlanner
 from scenarios.sim.lifecycle_soak import InvariantViolation
 from scenarios.sim.study_differencing_check import check_release_rule
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 PLANTED_LEAKS = {
     "questions omit protected devices": (LedgerCoordinator, "may_omit", lambda *_: True),
-    "released rows count as new": (ReleaseHistory, "_find_unreleased", lambda self, cells, before: cells),
+    "released rows count as new": (RowComparison, "_count_hidden", lambda self: 100),
     "corrections need no approval": (ReleasePlanner, "_find_missing", lambda *_: (set(), set(), set(), set())),
 }
 

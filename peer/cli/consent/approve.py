@@ -8,6 +8,7 @@ import click
 
 from ..output import CommandOutput, get_output
 from ..root_command import Command
+from .short_form import format_request
 
 KIND_LABELS = {
     "correction": "a correction of this device's rows",
@@ -18,12 +19,14 @@ KIND_LABELS = {
 
 @click.command(cls=Command, short_help="Approve an update that waits for you.")
 @click.argument("task", required=False)
+@click.option("--per-site", "is_per_site", is_flag=True, help="Instead of a waiver, expose this site's totals but no single edit.")
 @click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
-def approve(task: str | None, is_sure: bool) -> None:
+def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
     """Approve the update of TASK that waits for this device. Without TASK, list the requests.
 
-    With batched updates, a change that others could isolate by comparing two aggregates waits for new rows on three devices, or for the
-    approval of the owners whom it would expose. An approval is signed and logged, and cannot be undone.
+    A change that others could isolate by comparing two totals waits for more new rows, or for the approval of the owners whom it would
+    expose. Rows that were only added wait without a request, and this command releases them early. An approval is signed and logged,
+    and cannot be undone.
     """
     from ...api_client import Control, ControlError, Exit, match_tasks
     from ..tasks.display import find_task, require_consent
@@ -33,23 +36,55 @@ def approve(task: str | None, is_sure: bool) -> None:
     response = control.get("/approvals")
     requests = response["approvals"]
     if task is None:
-        lines = [line for request in requests for line in _format_request(out, request)]
+        if is_per_site:
+            raise click.UsageError("--per-site needs the name of a task or study.")
+        lines = [line for request in requests for line in _summarize_request(out, request)]
         out.print_result(response, *(lines or ["Nothing is waiting for your approval."]))
         for request in requests:
             out.next(request["next"])
         return
-    if not match_tasks(requests, task):
+    candidates = match_tasks(requests, task) or match_tasks(response.get("optional", []), task)
+    if not candidates:
         raise ControlError(f"No update of {task} is waiting for this device's approval.", "chinwag status", Exit.REFUSED)
-    request = find_task(requests, task)
-    out.print_info(*_format_request(out, request))
+    request = find_task(candidates, task)
+    if is_per_site and not request.get("per_site"):
+        raise ControlError(f"{request['name']} does not ask for a waiver, so --per-site does not apply.", request["next"], Exit.REFUSED)
+    if request.get("per_site") and not is_per_site and not is_sure and out.is_terminal:
+        out.print_info(*_summarize_request(out, request))
+        is_per_site = click.confirm("Move this dataset to per-site updates instead of exposing every edit?", default=True)
+    out.print_info(*_format_approval(out, request, is_per_site))
     require_consent(out, is_sure, "Approve this?")
-    answer = control.post(f"/approvals/{request['id']}", {"exposes": request["exposes"]})
-    out.print_result(answer, f"Approved {KIND_LABELS[request['kind']]} for {request['name']}.")
+    body = {"exposes": request["exposes"]} | ({"per_site": True} if is_per_site else {})
+    answer = control.post(f"/approvals/{request['id']}", body)
+    label = "per-site updates" if is_per_site else KIND_LABELS[request["kind"]]
+    out.print_result(answer, f"Approved {label} for {request['name']}.")
     out.next("chinwag status")
 
 
-def _format_request(out: CommandOutput, request: dict[str, Any]) -> list[str]:
-    lines = [f"{out.strong(request['name'])} asks you to approve {KIND_LABELS[request['kind']]}.", f"  {request['exposes']}"]
+def _summarize_request(out: CommandOutput, request: dict[str, Any]) -> list[str]:
+    lines = [f"{out.strong(request['name'])} asks you to approve {KIND_LABELS[request['kind']]}."]
+    if request.get("per_site"):
+        lines.append(f"  With --per-site, which suits an organisation: {request['per_site']}")
+        lines.append(f"  Otherwise: {request['exposes']}")
+    else:
+        lines.append(f"  {request['exposes']}")
+    return lines + _describe_context(request)
+
+
+def _format_approval(out: CommandOutput, request: dict[str, Any], is_per_site: bool) -> list[str]:
+    """Format what the owner is about to approve."""
+    if "form" not in request:  # The daemon is older than this command.
+        return _summarize_request(out, request)
+    form = request["form"]
+    if is_per_site:
+        form = form | {"request": "move this dataset to per-site updates", "risk": request["per_site"]}
+    return format_request(out, {"form": form}) + _describe_context(request)
+
+
+def _describe_context(request: dict[str, Any]) -> list[str]:
+    lines = []
     if request["devices"] and request["kind"] != "lost-device":
         lines.append(f"  Also asked: {', '.join(request['devices'])}.")
-    return [*lines, f"  Cause: {request['why']}."] if request["why"] else lines
+    if request["why"]:
+        lines.append(f"  Cause: {request['why']}.")
+    return lines

@@ -16,10 +16,11 @@ from protocol.secagg.absence_planning import plan_aggregate
 from protocol.secagg.differencing_protection import ACTIVE, UNPLANNED, Absences, Decision, Terms, find_latest
 from protocol.secagg.groups import are_in_group
 from protocol.secagg.participation_records import Account, Offer, Version, get_owner
+from protocol.tasks import PER_SITE
 
 from ...consent.audit_log import AuditEntry
 from ..egress import Consent
-from ..events import Action, Notify, Persist, Seconds, TaskId, Train, Trained
+from ..events import Action, ExtensionCommand, Notify, Persist, Seconds, TaskId, Train, Trained
 from ..persisted_records import Saved
 from ..protocol_extension import NodeContext
 from ..secagg.carried_versions import list_carried, record_carried_versions
@@ -62,6 +63,7 @@ class LedgerCoordinator(StatementGossip):
         self._wanted: set[PeerId] = set()
         self._first_seen: dict[bytes, float] = {}
         self._announced: dict[bytes, tuple[str | None, int]] = {}
+        self._asked_to_correct: set[bytes] = set()
         self._reporter = LedgerReporter(self)
         context.exchanges.secagg.attach_ledger(self, saved)
 
@@ -77,6 +79,9 @@ class LedgerCoordinator(StatementGossip):
         state = self.scopes[terms.scope]
         state.consent = consent or state.consent
         if (state.terms, state.status, state.view) != (terms, status, view or ""):
+            if state.is_reloading and (state.status, state.view) != (status, view or ""):
+                state.is_reloading = False
+                state.comparing = None
             if (state.status, state.view) != (status, view or ""):
                 state.permit, state.issued = None, {}
             state.terms, state.status, state.view, self.is_dirty = terms, status, view or "", True
@@ -103,7 +108,8 @@ class LedgerCoordinator(StatementGossip):
             return None
         version = permit.version if permit.role != "waived" else None
         if not state.terms.is_exempt:
-            self.datasets.add_release(scope, permit.view, version, is_correction=permit.role == "correction")
+            is_correction = permit.role == "correction" or (version is None and permit.view == state.view and state.is_site_correction)
+            self.datasets.add_release(scope, permit.view, version, is_correction=is_correction)
         state.running, state.permit, state.issued = permit, None, {}
         return self._refresh(self._now)
 
@@ -155,10 +161,13 @@ class LedgerCoordinator(StatementGossip):
         record.waiver_since, record.is_eager = self.get_latest(scope)[0], is_eager
         return self._log_approval(scope, "waiver", b"a" + self.datasets.get(scope).id, now)
 
-    def approve(self, scope: bytes, now: Seconds) -> list[Action]:
-        """Record that the device's owner accepts the differencing risk that is blocking a task's or study's next secure aggregation."""
+    def approve(self, scope: bytes, now: Seconds, *, is_per_site: bool = False) -> list[Action]:
+        """Record that the device's owner accepts the differencing risk that is blocking a task's or study's next secure aggregation.
+
+        With `is_per_site`, a waiver moves the dataset to the per-site rule instead of exposing every edit.
+        """
         scope = self.find_requester(scope)
-        pending = self.pending.get(scope)
+        pending = self.find_approval(scope)
         if pending is None or pending.kind is None:
             return [Notify("command.refused", {"reason": "nothing is waiting for this device's approval"})]
         subject = b"o" + scope
@@ -168,9 +177,21 @@ class LedgerCoordinator(StatementGossip):
             self.datasets.get(own[32:]).record.abandoned.append(lost)
             subject = b"a" + own[32:]
         for own in sorted(pending.waivers):
-            self.datasets.get(own[32:]).record.waivers[scope] = self.get_latest(scope)[0]
+            dataset = self.datasets.get(own[32:])
+            dataset.record.waivers[scope] = self.get_latest(scope)[0]
+            dataset.set_local_rule(is_per_site=is_per_site, has_immediate_scope=dataset.has_immediate_scope)
             subject = b"a" + own[32:]
-        return self._log_approval(scope, pending.kind, subject, now)
+        return self._log_approval(scope, PER_SITE if is_per_site and pending.waivers else pending.kind, subject, now)
+
+    def find_approval(self, scope: bytes) -> PendingApproval | None:
+        """Return what the owner can approve for a scope: a pending request, or else the early release of rows that wait for more."""
+        pending = self.pending.get(scope)
+        if pending is not None and pending.kind is not None:
+            return pending
+        state = self.scopes.get(scope)
+        if state is None or state.status == "left" or not state.choice.waiting_rows or state.choice.change is None:
+            return None
+        return PendingApproval(is_correction=True, change=state.choice.change)
 
     def delete_copies(self, scope: bytes) -> list[Action]:
         """Return the job that deletes the stored copies of a task's or study's data file. The hashes of released rows remain."""
@@ -191,6 +212,11 @@ class LedgerCoordinator(StatementGossip):
 
     # Extension handlers
 
+    def on_command(self, command: ExtensionCommand, now: Seconds) -> list[Action]:
+        """Answer the waiver request of the task or study `scope` by moving its dataset to the per-site rule."""
+        assert command.verb == PER_SITE, command.verb
+        return self.approve(command.arguments["scope"], now, is_per_site=True)
+
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
         if result.job == "ledger.open":
             self.is_dirty = True
@@ -202,7 +228,13 @@ class LedgerCoordinator(StatementGossip):
             else:
                 state.report, state.error, state.compared = result.facts, result.error, state.comparing
                 state.dataset.record.has_copy = bool(result.facts.get("has_copy", state.dataset.record.has_copy))
+                self.datasets.forget_releases(state.dataset, result.facts.get("forgettable", ()))
             state.comparing, state.retry_at, self.is_dirty = None, now + RETRY_S if result.error else math.inf, True
+            if result.facts.get("must_reload"):
+                state.compared = None
+                state.comparing = state.view, state.dataset.revision  # The rows are about to change, so they are not compared again.
+                state.is_reloading = True
+                return [Train(result.task, "open")]
         return []
 
     def advance(self, now: Seconds) -> list[Action]:
@@ -255,6 +287,9 @@ class LedgerCoordinator(StatementGossip):
         """Bring a dataset's aggregation history and differencing protection status up to date, and queue their summary for broadcast."""
         me, record = self.context.me, dataset.record
         own, states = me + dataset.id, [self.scopes[scope] for scope in record.scopes if scope in self.scopes]
+        # A study is frozen between its refreshes, whereas a frozen task has ended.
+        policies = {s.terms.updates for s in states if s.status != "left" and (s.status != "frozen" or s.terms.noun == "study")}
+        dataset.set_local_rule(is_per_site=record.is_per_site or PER_SITE in policies, has_immediate_scope="immediate" in policies)
         self._expire_approvals(dataset)
         self._resolve_interrupted(dataset, now)
         is_approved = bool(record.waivers) or any(scope.waiver_since is not None for scope in record.scopes.values())
@@ -297,6 +332,8 @@ class LedgerCoordinator(StatementGossip):
                 continue
             if version.id in dataset.versions or version.id in record.renounced or version.cohort is not None:
                 continue
+            if version.number <= record.forgotten_through:
+                continue  # The device may have entered it, so it cannot promise that it never did.
             if now < (due := self._first_seen.setdefault(version.id, now) + RENOUNCE_AFTER_S):
                 self._due = min(self._due, due)
                 continue
@@ -334,9 +371,11 @@ class LedgerCoordinator(StatementGossip):
         If the owner's consent terms forbid revealing whether the local rows have changed, the device announces itself as "paused".
         """
         offer = state.get_offer(self.graph)
-        if offer.status == "ready" and not state.terms.is_exempt and offer.data_change_fields != state.disclosed_flags:
+        is_sitting_out = state.status == "ready" and state.is_compared and state.choice.view is None
+        flags = (*offer.data_change_fields, is_sitting_out)
+        if (offer.status == "ready" or is_sitting_out) and not state.terms.is_exempt and flags != state.disclosed_flags:
             if self.context.gate.release_ledger_offer(state.consent, offer.encode(), now):
-                state.disclosed_flags = offer.data_change_fields
+                state.disclosed_flags = flags
             else:
                 offer = Offer(offer.scope, "paused", offer.number, offer.members, attendance=offer.attendance)
                 self._due = min(self._due, now + GATE_RETRY_S)
@@ -379,6 +418,8 @@ class LedgerCoordinator(StatementGossip):
                     "releases": [release.describe(self.context.me) for release in state.dataset.releases],
                     "in_use": [*(p.view for p in permits), *(s.view for s in self.scopes.values() if s.status in ("ready", UNPLANNED))],
                     "idle": {key: s.compared[0] for key, s in self.scopes.items() if s.status in ("left", "frozen") and s.compared},
+                    "retired": [key for key, s in self.scopes.items() if s.status == "left"],
+                    "is_per_site": state.dataset.wants_local_rule,
                 }
                 jobs.append(Train(TaskId(scope), "ledger.compare", {}, settings))
         return jobs
@@ -386,10 +427,26 @@ class LedgerCoordinator(StatementGossip):
     def _find_approvals(self) -> list[Action]:
         """Recompute which aggregations are waiting for this device's owner to accept a privacy risk, and notify the owner of new ones."""
         notices: list[Action] = []
+        correcting = set()
         for scope, offers in self.offers.items():
             pending = self.pending[scope] = owner_approvals.find_pending_approval(self.context.me, offers, self.graph, self.absences.lost)
-            if pending.kind is not None and self._announced.get(scope) != (key := (pending.kind, self.get_latest(scope)[0])):
-                self._announced[scope] = key
+            state = self.scopes.get(scope)
+            if state is not None:
+                pending.is_correction |= state.asks_owner
+                pending.change = state.choice.change
+                if pending.kind == "correction" or (state.status == "ready" and not state.is_compared):
+                    correcting.add(state.dataset.id)
+            if pending.kind == "correction" and state is not None:
+                # One approval serves every task and study on the dataset, so the owner is asked once.
+                is_new = state.dataset.id not in self._asked_to_correct
+                self._asked_to_correct.add(state.dataset.id)
+            else:
+                key = pending.kind, self.get_latest(scope)[0]
+                is_new = pending.kind is not None and self._announced.get(scope) != key
+                if is_new:
+                    self._announced[scope] = key
+            if is_new:
                 facts = {"task": self._reporter.get_name(scope), "kind": pending.kind, "exposes": self._reporter.describe_exposure(pending)}
                 notices.append(Notify("approval.requested", facts))
+        self._asked_to_correct &= correcting
         return notices

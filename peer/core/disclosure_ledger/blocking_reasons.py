@@ -8,20 +8,17 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final
 
 from protocol.identity import PeerId
-from protocol.secagg.participation_records import get_owner
+from protocol.secagg.participation_records import Offer, get_owner
 
 from ..events import TaskId
+from ..tasks.references import format_reference
 from .dataset_history import Dataset
+from .exposure_text import PER_SITE_EXPOSURE, WAIVER_EXPOSURE, count_exposed_rows, describe_change, describe_correction
 from .owner_approvals import PendingApproval
 from .task_state import ScopeState
 
 if TYPE_CHECKING:
     from .aggregation_permits import LedgerCoordinator
-
-CORRECTION_EXPOSURE: Final = (
-    "By comparing two aggregates, other members could derive the statistics of the rows that were changed, added or removed "
-    "here. If there are few, that reveals their values. The other rows stay protected."
-)
 
 PATIENCE_S: Final = 10.0
 """Seconds for which loading rows or agreeing on an aggregate may take before the scope is reported as blocked."""
@@ -30,6 +27,11 @@ PATIENCE_S: Final = 10.0
 def join_names(names: Iterable[str]) -> str:
     *first, last = list(names) or ["another device"]
     return f"{', '.join(first)} and {last}" if first else last
+
+
+def _asks_itself(peer: PeerId, offer: Offer) -> bool:
+    """Return True if a device's offer says that its own owner is asked to approve a correction."""
+    return offer.request is not None and peer in map(get_owner, offer.request.corrections)
 
 
 class LedgerReporter:
@@ -58,20 +60,19 @@ class LedgerReporter:
             "snapshot": self._describe_snapshot(dataset, state) if dataset is not None else None,
         }
 
-    def _describe_snapshot(self, dataset: Dataset, state: ScopeState | None) -> dict[str, bool]:
+    def _describe_snapshot(self, dataset: Dataset, state: ScopeState | None) -> dict[str, Any]:
         has_copy = dataset.record.has_copy or (state is not None and bool(state.report.get("has_current_copy")))
-        return {"has_copy": has_copy, "is_waived": dataset.record.stage == "waived"}
+        waiting_rows = state.choice.waiting_rows if state is not None and state.status != "left" else 0
+        is_waived = dataset.record.stage == "waived" and dataset.policy == "immediate"
+        return {"has_copy": has_copy, "is_waived": is_waived, "policy": dataset.policy, "waiting_rows": waiting_rows}
 
     def describe_exposure(self, pending: PendingApproval) -> str:
         """Return a warning that tells the device's owner what data other members could infer if a blocked aggregation is approved."""
         sentences = []
         if pending.waivers:
-            sentences.append(
-                "By comparing aggregates, other members could derive the statistics of this dataset and every later change to it, "
-                "down to one row. This applies to all tasks and studies on the dataset and cannot be undone."
-            )
+            sentences.append(WAIVER_EXPOSURE)
         elif pending.is_correction:
-            sentences.append(CORRECTION_EXPOSURE)
+            sentences.append(describe_correction(pending.change))
         if pending.lost:
             names = join_names(self._list_names({get_owner(lost) for _, lost in pending.lost}))
             sentences.append(f"Members could derive the earlier statistics of {names}, absent for 30 days or more.")
@@ -79,11 +80,19 @@ class LedgerReporter:
 
     def _describe_approval(self, scope: bytes) -> dict[str, Any] | None:
         pending = self._ledger.pending.get(self._ledger.find_requester(scope))
-        if pending is None or pending.kind is None:
-            return None
+        return None if pending is None or pending.kind is None else self.describe_request(scope, pending)
+
+    def describe_request(self, scope: bytes, pending: PendingApproval) -> dict[str, Any]:
+        """Describe an approval that the owner can give. `per_site` says what a waiver would expose in its milder form."""
         devices = {get_owner(lost) for _, lost in pending.lost} if pending.kind == "lost-device" else pending.others
-        command = self._format_command(scope, "approve")
-        return {"kind": pending.kind, "exposes": self.describe_exposure(pending), "devices": self._list_names(devices), "next": command}
+        return {
+            "kind": pending.kind,
+            "exposes": self.describe_exposure(pending),
+            "rows": count_exposed_rows(pending.change) if pending.kind == "correction" and pending.change is not None else None,
+            "per_site": PER_SITE_EXPOSURE if pending.waivers else None,
+            "devices": self._list_names(devices),
+            "next": self._format_command(scope, "approve"),
+        }
 
     def _describe_block(self, state: ScopeState, approval: dict[str, Any] | None, now: float) -> dict[str, Any] | None:
         if (found := self._find_cause(state, now)) is None:
@@ -101,8 +110,15 @@ class LedgerReporter:
         decision, offers = state.decision, self._ledger.offers.get(state.terms.scope, {})
         if state.error:
             return "storage", (self._context.me,)
-        if decision.cause == "approval" and state.status == "ready" and state.request != decision.request:
-            return None
+        if state.asks_owner:
+            return "approval", (self._context.me,)
+        if decision.cause == "approval":
+            is_settled = state.status != "ready" or state.request == state.wanted_request
+            asked = self._list_asked(state)
+            return ("approval", asked) if is_settled and asked else None
+        sitting_out = tuple(peer for peer, offer in offers.items() if offer.status in ("left", "paused") and _asks_itself(peer, offer))
+        if sitting_out and decision.cause in ("quorum", "offline") and set(sitting_out) <= self._ledger.graph.online:
+            return "own-approval", sitting_out
         if decision.cause is not None and decision.cause not in ("loading", "waiving"):
             return decision.cause, decision.peers
         if now < state.decided_at + PATIENCE_S:
@@ -116,6 +132,15 @@ class LedgerReporter:
             return None
         return "failed" if state.failure else "unreachable", tuple(peer for peer in decision.plan.roles if peer != self._context.me)
 
+    def _list_asked(self, state: ScopeState) -> tuple[PeerId, ...]:
+        """Return the devices whose owners are asked to approve. A device whose added rows wait for more does not ask its owner."""
+        request = state.decision.request
+        if request is None or request.lost:
+            return state.decision.peers
+        offers = self._ledger.offers[state.terms.scope]
+        quiet = {peer for peer in map(get_owner, request.corrections) if not _asks_itself(peer, offers[peer])}
+        return tuple(peer for peer in state.decision.peers if peer not in quiet)
+
     def _explain(self, state: ScopeState, cause: str, peers: tuple[PeerId, ...], now: float) -> tuple[str, str | None]:
         """Return a sentence that explains why a task is blocked, and the command that resolves it, if any."""
         scope = state.terms.scope
@@ -125,8 +150,14 @@ class LedgerReporter:
                 return self._explain_start(state, now)
             case "quorum":
                 return self._explain_shortage(state, len(peers))
+            case "approval" if state.asks_owner and state.choice.change is not None:
+                outcome = "sits out" if state.choice.view is None else "contributes its earlier rows"
+                return f"{describe_change(state.choice.change)}, so this device {outcome} until you approve", None
+            case "own-approval":
+                why = f"too few devices can contribute while {names} must approve a small change to its own rows"
+                return why, f"on {names}: {self._format_command(scope, 'approve')}"
             case "approval":
-                why = f"the next aggregate could expose data by differencing, so it needs approval on {names}"
+                why = f"comparing the next total with earlier ones could reveal data, so it needs approval on {names}"
                 return why + self._describe_alternative(state), f"on {names}: {self._format_command(scope, 'approve')}"
             case "offline":
                 return self._explain_absence(peers, names)
@@ -161,8 +192,8 @@ class LedgerReporter:
         terms, graph = state.terms, self._ledger.graph
         ready = graph.resolve_all(peer + terms.scope for peer, offer in self._ledger.offers[terms.scope].items() if offer.status == "ready")
         if not terms.sums_subsets:
-            return f", or {terms.min_rows} new training rows on each of {terms.quorum} protected devices"
-        return "" if not terms.is_batched or ready & graph.begun else f", or {terms.min_rows} new training rows on every device"
+            return f", or {terms.min_rows} new rows on each of {terms.quorum} devices" if terms.is_batched else ""
+        return "" if not terms.is_batched or ready & graph.begun else f", or {terms.min_rows} new rows on every device"
 
     def _explain_absence(self, peers: tuple[PeerId, ...], names: str) -> tuple[str, str | None]:
         later = "after 30 days of absence, the other owners can agree to go on without a device"
@@ -197,8 +228,7 @@ class LedgerReporter:
         return why, f"on {self._context.view.name(PeerId(known.task.author))}: {command}"
 
     def _format_command(self, scope: bytes, *words: str) -> str:
-        name = self.get_name(scope)
-        return shlex.join(["chinwag", *words, scope.hex()[:16] if name.startswith("-") else name])
+        return " ".join(["chinwag", *words, format_reference(self.get_name(scope), scope)])
 
     def _list_names(self, peers: Iterable[PeerId]) -> list[str]:
         return sorted(self._context.view.name(peer) for peer in peers)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache
 from typing import Final
 
@@ -39,11 +39,11 @@ class Release(msgspec.Struct, frozen=True):
     def version(self) -> Version | None:
         return _decode_version(self.encoded_version) if self.encoded_version else None
 
-    def describe(self, me: PeerId) -> tuple[str, bytes, bool, bool]:
-        """Return this contribution as (local snapshot id, id of all members' combined data, has new rows, is an approved edit)."""
+    def describe(self, me: PeerId) -> tuple[str, bytes, bool, bool, int]:
+        """Return this contribution as (local snapshot id, id of all members' combined data, has new rows, is an approved edit, index)."""
         if (version := self.version) is None:
-            return self.view, b"", False, False
-        return self.view, version.id, version.cohort is not None or me in version.fresh_members, self.is_correction
+            return self.view, b"", False, self.is_correction, self.index
+        return self.view, version.id, version.cohort is not None or me in version.fresh_members, self.is_correction, self.index
 
 
 @lru_cache(4096)
@@ -75,6 +75,12 @@ class DatasetRecord(msgspec.Struct):
     waivers: dict[bytes, int] = {}
     """The scopes whose requests for a waiver the owner has approved, each with the number of its latest aggregate at the time."""
     has_copy: bool = False
+    is_per_site: bool = False
+    """True if the per-site rule protects the rows once the dataset's waiver has begun."""
+    forgotten_through: int = 0
+    """The highest number of a version that the dataset has entered but no longer lists."""
+    is_truncated: bool = False
+    """True if releases were forgotten that the account had no room for."""
 
 
 class Dataset:
@@ -96,6 +102,52 @@ class Dataset:
         """The ids of unrecorded versions that may hold a carried snapshot of this dataset. They can be neither entered nor renounced."""
         self._published: tuple[Version, ...] = ()
         self._is_truncated = False
+        self.has_immediate_scope = False
+        """True while a task or study with immediate updates reads the dataset, which makes the per-site rule pointless."""
+
+    @property
+    def wants_local_rule(self) -> bool:
+        return self.record.is_per_site and not self.has_immediate_scope
+
+    @property
+    def policy(self) -> str:
+        """The update policy that really protects the dataset, whatever the policies of its tasks and studies."""
+        if self.record.stage == "protected":
+            return "batched"
+        return "per-site" if self.wants_local_rule else "immediate"
+
+    def set_local_rule(self, *, is_per_site: bool, has_immediate_scope: bool) -> None:
+        """Turn the per-site rule on or off. A change outdates all comparisons of rows and all permits."""
+        before = self.wants_local_rule
+        self.record.is_per_site = is_per_site
+        self.has_immediate_scope = has_immediate_scope
+        if self.wants_local_rule != before:
+            self.revision += 1
+            self.generation += 1
+
+    def drop_releases(self, indices: Collection[int]) -> list[Release]:
+        """Forget releases that the trainer has folded into its history, unless they are still needed here, and return them.
+
+        Needed are the first release of each announced version, of each scope's last rows and of the dataset, by which the trainer
+        notices a lost history. Releases under SPEC 5.9.5 all stay.
+        """
+        last_views = {release.scope: release.view for release in self.releases}
+        first: dict[object, int] = {}
+        for release in self.releases:
+            first.setdefault(None, release.index)
+            if release.view == last_views[release.scope]:
+                first.setdefault(release.view, release.index)
+            if release.version is not None and (release.version.cohort is not None or release.version in self._published):
+                first.setdefault(release.version, release.index)
+        dropped = set(indices).difference(first.values())
+        forgotten = [release for release in self.releases if release.index in dropped]
+        if forgotten:
+            numbers = [release.version.number for release in forgotten if release.version is not None]
+            self.record.forgotten_through = max([self.record.forgotten_through, *numbers])
+            self.record.is_truncated |= self._is_truncated
+            self.set_releases(release for release in self.releases if release.index not in dropped)
+            self.revision -= 1  # What was released is unchanged, so comparisons and permits stay valid.
+        return forgotten
 
     @property
     def id(self) -> bytes:
@@ -124,6 +176,7 @@ class Dataset:
         record, scopes = self.record, list(self.record.scopes)
         # Versions that were released under an earlier device key cannot be linked to this account either.
         is_truncated = self._is_truncated or len(scopes) > MAX_SCOPES or any(me not in v.members for v in self._published)
+        is_truncated |= record.is_truncated
         return Account(
             scopes=(scopes[0], *scopes[1:][1 - MAX_SCOPES :]),
             stage="approved" if record.stage == "protected" and is_approved else record.stage,
@@ -180,6 +233,9 @@ class DatasetTable:
             record.highest = max(record.highest, other.record.highest)
             record.abandoned += other.record.abandoned
             record.renounced += other.record.renounced
+            record.is_per_site |= other.record.is_per_site
+            record.is_truncated |= other.record.is_truncated
+            record.forgotten_through = max(record.forgotten_through, other.record.forgotten_through)
             self.all.remove(other)
         first.revision, first.generation = max(d.revision for d in parts), 1 + max(d.generation for d in parts)
         first.set_releases([release for dataset in parts for release in dataset.releases])
@@ -193,11 +249,11 @@ class DatasetTable:
         `version` identifies all members' combined data, or is None if the owner gave up protection against differencing attacks.
         """
         dataset, encoded = self.get(scope), version.encode() if version is not None else b""
-        if not is_correction and any((release.view, release.encoded_version) == (view, encoded) for release in dataset.releases):
+        # Without a version, the order tells which rows a scope released last, so only an immediate repetition is redundant.
+        earlier = dataset.releases if version is not None else [release for release in dataset.releases if release.scope == scope][-1:]
+        if not is_correction and any((release.view, release.encoded_version) == (view, encoded) for release in earlier):
             return
-        if version is None:
-            self.remove_releases(dataset, [r for r in dataset.releases if r.scope == scope and not r.encoded_version])
-        elif is_correction or version.id not in dataset.versions:
+        if version is not None and (is_correction or version.id not in dataset.versions):
             dataset.record.highest, dataset.generation = max(dataset.record.highest, version.number), dataset.generation + 1
         release = Release(self._next_index, scope, view, encoded, is_correction, is_repeatable)
         self._next_index += 1
@@ -207,6 +263,10 @@ class DatasetTable:
     def remove_releases(self, dataset: Dataset, releases: list[Release]) -> None:
         dataset.set_releases(release for release in dataset.releases if release not in releases)
         self._writes += [StoreValue(NAMESPACE, f"release-{release.index}", None) for release in releases]
+
+    def forget_releases(self, dataset: Dataset, indices: Collection[int]) -> None:
+        """Delete releases that the trainer no longer needs, so that the cost of an update does not grow with the history."""
+        self._writes += [StoreValue(NAMESPACE, f"release-{release.index}", None) for release in dataset.drop_releases(indices)]
 
     def take_writes(self) -> list[StoreValue]:
         """Return the database writes for all changes to the datasets' aggregation histories since the last call."""

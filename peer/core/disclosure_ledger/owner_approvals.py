@@ -22,6 +22,8 @@ class PendingApproval:
     waivers: set[Input] = field(default_factory=set)
     lost: set[tuple[Input, Input]] = field(default_factory=set)
     is_correction: bool = False
+    change: Mapping[str, int] | None = None
+    """The counts of the rows that the correction would expose, if they are known."""
     others: set[PeerId] = field(default_factory=set)
 
     @property

@@ -17,6 +17,7 @@ from protocol.secagg.privacy_waivers import WaiverGraph
 
 from ..egress import Consent
 from .dataset_history import Dataset, DatasetTable, ScopeRecord
+from .row_choice import RowChoice, choose_rows
 
 SETTLE_S: Final = 0.5
 """Seconds for which a request must be stable before it is sent, so that a statement in flight causes no needless waiver."""
@@ -68,6 +69,8 @@ class ScopeState:
         self.retry_at = math.inf
         self.compared: tuple[str, int] | None = None
         self.comparing: tuple[str, int] | None = None
+        self.is_reloading = False
+        """True while a task reads its rows again in order to train on all of them."""
         self.latest = 0
         """The number of the latest aggregate that any member has completed."""
         self.decision = Decision()
@@ -101,6 +104,25 @@ class ScopeState:
         is_same_view = self.compared is not None and self.compared[0] == self.view
         return bool(self.view) and (self.record.view == self.view or (is_same_view and self.record.view in self.report.get("equal", ())))
 
+    @property
+    def choice(self) -> RowChoice:
+        """The rows that this device offers, according to the last comparison of its current rows."""
+        if self.terms.is_exempt or self.compared is None or self.compared[0] != self.view:
+            return RowChoice(self.view)
+        return choose_rows(self.terms, self.dataset, self.record, self.view, self.report)
+
+    @property
+    def asks_owner(self) -> bool:
+        """True if the per-site rule needs the owner's approval. The request of a study outlasts the refresh that raised it."""
+        is_active = self.status == "ready" or (self.status == "frozen" and self.terms.noun == "study" and self.is_compared)
+        return is_active and self.choice.asks_owner
+
+    @property
+    def is_site_correction(self) -> bool:
+        """True if the current rows may be released only because the owner has approved an exception to the per-site rule."""
+        choice = self.choice
+        return choice.is_local and choice.view == self.view and self.report["site"]["view"] != self.view
+
     def get_offer(self, graph: WaiverGraph) -> Offer:
         """Return the statement of what this device can contribute to the task's next aggregate. The result is cached."""
         basis = (
@@ -110,6 +132,7 @@ class ScopeState:
             self.compared,
             self.error,
             self.dataset.revision,
+            self.dataset.policy,
             self.running,
             self.request,
             astuple(self.record),
@@ -126,15 +149,27 @@ class ScopeState:
         head = self.terms.scope, self._get_offer_status(), record.number, record.members
         if head[1] != "ready" or self.terms.is_exempt:
             return Offer(*head, permit=self.running.digest if self.running else None, request=self.request)
+        choice = self.choice
+        if choice.view is None:
+            # Others do not wait for a device that has left, and do not rebuild their model for one that is paused.
+            status = "paused" if self._me in record.members else "left"
+            request = Request((), (self._me + self.dataset.id,), (), ())
+            return Offer(self.terms.scope, status, record.number, record.members, request=request)
         # After a correction, a retry could put this device in another subset than before.
         altered = (r for r in self.dataset.releases if not r.is_repeatable or (r.is_correction and self.terms.sums_subsets))
         inexact = {release.version.id for release in altered if release.version is not None}
         unchanged, copies, correctable = ([v for v in report[key] if v not in inexact] for key in ("unchanged", "copies", "correctable"))
+        is_current = self.is_current
+        if choice.view != self.view:  # The device stands by its earlier rows, so the others have nothing to wait for.
+            is_current = record.view == choice.view
+            unchanged += [key for key in copies if report["copies"][key] == choice.view]
+            copies = [key for key in copies if key not in unchanged]
+            correctable = []
         unchanged += sorted(v.id for v in graph.get_versions(self._me + self.dataset.id) if self._may_adopt(v))
         is_approved = record.waiver_since is not None or record.correctable_view == self.view
         return Offer(
             *head,
-            is_current=self.is_current or None,
+            is_current=is_current or None,
             is_fresh=report["is_fresh"] or None,
             unchanged=tuple(unchanged[:MAX_LISTED]) or None,
             copies=tuple(copies) or None,
@@ -160,12 +195,20 @@ class ScopeState:
         if decision != self.decision:
             self.decision, self.decided_at = decision, now
 
+    @property
+    def wanted_request(self) -> Request | None:
+        """The approvals that the decision lacks, except that rows which were only added here wait without asking the owner."""
+        request = self.decision.request
+        if request is None or not self.choice.waiting_rows:
+            return request
+        return replace(request, corrections=tuple(input_ for input_ in request.corrections if get_owner(input_) != self._me))
+
     def update_request(self, now: float) -> float:
         """Update the privacy approvals that this device requests from device owners, debouncing changes by `SETTLE_S` seconds.
 
         Return the time at which to call again, or infinity if no change is pending.
         """
-        wanted, is_urgent = self.decision.request, not self.terms.is_batched and self.decision.cause == "waiving"
+        wanted, is_urgent = self.wanted_request, not self.terms.is_batched and self.decision.cause == "waiving"
         if self.decision.cause == "loading":
             wanted = replace(self.request, activate=()) if self.request is not None and self.request.activate else self.request
         elif wanted not in (None, self.request) and now < self.decided_at + SETTLE_S and not is_urgent:
@@ -184,8 +227,15 @@ class ScopeState:
             return None
         view, is_binding = self.view, False
         if version is not None and role != "waived":
-            view = self.report["copies" if role == "copy" else "unchanged"].get(version.id, view)
+            if role != "correction":
+                view = self.report["unchanged"].get(version.id) or self.report["copies"].get(version.id, view)
             is_binding = role == "correction" or version.id not in dataset.versions
+        elif self.choice.is_local:
+            if self.choice.view is None:
+                return None
+            # Two scopes must not both count the same rows as new.
+            view = self.choice.view
+            is_binding = all(release.view != view for release in dataset.releases)
         protected = tuple(peer for peer, other in plan.roles.items() if other != "waived")
         anchors = tuple(sorted(set(map(get_owner, graph.get_anchors(version))) & set(protected))) if version is not None else ()
         digest, revision = plan.digest(self.terms.scope, previous), dataset.revision if is_binding else None

@@ -161,7 +161,12 @@ class LedgerTasks:
         """Return a privacy warning if a task without secure aggregation reads the same data file as this task, or else None."""
         origin = participation.facts.get("origin") if participation.decision == "accepted" else None
         accepted = (other for other in self._tasks.values() if other.decision == "accepted" and not other.task.has_private_sums)
-        if origin is None or not (names := sorted(other.task.name for other in accepted if other.facts.get("origin") == origin)):
+        names = sorted(other.task.name for other in accepted if origin is not None and other.facts.get("origin") == origin)
+        dataset = self._ledger.datasets.by_scope.get(participation.task_id)
+        if origin is not None and dataset is not None and dataset.record.is_per_site and (names or dataset.has_immediate_scope):
+            other = f"the open task {names[0]}" if names else "a task or study with immediate updates"
+            return f"The same rows are in {other}, which reveals every edit, so per-site updates no longer hide single edits."
+        if not names:
             return None
         return (
             f"The same rows are in the open task {names[0]}. Its members can subtract them from this task's aggregates, "

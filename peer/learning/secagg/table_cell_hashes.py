@@ -11,7 +11,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from protocol.tasks import Column, Task
-from protocol.tree_settings import accepts_sample_weights
 
 from ..encoded_dataset import Rows
 
@@ -26,16 +25,26 @@ RARE_COLUMNS_PREFIX: Final = "\0rare columns in "
 
 _MULTIPLIER: Final = np.uint64(0xFF51AFD7ED558CCD)
 
+WEIGHT_COLUMN: Final = "\0weight"
+
+SOURCE_PREFIX: Final = "\1"
+"""Begins the name of a column that holds a file's values as they are written, before any mapping, conversion or clipping."""
+
+Indices = NDArray[np.intp]
+Keys = NDArray[np.uint64]
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Cells:
     """A table stored as one hash per cell, used to detect rows that were already aggregated.
 
-    `hashes` has shape (columns, rows). Two tables are compared as multisets of rows, in the columns that both have.
+    `hashes` has shape (columns, rows). Two tables are compared as multisets of rows, in the columns that both have. `source` tells
+    where the rows stand in their file, if they were read from one.
     """
 
     names: tuple[str, ...]
     hashes: NDArray[np.uint32]
+    source: SourceRows | None = None
 
     @classmethod
     def from_columns(cls, columns: Mapping[str, NDArray[Any] | Sequence[str]]) -> Cells:
@@ -43,11 +52,17 @@ class Cells:
         hashed = {}
         for name, values in columns.items():
             if isinstance(values, np.ndarray) and values.dtype.kind in "fiub":
-                hashed[name] = _hash_numbers(values)
+                hashed[name] = hash_numbers(values)
             else:
                 codes = {text: zlib.crc32(str(text).encode()) for text in set(values)}
                 hashed[f"{name}\0text"] = np.array([codes[text] for text in values], dtype=np.uint32)
-        return cls(tuple(sorted(hashed)), np.stack([hashed[name] for name in sorted(hashed)]))
+        return cls.from_hashes(hashed)
+
+    @classmethod
+    def from_hashes(cls, columns: Mapping[str, NDArray[np.uint32]]) -> Cells:
+        """Build a table from columns that are already hashed."""
+        names = tuple(sorted(columns))
+        return cls(names, np.stack([columns[name] for name in names]))
 
     @classmethod
     def from_rows(cls, task: Task, rows: Rows) -> Cells:
@@ -61,10 +76,8 @@ class Cells:
                 columns[target.name] = names[np.nan_to_num(labels, nan=-1).astype(np.intp)] if target.classes else labels
         elif task.has_target:
             columns[task.target.name] = np.array(task.target.classes, dtype=object)[rows.y] if task.is_classification else rows.y
-        if accepts_sample_weights(task):  # Adding or removing weights changes the contribution too.
-            columns[f"\0weight in {task.name}"] = rows.weights
         if rows.weight is not None:
-            columns["\0weight"] = rows.weight
+            columns[WEIGHT_COLUMN] = rows.weight
         return cls.from_columns(columns)
 
     @classmethod
@@ -75,16 +88,13 @@ class Cells:
     def __len__(self) -> int:
         return int(self.hashes.shape[1])
 
-    def drop_settings(self) -> Cells:
-        """Return the table of cell hashes with only its data columns, dropping those that encode the owner's privacy settings.
+    @property
+    def columns(self) -> dict[str, NDArray[np.uint32]]:
+        return dict(zip(self.names, self.hashes, strict=True))
 
-        Otherwise, changing a setting would make previously aggregated rows look new.
-        """
-        kept = [k for k, name in enumerate(self.names) if not name.startswith(RARE_COLUMNS_PREFIX)]
-        return self if len(kept) == len(self.names) else Cells(tuple(self.names[k] for k in kept), self.hashes[kept])
-
-    def shares_columns(self, other: Cells) -> bool:
-        return not set(self.names).isdisjoint(other.names)
+    def take(self, indices: Indices) -> Cells:
+        """Return the rows at the given indices."""
+        return Cells(self.names, self.hashes[:, indices])
 
     def is_identified_by(self, names: Iterable[str]) -> bool:
         """Return True if nearly all rows are distinct in these columns."""
@@ -92,32 +102,63 @@ class Cells:
 
     def equals(self, other: Cells) -> bool:
         """Return True if both tables hold the same rows in any order."""
-        return self is other or (len(self) == len(other) and not self.subtract(other))
+        return len(self) == len(other) and self.contains(other)
 
-    def subtract(self, other: Cells, *, ignore_repeats: bool = False) -> Cells:
-        """Return the multiset difference between this table's rows and those of `other`, comparing only the columns that both have.
+    def contains(self, other: Cells) -> bool:
+        """Return True if both tables have the same columns, and this one holds every row of `other` with the same weight."""
+        ours = self.with_weights()
+        theirs = other.with_weights()
+        return ours.names == theirs.names and theirs.count_shared_rows(ours) == len(theirs)
 
-        With `ignore_repeats`, one match removes all duplicates of a row, provided that nearly all rows of `other` are distinct.
-        """
-        if not (self and other and self.shares_columns(other)):
-            return self
-        ours, theirs = self.hash_rows(other.names), np.sort(other.hash_rows(self.names))
-        order = np.argsort(ours, kind="stable")
-        ours = ours[order]
-        matches = np.searchsorted(theirs, ours, "right") - np.searchsorted(theirs, ours)
-        if ignore_repeats and 1 + np.count_nonzero(np.diff(theirs)) >= IDENTIFYING_FRACTION * len(theirs):
-            is_kept = matches == 0
-        else:
-            is_kept = np.arange(len(ours)) - np.searchsorted(ours, ours) >= matches
-        return Cells(self.names, self.hashes[:, order[is_kept]])
+    def with_weights(self) -> Cells:
+        """Return the table with exactly one column of weights, which default to 1. Release 0.3.0 stored a second one for trees."""
+        columns = {name: column for name, column in self.columns.items() if not name.startswith(f"{WEIGHT_COLUMN} in ")}
+        columns.setdefault(WEIGHT_COLUMN, np.repeat(hash_numbers(np.ones(1)), len(self)))
+        return Cells.from_hashes(columns)
 
-    def hash_rows(self, names: Iterable[str]) -> NDArray[np.uint64]:
+    def count_shared_rows(self, other: Cells) -> int:
+        """Return the number of rows that both tables hold, comparing only the columns that both have."""
+        if set(self.names).isdisjoint(other.names):
+            return 0
+        partners = pair_equal_keys(self.hash_rows(other.names), other.hash_rows(self.names))
+        return int(np.count_nonzero(partners >= 0))
+
+    def hash_rows(self, names: Iterable[str]) -> Keys:
         """Return one 64-bit hash per row, computed from the named columns. Names that the table lacks are ignored."""
-        selected, hashes = set(names), np.zeros(len(self), dtype=np.uint64)
+        selected = set(names)
+        hashes = np.zeros(len(self), dtype=np.uint64)
         for name, column in zip(self.names, self.hashes, strict=True):
             if name in selected:
                 hashes = _mix(hashes ^ column)
         return hashes
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class SourceRows:
+    """All rows of a file as they are written, and the part of them that one task or study uses.
+
+    `read` names the columns of `cells` that it reads. `positions` holds the row number of each row that it contributes, and `held_out`
+    that of each test row.
+    """
+
+    cells: Cells
+    read: tuple[str, ...]
+    positions: Indices
+    held_out: Indices
+
+
+def pair_equal_keys(ours: Keys, theirs: Keys) -> Indices:
+    """Return the index of an equal key in `theirs` for each of `ours`, or -1. Repeated keys are paired one to one, in their order."""
+    partners = np.full(len(ours), -1, dtype=np.intp)
+    our_order = np.argsort(ours, kind="stable")
+    their_order = np.argsort(theirs, kind="stable")
+    ours = ours[our_order]
+    theirs = theirs[their_order]
+    occurrence = np.arange(len(ours)) - np.searchsorted(ours, ours)
+    places = np.searchsorted(theirs, ours) + occurrence
+    is_paired = places < np.searchsorted(theirs, ours, "right")
+    partners[our_order[is_paired]] = their_order[places[is_paired]]
+    return partners
 
 
 def _name_feature(column: Column) -> str:
@@ -127,7 +168,8 @@ def _name_feature(column: Column) -> str:
     return "\0".join((column.source, column.part or ("other" if column.is_other else "in"), *sorted(column.texts or ())))
 
 
-def _hash_numbers(values: NDArray[Any]) -> NDArray[np.uint32]:
+def hash_numbers(values: NDArray[Any]) -> NDArray[np.uint32]:
+    """Hash each number, ignoring its last digits. All missing values have the same hash."""
     numbers = np.asarray(values, dtype=np.float64) + 0.0
     numbers[np.isnan(numbers)] = np.nan
     rounded = (numbers.view(np.uint64) + np.uint64(1 << IGNORED_BITS - 1)) >> np.uint64(IGNORED_BITS)

@@ -143,11 +143,14 @@ class BlockedCause(ResponseModel, frozen=True):
 class PendingApproval(ResponseModel, frozen=True):
     """A request for the owner's permission to release an aggregate that could expose data through a differencing attack.
 
-    `exposes` describes the risk. `kind` is "correction" (changed rows), "waiver" (a whole dataset) or "lost-device".
+    `exposes` describes the risk. `kind` is "correction" (changed rows), "waiver" (a whole dataset) or "lost-device". `rows` counts
+    the rows of a correction. `per_site` describes the milder risk of answering a waiver request with the per-site policy.
     """
 
     kind: str
     exposes: str
+    rows: int | None
+    per_site: str | None
     devices: list[str]
     next: str
 
@@ -156,10 +159,13 @@ class SnapshotStatus(ResponseModel, frozen=True):
     """The state of this device's snapshot of the rows that it last contributed to secure aggregation.
 
     `has_copy` is true if the snapshot exists. `is_waived` is true if the owner has opted out of protection against differencing attacks.
+    `policy` is the update policy that really protects the dataset, and `waiting_rows` counts added rows that wait for more.
     """
 
     has_copy: bool
     is_waived: bool
+    policy: str
+    waiting_rows: int
 
 
 class TargetScore(ResponseModel, frozen=True):

@@ -8,9 +8,12 @@ from typing import TYPE_CHECKING, Any, Literal
 from starlette.requests import Request
 from starlette.routing import Route
 
+from protocol.tasks import PER_SITE
+
 from ...api_client import ControlError, Exit, match_tasks
+from ...consent.short_forms import ShortForm, build_approval_form
 from ...core.disclosure_ledger.blocking_reasons import LedgerReporter
-from ...core.events import Approve, DeleteSnapshots, TaskId
+from ...core.events import Approve, DeleteSnapshots, ExtensionCommand, TaskId
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel, TaskNamed
@@ -24,48 +27,64 @@ class OpenApproval(ResponseModel, frozen=True):
     """A request for the owner's permission to release an aggregate that could expose data through a differencing attack.
 
     `name` is the task or study, and `exposes` says what other members could infer. `devices` names the other devices that must approve,
-    or those that were lost. If this device takes part, `why` explains why the aggregate is blocked.
+    or those that were lost. If this device takes part, `why` explains why the aggregate is blocked. `rows` counts the rows of a
+    correction. `per_site` describes the milder risk of answering a waiver request with the per-site policy.
     """
 
     id: str
     name: str
     kind: Literal["correction", "waiver", "lost-device"]
     exposes: str
+    rows: int | None
+    per_site: str | None
+    form: ShortForm
     devices: list[str]
     why: str | None
     next: str
 
 
 class OpenApprovals(ResponseModel, frozen=True):
-    """The aggregations that are blocked until this device's owner accepts their privacy risk."""
+    """The aggregations that are blocked until this device's owner accepts their privacy risk.
+
+    `optional` lists the tasks and studies in which added rows wait for more. Nobody is asked about them, but the owner can release them.
+    """
 
     approvals: list[OpenApproval]
+    optional: list[OpenApproval]
 
 
 class GivenApproval(RequestModel, frozen=True):
     """The owner's permission to release an aggregate despite the risk of a differencing attack.
 
     `exposes` optionally repeats the risk description that the owner saw. The approval is rejected if that description has since changed.
+    `per_site` answers a waiver request by moving the dataset to the per-site policy, which keeps single edits hidden.
     """
 
     exposes: str | None = None
+    per_site: bool = False
 
 
 def routes(daemon: Daemon) -> list[Route]:
     async def get_approvals(request: Request) -> Mapping[str, Any]:
         """List the aggregates that need the owner's approval because they could expose data through a differencing attack."""
-        return {"approvals": _list_approvals(daemon)}
+        return {"approvals": _list_approvals(daemon), "optional": _list_approvals(daemon, is_requested=False)}
 
     async def approve(request: Request) -> Mapping[str, Any]:
         """Allow a blocked aggregate despite the risk of a differencing attack. The approval is signed and logged, and cannot be undone."""
         params, reference = await read_json_body(request, GivenApproval), request.path_params["id"]
-        matches = match_tasks(_list_approvals(daemon), reference)
+        matches = match_tasks(_list_approvals(daemon), reference) or match_tasks(_list_approvals(daemon, is_requested=False), reference)
         if len(matches) != 1:
             raise RequestRefused(404, f"{len(matches)} approval requests match {reference[:64]!r}.", "chinwag approve", Exit.USAGE)
         [approval] = matches
-        if params.exposes not in (None, approval["exposes"]):
+        if params.per_site and approval["per_site"] is None:
+            raise ControlError("Only a request for a waiver can be answered with the per-site policy.", approval["next"], Exit.REFUSED)
+        if params.exposes not in (None, approval["exposes"], approval["per_site"] if params.per_site else None):
             raise ControlError("The request has changed since it was shown.", approval["next"], Exit.REFUSED)
-        await submit_command(daemon, Approve(TaskId(bytes.fromhex(approval["id"]))))
+        scope = TaskId(bytes.fromhex(approval["id"]))
+        if params.per_site:
+            await submit_command(daemon, ExtensionCommand(daemon.node.ledger.name, PER_SITE, {"scope": scope}))
+        else:
+            await submit_command(daemon, Approve(scope))
         return approval
 
     async def delete_copy(request: Request) -> Mapping[str, Any]:
@@ -84,12 +103,21 @@ def routes(daemon: Daemon) -> list[Route]:
     ]
 
 
-def _list_approvals(daemon: Daemon) -> list[dict[str, Any]]:
+def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[dict[str, Any]]:
+    """List the approvals that the owner is asked for, or else those that the owner may give without being asked."""
     ledger = daemon.node.ledger
     reporter = LedgerReporter(ledger)
-    reports = {scope: reporter.describe(scope, daemon.clock.now()) for scope in ledger.pending}
-    return [
-        {"id": scope.hex(), "name": reporter.get_name(scope), "why": (report["blocked"] or {}).get("why"), **report["approval"]}
-        for scope, report in reports.items()
-        if report["approval"] is not None
-    ]
+    approvals = []
+    for scope in ledger.pending:
+        report = reporter.describe(scope, daemon.clock.now())
+        approval = report["approval"]
+        if not is_requested:
+            pending = ledger.find_approval(scope)
+            approval = reporter.describe_request(scope, pending) if approval is None and pending is not None else None
+        if approval is not None:
+            name = reporter.get_name(scope)
+            why = (report["blocked"] or {}).get("why")
+            approvals.append(
+                {"id": scope.hex(), "name": name, "why": why, "form": build_approval_form(name, approval).to_dict(), **approval}
+            )
+    return approvals

@@ -14,7 +14,7 @@ from peer.tabular.io.table import read_table
 from peer.worker.aggregated_row_comparison import run_ledger_job
 from peer.worker.dataset_snapshots import SnapshotFolder
 
-TABLE = np.random.default_rng(0).random((400, 3))
+TABLE = np.random.default_rng(0).random((1700, 3))
 A, B = b"a" * 32, b"b" * 32
 
 
@@ -34,11 +34,11 @@ class Device:
         np.savetxt(self.folder / name, table, delimiter=",")
         _, self.view = self.store.open(scope, {"source": str(self.folder / name)}, read)
         settings = {"view": self.view, "scopes": scopes, "min_rows": 20, "releases": self.releases, "in_use": [], "idle": {}}
-        return run_ledger_job(self.store, "ledger.compare", settings)
+        return run_ledger_job(self.store, "ledger.compare", settings | {"retired": [], "is_per_site": False})
 
     def release(self, table, version, *, is_correction=False):
         self.compare(table)
-        self.releases.append((self.view, version, True, is_correction))
+        self.releases.append((self.view, version, True, is_correction, len(self.releases)))
 
 
 @pytest.fixture
@@ -55,7 +55,8 @@ def test_order_name_and_unread_columns_do_not_change_a_snapshot(device, scope):
 
 
 @pytest.mark.parametrize(
-    ("table", "is_fresh"), [(TABLE[:69], False), (TABLE[:70], True), (TABLE[:25], False), (np.tile(TABLE[:50], (2, 1)), False)]
+    ("table", "is_fresh"),
+    [(TABLE[:69], False), (TABLE[:70], True), (TABLE[:35], False), (TABLE[:25], True), (np.tile(TABLE[:50], (2, 1)), False)],
 )
 def test_freshness_needs_enough_unreleased_rows(device, table, is_fresh):
     assert device.compare(table)["is_fresh"] is is_fresh
@@ -67,12 +68,12 @@ def test_repeated_values_of_coarse_columns_count_as_new_rows(tmp_path):
     assert [device.compare(TABLE[:count].round())["is_fresh"] for count in (69, 70)] == [False, True]
 
 
-def test_old_files_concatenated_are_not_fresh_after_compaction_and_a_restart(device):
-    for k in range(1, 7):
+def test_old_files_concatenated_are_not_fresh_after_a_checkpoint_and_a_restart(device):
+    for k in range(1, 41):
         device.release(TABLE[40 * k : 40 * k + 50], b"%d" % (k + 1))
     device.restart()
-    assert not device.compare(TABLE[:290])["is_fresh"]
-    assert any(view.is_compacted for view in device.store.views.values())
+    assert not device.compare(TABLE[:1650])["is_fresh"]
+    assert len(device.store.views) < 15
     assert len(list(device.folder.glob("snapshots/*/*.csv"))) == 2
 
 
@@ -99,9 +100,9 @@ def test_version_is_not_offered_for_columns_in_which_it_was_not_fresh(device):
 
 
 def test_corrections_must_leave_most_of_the_fresh_rows(device):
-    assert device.compare(TABLE[15:200])["correctable"] == [b"1"]
+    assert list(device.compare(TABLE[15:200])["correctable"]) == [b"1"]
     device.release(TABLE[15:200], b"1", is_correction=True)
-    assert [device.compare(TABLE[first:200])["correctable"] for first in (24, 25)] == [[b"1"], []]
+    assert [list(device.compare(TABLE[first:200])["correctable"]) for first in (24, 25)] == [[b"1"], []]
 
 
 def test_deleting_the_folder_does_not_make_rows_fresh(device):

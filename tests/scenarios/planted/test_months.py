@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from peer.worker.aggregated_row_comparison import ReleaseHistory
+from peer.worker.release_rule.row_comparison import RowComparison
 from protocol.secagg import cohort, cohort_formation
 from protocol.secagg.privacy_waivers import WaiverGraph
 from scenarios.sim.lifecycle_soak import ClusteredMonth, InvariantViolation, Month
@@ -31,7 +31,7 @@ def drop_early_entries(patch):
 
 
 def count_any_change_as_fresh(patch):
-    patch.setattr(ReleaseHistory, "_find_unreleased", lambda self, cells, before: cells)
+    patch.setattr(RowComparison, "_count_hidden", lambda self: math.inf)
 
 
 PLANTED = [

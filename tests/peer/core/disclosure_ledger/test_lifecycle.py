@@ -122,7 +122,7 @@ def test_offer_is_logged_only_when_its_data_change_fields_change():
     world.run(6)
     before = len(logged_offers(a)), len(logged_offers(b))
     world.edit(a)
-    world.edit(b, add=1)
+    world.edit(b, remove=1)
     world.run(6)
     assert (len(logged_offers(a)), len(logged_offers(b))) == (before[0], before[1] + 1)
     assert (logged_offers(b)[-1].to, logged_offers(b)[-1].grant) == (None, b.disk.grants[task].name)
@@ -147,7 +147,7 @@ def test_unneeded_approval_is_not_used_and_expires():
     world.edit(b, add=1)
     b.feed(ev.AcceptTask(task, at_once=True))
     world.run()
-    world.edit(b, add=1)
+    world.edit(b, remove=1)
     world.run()
     assert (rows(a, task), world.exposure.waiving, requests(world, task)) == (61, set(), {"b": "correction"})
 
@@ -162,7 +162,7 @@ def test_new_task_starts_from_the_copy_unless_it_holds_removed_rows(remove, is_d
     assert b.get_status(first)["snapshot"]["has_copy"] is not is_deleted
     task = world.create_task(world.devices)
     world.run()
-    assert (rows(a, task) == 60, block(a, task)) == (has_model, ("approval", "b"))
+    assert (rows(a, task) == 60, block(a, task)) == (has_model, None if has_model else ("approval", "b"))
 
 
 def test_leaving_the_last_task_deletes_the_copy_but_not_the_history():
@@ -203,7 +203,7 @@ def test_sleeping_device_is_awaited_briefly_and_asked_on_its_return():
 def test_lost_device_is_given_up_after_thirty_days_if_all_agree():
     world, task, a, b, c, d = start(4)
     d.power_off(is_silent=False)
-    world.edit(a, add=1)
+    world.edit(a, add=2, remove=1)
     world.run(10)
     world.skip_days(29)
     world.run(20)

@@ -23,7 +23,7 @@ def test_interrupted_session_is_retried_and_an_update_needs_new_rows_everywhere(
     for device in world.devices[1:]:
         world.edit(device, add=10)
     world.run()
-    assert first.get_status(task)["why"].endswith("or 5 new training rows on every device")
+    assert first.get_status(task)["why"].endswith("or 5 new rows on every device")
     world.edit(first, add=10)
     world.run()
     assert (first.get_status(task)["rows_total"], world.exposure.waiving) == (120, set())

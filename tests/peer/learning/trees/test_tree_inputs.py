@@ -68,7 +68,7 @@ def test_weights_do_not_change_the_row_count():
 
 def test_adding_a_weight_counts_as_editing_the_row():
     weighted = Cells.from_rows(TASK, replace(ROWS, weight=np.array([1.0, 2.0])))
-    assert len(weighted.subtract(Cells.from_rows(TASK, ROWS))) == 1
+    assert weighted.count_shared_rows(Cells.from_rows(TASK, ROWS).with_weights()) == 1
 
 
 @pytest.mark.slow

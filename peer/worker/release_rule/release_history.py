@@ -1,0 +1,288 @@
+"""Everything that a dataset has released, in a form whose cost per update does not depend on the number of earlier releases.
+
+The history is a fold over the releases that the core lists. It knows every released row and its block, but remembers only recent
+releases in full, so only those can be repeated. `history_checkpoints.py` stores the fold, after which older views can be deleted.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from ...learning.secagg.table_cell_hashes import Indices
+from ..dataset_snapshots import View
+from .row_blocks import EXPOSED, RowBlocks
+from .row_changes import FileEdits, Mask, RowCounts, Selection, differ_only_by_task, find_altered_rows, find_file_edits
+from .row_matching import UNKNOWN, RowMatcher, RowTable, add_table
+
+RECENT_GROUPS: Final = 3
+"""Number of recent versions, or selections of rows without a version, that are remembered in addition to each scope's last one."""
+
+RECENT_SCOPES: Final = 8
+"""Number of tasks and studies whose last release is remembered."""
+
+RELEASES_PER_SCOPE: Final = 2
+"""Number of one scope's releases that are remembered in a version. The last may have been interrupted."""
+
+
+class Release(NamedTuple):
+    """A record that a set of local rows (`view`) was contributed to a secure aggregate.
+
+    `version` identifies all members' combined data. It is empty if the dataset's totals were not hidden. `number` orders the releases.
+    """
+
+    view: str
+    version: bytes
+    is_fresh: bool
+    is_correction: bool
+    number: int
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Remembered(Selection):
+    """A release with its rows. Releases of the same version, or else of the same rows, have the same `group`."""
+
+    release: Release
+    group: bytes
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Candidate(Selection):
+    """Rows that a task or study wants to contribute. `new_rows` of them are unknown and no copies of known rows."""
+
+    new_rows: int
+    is_ambiguous: Mask
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Change:
+    """The difference between a candidate and an earlier release. `exposed` holds the ids of the known rows that it would reveal."""
+
+    exposed: Indices
+    edits: FileEdits | None
+    counts: RowCounts
+    is_mostly_kept: bool
+
+
+@dataclass(slots=True, eq=False)
+class ReleaseHistory:
+    """The rows that a dataset has released, their blocks and its recent releases."""
+
+    tables: list[RowTable] = field(default_factory=list)
+    blocks: RowBlocks = field(default_factory=RowBlocks)
+    remembered: list[Remembered] = field(default_factory=list)
+
+    # Questions
+
+    def find_last(self, scope: bytes) -> Remembered | None:
+        return next((each for each in reversed(self.remembered) if each.view.scope == scope), None)
+
+    def resolve(self, view: View) -> Candidate:
+        """Recognize the rows of a view."""
+        for earlier in reversed(self.remembered):
+            if earlier.view.has_same_rows(view):
+                return Candidate(view, earlier.ids, 0, np.zeros(len(earlier.ids), dtype=bool))
+        rows = RowTable.from_cells(view.cells)
+        matcher = RowMatcher(rows)
+        last = self.find_last(view.scope)
+        if last is not None:
+            matcher.match_previous(_build_table(last))
+        matcher.match_exactly(self.tables)
+        if matcher.has_unknown_rows and view.cells.source is not None:
+            unused = np.setdiff1d(np.arange(len(view.cells.source.cells)), view.cells.source.positions)
+            matcher.reserve(self.identify_file_rows(view, unused, rows.ids))
+        matcher.match_loosely(self.tables)
+        new_rows = np.count_nonzero((rows.ids == UNKNOWN) & ~matcher.is_duplicate)
+        return Candidate(view, rows.ids, int(new_rows), matcher.is_ambiguous)
+
+    def identify_file_rows(self, view: View, positions: Indices, taken: Indices) -> Indices:
+        """Return the ids of rows of a view's file that the view does not use. Its own rows have the ids `taken`."""
+        rows = _build_file_table(view, positions)
+        matcher = RowMatcher(rows)
+        matcher.reserve(taken)
+        matcher.match_exactly(self.tables)
+        return rows.ids
+
+    def count_divided(self, candidate: Candidate) -> int:
+        return self.blocks.count_divided(candidate.ids, candidate.is_ambiguous)
+
+    def repeats(self, candidate: Candidate, releases: Sequence[Remembered], min_rows: int, *, hides_totals: bool) -> bool:
+        """Return True if the candidate selects the same rows as one of `releases`, and alters none or at least `min_rows` of them.
+
+        Rows that an approved correction has exposed may differ. With `hides_totals`, only another task's ranges and weights may alter
+        rows, because an edit or a mapping would single out this device.
+        """
+        same = [release for release in releases if self._selects_same_rows(candidate, release)]
+        if not same:
+            return False
+        alterations = [(release, find_altered_rows(candidate, release)) for release in same]
+        for column in {column for _, altered in alterations for column in altered}:
+            counts = {release: len(altered[column]) for release, altered in alterations if column in altered}
+            if min(counts.values()) == 0:
+                continue
+            if min(counts.values()) < min_rows:
+                return False
+            if hides_totals and not all(differ_only_by_task(candidate.view, release.view) for release in counts):
+                return False
+        return True
+
+    def _selects_same_rows(self, candidate: Candidate, release: Remembered) -> bool:
+        if (candidate.ids == UNKNOWN).any():
+            return False
+        return self.blocks.are_exposed(np.setxor1d(candidate.ids, release.ids, assume_unique=True))
+
+    def find_closest(self, candidate: Candidate, releases: Sequence[Remembered]) -> Remembered | None:
+        """Return the release that differs from the candidate in the fewest rows, preferring the newest."""
+
+        def count_differences(release: Remembered) -> tuple[int, int]:
+            shared = np.count_nonzero(np.isin(candidate.ids, release.ids))
+            altered = sum(map(len, find_altered_rows(candidate, release).values()))
+            return len(release.ids) - 2 * int(shared), -min(altered, 1)
+
+        return min(reversed(releases), key=count_differences, default=None)
+
+    def find_change(self, candidate: Candidate, base: Remembered | None, min_rows: int) -> Change:
+        """Work out what releasing the candidate after `base` would expose.
+
+        Edits of rows that the candidate does not use count too, so that one approval serves every task and study on the file.
+        """
+        if base is None:
+            return Change(candidate.ids[candidate.ids != UNKNOWN], None, RowCounts(added=len(candidate.ids)), False)
+        is_removed = ~np.isin(base.ids, candidate.ids) & ~self._mark_exposed(base.ids)
+        is_added = ~np.isin(candidate.ids, base.ids) & ~self._mark_exposed(candidate.ids)
+        is_altered = np.zeros(len(candidate.ids), dtype=bool)
+        for rows in find_altered_rows(candidate, base).values():
+            is_altered[rows] = True
+        exposed = [base.ids[is_removed], candidate.ids[is_added | is_altered]]
+        edits = find_file_edits(base.view, candidate.view, self._list_read_columns(candidate.view))
+        if edits is None:
+            counts = _count_edits(int(is_removed.sum()), int(is_added.sum()))
+            counts = replace(counts, altered=int(is_altered.sum()))
+        else:
+            was_edited = np.isin(base.view.positions, edits.old)
+            is_edited = np.isin(candidate.view.positions, edits.new)
+            unused = np.setdiff1d(edits.old, base.view.positions)
+            exposed += [base.ids[was_edited], self.identify_file_rows(base.view, unused, base.ids)]
+            reselected = np.count_nonzero(is_removed & ~was_edited) + np.count_nonzero(is_added & ~is_edited)
+            counts = _count_edits(len(edits.old), len(edits.new))
+            counts = replace(counts, reselected=int(reselected), altered=int(np.count_nonzero(is_altered & ~is_edited)))
+        ids = np.setdiff1d(np.concatenate(exposed), [UNKNOWN])
+        counts = replace(counts, left_alone=self.blocks.count_left_alone(ids, min_rows))
+        return Change(ids, edits, counts, bool(2 * (is_removed.sum() + is_altered.sum()) < len(base.ids)))
+
+    def _mark_exposed(self, ids: Indices) -> Mask:
+        is_exposed: Mask = ids != UNKNOWN
+        is_exposed[is_exposed] = self.blocks.block_of[ids[is_exposed]] == EXPOSED
+        return is_exposed
+
+    def _list_read_columns(self, view: View) -> set[str]:
+        return {name for each in (view, *(release.view for release in self.remembered)) for name in each.read}
+
+    # Updates
+
+    def record(self, release: Release, view: View, min_rows: int) -> None:
+        """Add a release of the rows in `view`."""
+        self.learn_layouts()
+        candidate = self.resolve(view)
+        ids = self._record_correction(candidate, release, min_rows) if release.is_correction else candidate.ids.copy()
+        new = self._add_rows(RowTable.from_cells(view.cells), ids)
+        if release.is_correction:
+            self.blocks.expose(new)
+        smaller, larger = self.blocks.divide(ids)
+        if release.is_fresh and not release.is_correction:
+            self._add_covers(new, smaller, larger, min_rows)
+        if view.is_compacted:
+            self.blocks.first_divisible = len(self.blocks)
+            return
+        group = release.version or hashlib.sha256(np.sort(ids).astype("<i4").tobytes()).digest()
+        self.remembered.append(Remembered(view, ids, release, group))
+        self._forget_old_releases()
+
+    def absorb(self, other: ReleaseHistory) -> None:
+        """Add the rows of another dataset that has turned out to be the same. Their blocks are lost, so they can only hide less."""
+        for table in other.tables:
+            rows = RowTable(table.cells, table.read, np.full(len(table), UNKNOWN, dtype=np.intp))
+            matcher = RowMatcher(rows)
+            matcher.match_exactly(self.tables)
+            matcher.match_loosely(self.tables)
+            self._add_covers(self._add_rows(rows, rows.ids), [], [], 0)
+        self.blocks.first_divisible = len(self.blocks)
+
+    def learn_layouts(self) -> None:
+        """Store the known rows again if a release shows them under new column names, so that other tasks recognize them there too."""
+        for release in self.remembered:
+            layouts = {table.source_names for table in self.tables}
+            if release.view.source_names and not any(set(release.view.source_names) <= set(names) for names in layouts):
+                add_table(self.tables, _build_table(release))
+
+    def _add_rows(self, rows: RowTable, ids: Indices) -> Indices:
+        """Give the unknown rows among `ids` a new block, in place, and return their ids."""
+        unknown = np.flatnonzero(ids == UNKNOWN)
+        is_new_layout = not any(set(rows.source_names) <= set(table.source_names) for table in self.tables)
+        ids[unknown] = self.blocks.add_rows(len(unknown))
+        table = RowTable(rows.cells, rows.read, ids.copy())
+        add_table(self.tables, table if is_new_layout else table.take(unknown))
+        return ids[unknown]
+
+    def _add_covers(self, new: Indices, smaller: list[int], larger: list[int], min_rows: int) -> None:
+        """Record which rows made a snapshot fresh: its new rows if they suffice, and otherwise either part of the divided blocks."""
+        covers = [smaller, larger]
+        if len(new) >= min_rows or not smaller:
+            covers = [self.blocks.list_blocks(new)]
+        for cover in covers:
+            if cover:
+                self.blocks.add_cover(cover)
+
+    def _record_correction(self, candidate: Candidate, release: Release, min_rows: int) -> Indices:
+        """Mark the rows that an approved correction exposes. Return the candidate's ids, in which each edited row is unknown."""
+        releases = [each for each in self.remembered if not release.version or each.release.version == release.version]
+        base = self.find_closest(candidate, releases)
+        change = self.find_change(candidate, base, min_rows)
+        self.blocks.expose(change.exposed)
+        ids = candidate.ids.copy()
+        if change.edits is None or base is None:
+            return ids
+        view = candidate.view
+        # An edited row gets an id of its own, so that the approval does not extend to its next edit.
+        ids[np.isin(view.positions, change.edits.new) & np.isin(ids, base.ids)] = UNKNOWN
+        unused = np.setdiff1d(change.edits.new, view.positions)
+        unused_ids = self.identify_file_rows(view, unused, ids)
+        self.blocks.expose(self._add_rows(_build_file_table(view, unused), unused_ids))
+        return ids
+
+    def _forget_old_releases(self) -> None:
+        newest_first = self.remembered[::-1]
+        last_by_scope: dict[bytes, bytes] = {}
+        for release in newest_first:
+            last_by_scope.setdefault(release.view.scope, release.group)
+        groups = set(list(dict.fromkeys(release.group for release in newest_first))[:RECENT_GROUPS])
+        groups.update(list(last_by_scope.values())[:RECENT_SCOPES])
+        counts: Counter[tuple[bytes, bytes]] = Counter()
+        kept = []
+        for release in newest_first:
+            counts[release.group, release.view.scope] += 1
+            if release.group in groups and counts[release.group, release.view.scope] <= RELEASES_PER_SCOPE:
+                kept.append(release)
+        self.remembered = kept[::-1]
+
+
+def _build_table(selection: Selection) -> RowTable:
+    rows = RowTable.from_cells(selection.view.cells)
+    return RowTable(rows.cells, rows.read, selection.ids)
+
+
+def _build_file_table(view: View, positions: Indices) -> RowTable:
+    source = view.cells.source
+    assert source is not None
+    return RowTable(source.cells.take(positions), source.read, np.full(len(positions), UNKNOWN, dtype=np.intp))
+
+
+def _count_edits(removed: int, added: int) -> RowCounts:
+    """Count a removed row and an added row as one changed row."""
+    changed = min(removed, added)
+    return RowCounts(changed, removed - changed, added - changed)

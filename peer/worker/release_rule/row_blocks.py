@@ -1,0 +1,135 @@
+"""The partition of a dataset's released rows into blocks, which decides whether a new selection of rows is safe to release.
+
+Rows that have always been released together form a *block*. They have the same coefficient in every linear combination of the earlier
+releases. Add a new release to such a combination. Its new rows cannot be cancelled, and of each block that it divides, only one part
+can. So the new rows and the smaller parts are *hidden*: no combination that ends with this release isolates fewer rows.
+
+Rows whose exposure the owner has approved belong to no block and hide nothing. Every operation is linear in the rows that it is given.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ...learning.secagg.table_cell_hashes import Indices
+
+EXPOSED: Final = -1
+"""The block number of a row that an approved correction has exposed."""
+
+
+@dataclass(slots=True)
+class Cover:
+    """The rows that made a snapshot fresh. They hide the other members of its version for as long as enough of them stay unexposed."""
+
+    size: int
+    hidden: int
+
+
+@dataclass(slots=True, eq=False)
+class RowBlocks:
+    """The block of each known row, by row id.
+
+    `sizes` holds the number of rows in each block, and `covers_of` the indices of the `covers` that contain it. Rows with an id below
+    `first_divisible` come from an incomplete record, so their blocks may be coarser than the truth and dividing them proves nothing.
+    """
+
+    block_of: NDArray[np.int32] = field(default_factory=lambda: np.empty(0, np.int32))
+    sizes: list[int] = field(default_factory=list)
+    covers_of: list[tuple[int, ...]] = field(default_factory=list)
+    covers: list[Cover] = field(default_factory=list)
+    first_divisible: int = 0
+
+    def __len__(self) -> int:
+        return len(self.block_of)
+
+    def are_exposed(self, ids: Indices) -> bool:
+        return bool((self.block_of[ids] == EXPOSED).all())
+
+    def count_divided(self, ids: Indices, is_ambiguous: NDArray[np.bool_]) -> int:
+        """Return the number of known rows that releasing the rows `ids` would hide: the smaller part of every block.
+
+        An ambiguous row may really belong to any block, so each one lowers the count.
+        """
+        inside = self._count_by_block(ids[ids >= self.first_divisible])
+        divided = sum(min(count, self.sizes[block] - count) for block, count in inside.items())
+        return max(divided - int(np.count_nonzero(is_ambiguous)), 0)
+
+    def add_rows(self, count: int) -> Indices:
+        """Start a block of new rows, and return their ids."""
+        ids = np.arange(len(self), len(self) + count)
+        if count:
+            self.block_of = np.concatenate([self.block_of, np.full(count, len(self.sizes), np.int32)])
+            self.sizes.append(count)
+            self.covers_of.append(())
+        return ids
+
+    def divide(self, ids: Indices) -> tuple[list[int], list[int]]:
+        """Move the rows `ids` into blocks of their own. Return the smaller and the larger part of each block that this divides."""
+        smaller = []
+        larger = []
+        old = []
+        new = []
+        for block, count in self._count_by_block(ids).items():
+            if count == self.sizes[block]:
+                continue
+            part = len(self.sizes)
+            self.sizes[block] -= count
+            self.sizes.append(count)
+            self.covers_of.append(self.covers_of[block])
+            old.append(block)
+            new.append(part)
+            first, second = sorted((block, part), key=self.sizes.__getitem__)
+            smaller.append(first)
+            larger.append(second)
+        moved = ids[np.isin(self.block_of[ids], old)]
+        self.block_of[moved] = np.array(new, np.int32)[np.searchsorted(old, self.block_of[moved])]
+        return smaller, larger
+
+    def list_blocks(self, ids: Indices) -> list[int]:
+        return list(self._count_by_block(ids))
+
+    def add_cover(self, blocks: list[int]) -> None:
+        """Record that the rows of these blocks made a snapshot fresh."""
+        size = sum(self.sizes[block] for block in blocks)
+        for block in blocks:
+            self.covers_of[block] += (len(self.covers),)
+        self.covers.append(Cover(size, size))
+
+    def may_expose(self, ids: Indices, min_rows: int) -> bool:
+        """Return True if every cover would keep most of its rows hidden, and at least `min_rows`, without the rows `ids`."""
+        for index, count in self._count_by_cover(ids).items():
+            cover = self.covers[index]
+            hidden = cover.hidden - count
+            if hidden < min_rows or 2 * hidden <= cover.size:
+                return False
+        return True
+
+    def count_left_alone(self, ids: Indices, min_rows: int) -> int:
+        """Return the size of the smallest block that exposing the rows `ids` would shrink below `min_rows`, or 0 if there is none."""
+        remainders = [self.sizes[block] - count for block, count in self._count_by_block(ids).items()]
+        return min((size for size in remainders if 0 < size < min_rows), default=0)
+
+    def expose(self, ids: Indices) -> None:
+        """Remove the rows `ids` from their blocks and covers."""
+        for index, count in self._count_by_cover(ids).items():
+            self.covers[index].hidden -= count
+        for block, count in self._count_by_block(ids).items():
+            self.sizes[block] -= count
+        self.block_of[ids] = EXPOSED
+
+    def _count_by_block(self, ids: Indices) -> dict[int, int]:
+        """Return how many of the distinct rows `ids` each block holds, in ascending order of the blocks."""
+        blocks, counts = np.unique(self.block_of[ids], return_counts=True)
+        return {block: count for block, count in zip(blocks.tolist(), counts.tolist(), strict=True) if block != EXPOSED}
+
+    def _count_by_cover(self, ids: Indices) -> Counter[int]:
+        counts: Counter[int] = Counter()
+        for block, count in self._count_by_block(ids).items():
+            for index in self.covers_of[block]:
+                counts[index] += count
+        return counts

@@ -1,0 +1,97 @@
+"""The differences between two selections of a dataset's rows, which subtracting their aggregates would expose."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ...learning.encoded_dataset import WEIGHT_KEY
+from ...learning.secagg.table_cell_hashes import Indices, pair_equal_keys
+from ..dataset_snapshots import View
+
+Mask = NDArray[np.bool_]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Selection:
+    """The rows of a view, each with its id in the dataset's history, or -1 if it is unknown there."""
+
+    view: View
+    ids: Indices
+
+
+def find_altered_rows(ours: Selection, theirs: Selection) -> dict[str, Indices]:
+    """For each column that both selections encode, return the indices of our rows to which they give another value.
+
+    A mapping, a range or a weight can alter a row without any change to the file. The features derived from one column count together.
+    """
+    _, our_rows, their_rows = np.intersect1d(ours.ids, theirs.ids, return_indices=True)
+    their_columns = theirs.view.cells.with_weights().columns
+    is_altered: dict[str, Mask] = {}
+    for name, column in ours.view.cells.with_weights().columns.items():
+        if name in their_columns:
+            origin = name.partition("\0")[0] or name
+            differs = column[our_rows] != their_columns[name][their_rows]
+            is_altered[origin] = is_altered.get(origin, differs) | differs
+    return {origin: our_rows[mask] for origin, mask in is_altered.items()}
+
+
+def differ_only_by_task(ours: View, theirs: View) -> bool:
+    """Return True if two views read the same values in the same way, so that only their tasks' ranges and weights tell them apart."""
+    our_source = ours.cells.source
+    their_source = theirs.cells.source
+    if ours.scope == theirs.scope or our_source is None or their_source is None:
+        return False
+    shared = {name.partition("\0")[0] for name in set(ours.names) & set(theirs.names)}
+    if _select_mapping(ours, shared) != _select_mapping(theirs, shared):
+        return False
+    read = set(our_source.read) & set(their_source.read)
+    our_keys = our_source.cells.take(our_source.positions).hash_rows(read)
+    their_keys = their_source.cells.take(their_source.positions).hash_rows(read)
+    return np.array_equal(np.sort(our_keys), np.sort(their_keys))
+
+
+def _select_mapping(view: View, columns: Collection[str]) -> dict[str, str]:
+    return {key: value for key, value in view.mapping.items() if key != WEIGHT_KEY and key.partition(":")[0] in columns}
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class FileEdits:
+    """The numbers of the rows that only the `old` of two files has, and of those that only the `new` one has. A changed row is in both."""
+
+    old: Indices
+    new: Indices
+
+
+def find_file_edits(old: View, new: View, read: Collection[str]) -> FileEdits | None:
+    """Compare the files of two views in the columns `read`. Return None if the files are unknown or share none of those columns."""
+    old_source = old.cells.source
+    new_source = new.cells.source
+    if old_source is None or new_source is None:
+        return None
+    names = set(read) & set(old_source.cells.names) & set(new_source.cells.names)
+    if not names:
+        return None
+    if old.snapshot == new.snapshot:
+        return FileEdits(np.empty(0, np.intp), np.empty(0, np.intp))
+    partners = pair_equal_keys(new_source.cells.hash_rows(names), old_source.cells.hash_rows(names))
+    return FileEdits(np.setdiff1d(np.arange(len(old_source.cells)), partners), np.flatnonzero(partners < 0))
+
+
+@dataclass(frozen=True, slots=True)
+class RowCounts:
+    """How many rows a correction would expose, by cause.
+
+    `changed`, `removed` and `added` count edits of the file. `reselected` rows are used by only one of two analyses, and `altered` rows
+    are read differently. `left_alone` is the size of the smallest group of other rows that the correction would leave on its own.
+    """
+
+    changed: int = 0
+    removed: int = 0
+    added: int = 0
+    reselected: int = 0
+    altered: int = 0
+    left_alone: int = 0
