@@ -291,10 +291,10 @@ def build_world(cell: Cell, seed: int) -> World:
         exchanges=cell.stop.exchanges,
         settings=partitioned.dataset.task.settings,
     )
-    return replace(world, card=_build_card(cell, partitioned.dataset.task, plans))
+    return replace(world, card=_build_card(cell, partitioned.dataset.task, plans, faults))
 
 
-def _build_card(cell: Cell, task: Task, plans: Sequence[PeerPlan]) -> Task | None:
+def _build_card(cell: Cell, task: Task, plans: Sequence[PeerPlan], faults: Sequence[Fault]) -> Task | None:
     """Build the task definition for an experiment, or return None if the simulator's default task is sufficient.
 
     Raise `ScenarioError` if the settings conflict, such as a Byzantine attack with secure aggregation.
@@ -318,7 +318,9 @@ def _build_card(cell: Cell, task: Task, plans: Sequence[PeerPlan]) -> Task | Non
         raise ScenarioError("[attack] applies only to open tasks.", 'set privacy = "open" or remove [attack]')
     if sum(plan.rows is not None for plan in plans) < task.quorum:
         raise ScenarioError(f"Secure aggregation needs {task.quorum} peers with data or more.")
-    present = [k for k, plan in enumerate(plans) if plan.rows is not None and not plan.joins_at]
+    # As in `task new`, the first aggregate waits only for the peers that are online when the task is created.
+    asleep = {k for fault in faults if fault.kind == "stop" and fault.at == 0.0 for k in fault.peers}
+    present = [k for k, plan in enumerate(plans) if plan.rows is not None and not plan.joins_at and k not in asleep]
     task = replace_task(
         task,
         privacy="sums",

@@ -18,6 +18,7 @@ from .secagg.differencing_checks import NO_LEDGER_STATUS
 from .secagg.sessions import supports_secagg
 from .secagg.training_status import describe_training
 from .tasks.participation import Participation
+from .tasks.stored_coverage import describe_stored_coverage
 from .tasks.table import TaskTable
 
 
@@ -46,7 +47,8 @@ class StatusReporter:
             in_doubt = self._exchanges.in_doubt(p.task_id)
             task_status = p.status(self._view.count_present(p.task_id), in_doubt, now)
             task_status |= describe_training(p, self._exchanges.secagg.get_run(p.task_id), task_status)
-            tasks.append(self._exchanges.secagg.describe(p, task_status, now))
+            task_status = self._exchanges.secagg.describe(p, task_status, now)
+            tasks.append(task_status | describe_stored_coverage(p, self._me, self._view, now))
         tasks += [{**NO_LEDGER_STATUS, **known.status()} for known in (*self._table.custom.values(), *self._table.unsupported.values())]
         last = self._exchanges.last
         return {

@@ -12,7 +12,7 @@ from protocol.stored_statistics import open_statistics
 from protocol.task_drafts import draft_task
 from protocol.tasks import Column, Target, Thresholds
 from protocol.wire import WireError
-from scenarios.sim.simulator import Fault, PeerPlan, Simulation, World
+from scenarios.sim.simulator import START, Fault, PeerPlan, Simulation, World
 
 COLUMNS = (Column("a", False), Column("b", False))
 
@@ -67,6 +67,14 @@ def test_devices_in_shifts_reach_the_pooled_statistics():
     assert_pooled(simulation, 0, [0, 1, 2, 3])
     assert_pooled(simulation, 3, [0, 1, 2, 3])
     assert get_result(simulation, 0).epoch == get_result(simulation, 3).epoch
+
+
+def test_status_names_the_absent_contributors():
+    simulation = build_simulation(SHIFTS)
+    simulation.run()
+    coverage = simulation.hosts[3].node.status(START + 120.0)["tasks"][0]["coverage"]
+    assert {device["name"]: device["is_online"] for device in coverage["devices"]} == {"p0": True, "p1": False, "p2": False, "p3": True}
+    assert coverage["summary"].startswith("the model holds the rows of p1 and p2 (not connected) as of")
 
 
 def test_extremes_of_absent_devices_stay_in_the_result():
