@@ -42,7 +42,7 @@ def read_document(document: str) -> str:
 @cache
 def files() -> list[str]:
     """Return the path of every repository file, with a leading slash."""
-    folders = [ROOT / name for name in (".ci", "docs", *PACKAGES.split("|"))]
+    folders = [ROOT / name for name in (".ci", "docs", "examples", *PACKAGES.split("|"))]
     return [
         f"/{path.relative_to(ROOT).as_posix()}" for path in [*ROOT.glob("*"), *(p for f in folders for p in f.rglob("*"))] if path.is_file()
     ]

@@ -6,7 +6,7 @@ from typing import Final
 
 from protocol.studies.study_definition import StudyCard
 
-from ..core.tasks.consent_text import describe_update_policies
+from ..core.tasks.consent_text import WHOLE_ROW_WARNING, describe_update_policies
 from ..privacy.accounting import DELTA
 
 TRUST_WARNING: Final = (
@@ -38,6 +38,8 @@ def list_disclosures(card: StudyCard, analyst: str) -> list[str]:
         ]
     sentences.append(f"Answers are exact. Cells and categories with fewer than {card.min_cell} rows over all devices are suppressed.")
     sentences += _list_policy_disclosures(card)
+    if card.update_policy != "immediate":
+        sentences.append(WHOLE_ROW_WARNING)
     sentences.append("All members of the network see whether this device's rows are new or have changed, and which tasks share them.")
     if card.has_exact_times:
         sentences.append("Survival curves reveal each event time and the censoring between event times, for every group.")

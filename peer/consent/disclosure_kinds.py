@@ -7,7 +7,7 @@ from typing import Final
 ROW_SCORES: Final = "scores of single rows"
 """The audit log's name for a partner's scores in a vertical task. Each score is derived from one row."""
 
-_DESCRIPTIONS: Final = {
+PART_DESCRIPTIONS: Final = {
     "statistics": "sums over its rows",
     "weights": "weights trained on its rows",
     "update": "its script's weights, example count and metrics",
@@ -30,4 +30,4 @@ _DESCRIPTIONS: Final = {
 
 def describe_part(part: str) -> str:
     """Describe the content of a disclosure, given the `part` of its audit log entry."""
-    return _DESCRIPTIONS.get(part, part)
+    return PART_DESCRIPTIONS.get(part, part)

@@ -35,6 +35,12 @@ STORED_STATISTICS_DISCLOSURES: Final = (
 )
 """The sentences that replace the last two of an open task if it stores each device's statistics."""
 
+WHOLE_ROW_WARNING: Final = (
+    "This rule counts whole rows. Rewriting one column in many rows does not hide an edit in another column, and two tasks whose ranges or "
+    "weights affect only this device's rows differ by those rows alone."
+)
+"""The limits of the release rule, under both the batched and the per-site policy."""
+
 MAX_NAMES: Final = 6
 """Number of device names in a sentence, beyond which the rest are counted."""
 
@@ -131,6 +137,8 @@ def _list_secure_disclosures(task: Task, summary: dict[str, Any]) -> list[str]:
         quorum = _spell_number(task.quorum)
         return [*sentences, f"New rows are added, and a departed device's rows are removed, when {quorum} devices have new data."]
     sentences.append(describe_update_policies(None if task.has_submodels else task.quorum)[task.updates])
+    if task.updates != "immediate":
+        sentences.append(WHOLE_ROW_WARNING)
     sentences.append("All members of the network see whether this device's rows are new or have changed, and which tasks share them.")
     if task.carries_totals:
         sentences.append("While this device is off, its last statistics stay in the model, until you leave or pause.")

@@ -168,6 +168,13 @@ CUSTOM_MODELS = (
         "if False else",
         ("14.4.2",),
     ),
+    Mutant(
+        "unknown-step-is-not-refused",
+        "peer/core/custom_models/training_coordinator.py",
+        "if isinstance(message, StepRequest):",
+        "if False:",
+        ("14.7.6",),
+    ),
 )
 
 OWNER_MUTANTS = (*CUSTOM_MODELS, *NOTICES, *ROWS, *DERIVED_COLUMNS, *LEARNING, *DISCOVERY_MUTANTS)
