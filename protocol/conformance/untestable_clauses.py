@@ -10,7 +10,7 @@ UNTESTABLE: Final[Mapping[str, str]] = {
     "2.5.5": "binds later versions of this document",
     "5.3.6": "by 7.4.1 no honest weights come near these numbers: tests/protocol/test_tensors.py, and the vectors",
     "7.1.7": "binds later versions of this document",
-    "11.4.2": "the layout of the vectors is defined by the reference implementation: tests/peer/learning/trees/test_boosting.py",
+    "11.4.2": "the layout of the vectors is defined by the reference implementation: tests/peer/learning/trees/test_auto_bins.py",
     "13.4.2": "the kit cannot accept a study for the owner: tests/peer/core/studies/test_coordinator.py",
     "13.6.1": "the kit cannot accept a study for the owner: tests/chinwag/test_study_analysis.py",
     "13.4.3": "noise and charges are hidden by the masks: tests/peer/core/studies/test_coordinator.py",
