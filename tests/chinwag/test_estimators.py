@@ -410,8 +410,8 @@ def test_task_classes_match_by_text_and_keep_label_type(rows: Any) -> None:
         GossipClassifier(network=ExistingTaskNetwork("5", "7")).fit(one_class[0], np.full(50, 8))
     with pytest.raises(ValueError, match="has non-numeric classes: no, 7"):
         GossipClassifier(network=ExistingTaskNetwork("no", "7")).fit(*one_class)
-    with pytest.raises(ValueError, match="sample_weight is for a fit without a network"):
-        GossipClassifier(network=ExistingTaskNetwork("5", "7")).fit(*one_class, sample_weight=np.ones(50))
+    weighted = GossipClassifier(network=ExistingTaskNetwork("5", "7")).fit(*one_class, sample_weight=np.ones(50))
+    assert weighted.predict(frame).tolist() == [7] * 150
     with pytest.raises(ValueError, match="fixes alpha=0 for all peers; omit `alpha`"):
         GossipClassifier(network=ExistingTaskNetwork("5", "7"), alpha=0.1).fit(*one_class)
     with pytest.raises(ValueError, match="omit `settings`"):

@@ -142,7 +142,7 @@ def format_acceptance(report: dict[str, Any]) -> list[str]:
 
 def format_consent_request(out: CommandOutput, task: dict[str, Any], source: str | None) -> list[str]:
     """Format the short form on which an owner decides, or the whole definition if the daemon is too old to provide that form."""
-    if "form" not in task:
+    if not task.get("form"):
         return format_task_card(out, task)
     return format_request(out, task, dataset=source and Path(source).name)
 

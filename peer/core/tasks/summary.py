@@ -71,6 +71,7 @@ class UnsupportedTaskOffer:
             "expected": [],
             "leaves": "",
             "disclosure": [],
+            "form": None,
             "removal": "",
             "waiver": None,
             "leaving": None,

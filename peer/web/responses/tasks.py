@@ -142,7 +142,7 @@ class Task(ResponseModel, frozen=True, kw_only=True):
     leaves: str
     leaving: Leaving | None
     disclosure: list[str]
-    form: ShortForm | UnsetType = UNSET
+    form: ShortForm | UnsetType | None = UNSET
     removal: str
     waiver: str | None
     model_title: str

@@ -11,7 +11,7 @@ from peer.cli.output import CommandOutput, GlobalOptions
 from peer.consent import short_forms
 from peer.consent.standing_consent import StandingTerms
 from peer.core.custom_models import training_run
-from peer.core.disclosure_ledger.blocking_reasons import CORRECTION_EXPOSURE
+from peer.core.disclosure_ledger.exposure_text import CORRECTION_EXPOSURE
 from peer.core.tasks import consent_text, summary
 from peer.core.vertical import task_summary
 from peer.core.vertical.stored_state import TableSettings, VerticalTask

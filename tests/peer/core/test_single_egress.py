@@ -88,6 +88,8 @@ def test_data_reading_modules_import_no_networking() -> None:
 def test_only_egress_serializes_arrays() -> None:
     # Budgets and the noisy totals of an unfinished query are serialized for the store.
     stored_only = {("peer/core/privacy_budgets.py", "dumps"), ("peer/core/studies/query_session.py", "tobytes")}
+    # So are the totals of an app's step. A stored step is read back as bytes, which pass the gate before they are sent.
+    stored_only |= {(f"peer/core/custom_models/{name}.py", "tobytes") for name in ("step_aggregation", "step_transfers")}
     assert find_serializers(sources("peer/core", "peer/links")) - stored_only == {
         ("peer/core/egress.py", word) for word in ("encode", "dumps")
     }

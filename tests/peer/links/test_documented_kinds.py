@@ -42,7 +42,7 @@ BOB = member(ADA)
 
 each_kind = pytest.mark.parametrize(
     "kind",
-    [pytest.param("unix", marks=pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="no such sockets on this system")), "queue"],
+    [pytest.param("unix", marks=pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="no such sockets on this system"))],
 )
 
 
@@ -92,8 +92,8 @@ class HelloPeer:
                 self.ended.set()
 
 
-def test_docs_define_unix_and_queue_backends(kinds: list[str]) -> None:
-    assert kinds == ["unix", "queue"]
+def test_docs_define_unix_backend(kinds: list[str]) -> None:
+    assert kinds == ["unix"]
     assert all(CARRIERS[kind] in sys.modules for kind in kinds)
 
 

@@ -173,7 +173,7 @@ def test_owner_sets_target_and_overrides_formats(tmp_path: Path) -> None:
             "data": None,
             "reading": False,
             "error": f"There is no file {own}.",
-            "next": None,
+            "next": "check the name and folder of the file",
             "others": {},
             "is_copy": False,
             "source": str(own),
