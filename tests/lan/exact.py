@@ -77,9 +77,9 @@ class Group:
         """Give a device a new dataset, so that the network must converge again."""
         device.chinwag("task", "accept", TASK, "--data", str(self.new_rows(device).path), "--holdout", "0", "--yes")
 
-    def agree(self, devices: Sequence[Device], patience_s: float = PATIENCE_S) -> None:
-        """Wait until every device's published statistics and probabilities match the centralized baseline within 1e-9."""
-        rows = [self.rows[device.host.name] for device in devices]
+    def agree(self, devices: Sequence[Device], patience_s: float = PATIENCE_S, absent: Sequence[Device] = ()) -> None:
+        """Wait until every device's statistics and probabilities match those of their rows and the `absent` devices' within 1e-9."""
+        rows = [self.rows[device.host.name] for device in (*devices, *absent)]
         expected = {name: sum(r.moments()[name] for r in rows) for name in rows[0].moments()}
         for device in devices:
             until(
@@ -97,7 +97,7 @@ class Group:
             model = fit(card(device), result.arrays)
             assert isinstance(model, Classifier)
             is_near = np.abs(model.predict_proba(X) - pooled.predict_proba(X)).max() <= 1e-9
-            return bool(is_near and round(1 / float(result.arrays["starter"])) == len(devices))
+            return bool(is_near and round(1 / float(result.arrays["starter"])) == len(rows))
 
         for device in devices:
             until(lambda d=device: is_pooled(d), lambda d=device: f"{d.host.name} predicts otherwise\n{d.read_log_tail()}", patience_s)

@@ -152,14 +152,14 @@ def predict_labels(device: Device, file: Path, task: str) -> NDArray[np.str_]:
 @pytest.mark.timeout(300)
 def test_suggested_command_fixes_column_mismatch(devices: list[Device], trial: tuple[Path, Pumps]) -> None:
     third = devices[2]
-    for task in TASKS:
-        refused = third.chinwag("task", "accept", task, "--yes", code=6)
-        assert "temp" in refused.err
-        assert "Temp_C" in refused.err
-        [command] = re.findall(r"^next: chinwag (.*)$", refused.err, re.MULTILINE)
-        assert f"data map {task} temp=Temp_C" in command
-        third.chinwag(*shlex.split(command), "--yes")  # The session is not interactive.
-        assert '"temp" = "Temp_C"' in (third.home / "config.toml").read_text()
+    refused = third.chinwag("task", "accept", TASKS[0], "--yes", code=6)
+    assert "temp" in refused.err
+    assert "Temp_C" in refused.err
+    [command] = re.findall(r"^next: chinwag (.*)$", refused.err, re.MULTILINE)
+    assert f"data map {TASKS[0]} temp=Temp_C" in command
+    third.chinwag(*shlex.split(command), "--yes")  # The session is not interactive.
+    assert '"temp" = "Temp_C"' in (third.home / "config.toml").read_text()
+    # The other tasks take the mapping from the dataset.
     file = trial[1].write(trial[0].with_name("trial-of-the-third.csv"), "Temp_C,rpm,load,hum,age,fault")
     for task in TASKS:
         accepted = third.chinwag("task", "accept", task, "--test", str(file), "--yes", "--json").json

@@ -182,13 +182,13 @@ def test_leaving_device_is_unlearned_within_two_epochs(group_of_four: Group) -> 
     before, _ = epoch(others[0])
     gone.chinwag("leave", TASK, "--erase")
     group_of_four.agree(others)
-    assert {epoch(device)[0] - before for device in others} <= {1, 2}
+    until(lambda: {epoch(device)[0] - before for device in others} <= {1, 2}, lambda: "the average did not restart")
     saved = gone.saved()
     assert (saved.states, saved.results, saved.prepared, saved.scores) == ({}, {}, {}, {})
     assert gone.chinwag("predict", str(group_of_four.rows[gone.host.name].path), code=1).out == ""
 
 
-def test_dead_device_is_unlearned_within_two_epochs(group_of_four: Group) -> None:
+def test_dead_device_stays_in_the_model_until_it_is_revoked(group_of_four: Group) -> None:
     first, second, dead, _ = group_of_four.devices
     for device in (first, second):
         device.set(lost_after_s=8.0)
@@ -196,7 +196,9 @@ def test_dead_device_is_unlearned_within_two_epochs(group_of_four: Group) -> Non
     group_of_four.agree([first, second, dead])
     before, _ = epoch(first)
     dead.kill()
-    group_of_four.agree([first, second])
-    assert {epoch(device)[0] - before for device in (first, second)} <= {1, 2}
-    # The other device may have noticed first and started the epoch.
     until(lambda: first.peers()[dead.host.name]["state"] == "lost", first.peers)
+    until(lambda: {epoch(device)[0] - before for device in (first, second)} <= {1, 2}, lambda: "the average did not restart")
+    group_of_four.change_rows(second)
+    group_of_four.agree([first, second], absent=[dead])
+    first.chinwag("revoke", dead.host.name, "--yes")
+    group_of_four.agree([first, second])
