@@ -137,12 +137,13 @@ def test_other_owner_sees_and_accepts_offer(people: list[Person]) -> None:
     second.reads("Pause everything")
 
 
-def test_federated_score_exceeds_local_baseline(people: list[Person]) -> None:
+def test_headline_names_the_served_model(people: list[Person]) -> None:
     first, _ = people
     first.goes_to("Home")
     # Use a fixed test set instead of the key-dependent holdout.
     first.device.chinwag("task", "accept", "fault", "--test", str(write_test_set(first.device.home.with_name("unseen.csv"))), "--yes")
-    first.reads(TOGETHER)
+    first.reads("Alone, this device gets 61.")
+    first.reads("This device answers with the")
 
 
 def test_dropped_file_is_downloaded_with_predictions(people: list[Person]) -> None:
@@ -155,6 +156,8 @@ def test_dropped_file_is_downloaded_with_predictions(people: list[Person]) -> No
     first.page.get_by_role("button", name="Apply").click()
     first.reads("Together, the model tells the two answers apart better than this device alone.")
     first.page.get_by_role("img", name="ROC curve").wait_for()
+    first.goes_to("Home")
+    first.reads(TOGETHER)
     first.goes_to("Try it")
     unseen = first.device.home.with_name("unseen.csv")
     with first.page.expect_download() as predictions:

@@ -24,4 +24,6 @@ def test_page_asks_for_the_table_of_a_database(windows, tmp_path):
         window.page.get_by_label("Name of the sheet or table").fill("visits")
         window.page.keyboard.press("Enter")
         window.wait_for_text("44 rows")
+        window.page.get_by_role("link", name="New task").first.click()
+        window.page.get_by_text("More options").click()
         assert window.page.get_by_role("checkbox", name="sex").is_checked()
