@@ -86,7 +86,7 @@ class Project:
         self.wait(ANALYST, name, peers=len(sites), is_current=True)
 
     def accept_task(self, site, name, *options):
-        self.wait(site, name, decision="offered")
+        self.wait(site, name, state="offered")
         self.run(site, "task", "accept", name, "--data", self.path(site), *options)
 
     def check_logistic(self, name, sites):
