@@ -92,7 +92,8 @@ class Project:
     def check_logistic(self, name, sites):
         rows = self.pool(sites)
         scaled = (rows[FEATURES] - rows[FEATURES].mean()) / rows[FEATURES].std(ddof=0)
-        # Chinwag fits one weight vector per class, which halves the penalty on their difference.
+        # Chinwag scales rows to a norm of 4 and fits one weight vector per class, which halves the penalty on their difference.
+        scaled *= 4 / np.sqrt(len(FEATURES))
         reference = LogisticRegression(C=2 / (0.01 * len(rows)), tol=1e-10).fit(scaled, rows.preterm)
         expected = reference.predict_proba(scaled).max(axis=1)
         rows.to_csv(self.folder / "pooled.csv", index=False)
