@@ -135,7 +135,7 @@ def test_project_needs_only_one_owners_approval_of_its_own_correction(group, tmp
     # The small site's test rows would stand alone beside the study, so it trains on all of its rows.
     project.train("risk", first, "--model", "logistic", "--alpha", "0.01")
     project.check_logistic("risk", first)
-    project.train("trees", first, "--model", "boosted-classifier", "--trees", "3", holdout="0.2")
+    project.train("trees", first, "--model", "boosted-classifier", "--rounds", "3", holdout="0.2")
     assert [project.task(site, "trees")["test_rows"] > 0 for site in first] == [True, True, True, False]
     project.train("with-bmi", first, "--model", "lda", "--optional-columns", dropped=("days", "group"))
     assert project.task(ANALYST, "with-bmi")["rows_total"] == len(project.pool(first))

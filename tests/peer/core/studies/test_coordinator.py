@@ -130,7 +130,7 @@ def test_held_question_is_overtaken_and_can_be_declined():
 @pytest.mark.slow
 def test_edit_and_latecomer_need_a_refresh_and_their_owners_approval():
     world, study = start_study(4, slice(3))
-    world.edit(world.devices[1], add=1)
+    world.edit(world.devices[1], add=2, remove=1)
     study.accept(world.devices[3:])
     assert study.wait(study.ask(**MEAN)).rows == 60
     assert "not in the cohort" in study.wait(2, device=world.devices[3])
