@@ -128,18 +128,18 @@ def test_held_question_is_overtaken_and_can_be_declined():
 
 
 @pytest.mark.slow
-def test_edit_and_latecomer_need_a_refresh_and_their_owners_approval():
+def test_latecomer_needs_a_refresh_and_a_waiver_while_an_added_row_waits():
     world, study = start_study(4, slice(3))
-    world.edit(world.devices[1], add=2, remove=1)
+    world.edit(world.devices[1], add=1)
     study.accept(world.devices[3:])
     assert study.wait(study.ask(**MEAN)).rows == 60
     assert "not in the cohort" in study.wait(2, device=world.devices[3])
     refresh = study.start()
     assert study.wait(refresh) is None
-    assert [(report(study, device)["approval"] or {}).get("kind") for device in world.devices] == [None, "correction", None, "waiver"]
-    for device in world.devices[1::2]:
-        device.feed(ev.Approve(study.id))
-    assert study.wait(refresh).rows == 81
+    assert [(report(study, device)["approval"] or {}).get("kind") for device in world.devices] == [None, None, None, "waiver"]
+    world.devices[3].feed(ev.Approve(study.id))
+    assert study.wait(refresh).rows == 80
+    world.set_rows(world.devices[1], world.devices[1].rows.take(np.arange(20)))  # The added row still waits for more.
     assert_pooled_mean(study.wait(study.ask(**MEAN)), world.devices)
 
 
