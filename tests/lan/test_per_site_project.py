@@ -67,11 +67,11 @@ class Project:
         answer = json.loads(path.read_text())
         return answer.get("answer", answer)
 
-    def check_regression(self, sites, *options):
+    def check_regression(self, sites, *options, response="pocket_depth"):
         rows = self.pool(sites)
         design = np.column_stack([np.ones(len(rows)), rows.age, rows.group == "T"])
-        expected = np.linalg.lstsq(design, rows.pocket_depth, rcond=None)[0]
-        answer = self.ask("glm", "pocket_depth ~ age + group", *options)
+        expected = np.linalg.lstsq(design, rows[response], rcond=None)[0]
+        answer = self.ask("glm", f"{response} ~ age + group", *options)
         assert (answer["devices"], answer["rows"]) == (len(sites), len(rows))
         assert [row[1] for row in answer["table"]] == pytest.approx(expected, abs=1e-6)
 
@@ -157,7 +157,7 @@ def test_project_needs_only_one_owners_approval_of_its_own_correction(group, tmp
 
     devices[SMALL].stop()
     present = [site for site in everyone if site != SMALL]
-    project.check_regression(present, "--partial")
+    project.check_regression(present, "--partial", response="days")  # A repeated question would get its stored answer.
     project.train("without-small", present, "--model", "logistic", "--alpha", "0.01")
     project.check_logistic("without-small", present)
 
