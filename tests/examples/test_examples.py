@@ -118,7 +118,7 @@ def test_module_with_buffers_half_precision_and_frozen_tied_and_local_layers(pee
         current.submit(examples=np.int64(5), metrics={"loss": module[4].bias.sum()})
 
     start, modules = make_module(torch.float32), [make_module(dtype) for dtype in (torch.float32, torch.float16, torch.bfloat16)]
-    train_together(peers, "module", modules, train, 1, local=["4"], momentum=0.5)
+    train_together(peers, "module", modules, train, 1, local=["4"], optimizer="momentum", momentum=0.5)
     for index, module in enumerate(modules):
         assert module[1].running_mean.tolist() == pytest.approx([1.0, 1.0])  # Outer momentum does not apply to buffers.
         assert (module[3].weight - start[3].weight).flatten().tolist() == pytest.approx([1.5] * 4, abs=0.02)

@@ -155,7 +155,7 @@ BUGS = (
     Bug("changed rows replace what was mixed", "conserved", 0, replace_changed_rows),
     Bug("a division by a count that may be 0", "finite", 0, divide_by_zero_count),
     Bug("links that were closed are remembered", "bounded", 0, remember_closed_links),
-    Bug("in-doubt exchanges are never resolved", "settled", 4, never_resolve_in_doubt),
+    Bug("in-doubt exchanges are never resolved", "settled", 14, never_resolve_in_doubt),
     Bug("a minimum rises in the epoch that is running", "narrowed", 1001, narrow_bounds_within_epoch),
     Bug("a minimum that nobody has any more stays", "pooled", 1001, keep_stale_bounds),
     Bug("a departed peer stays in the average", "pooled", 2, keep_departed_peers),
