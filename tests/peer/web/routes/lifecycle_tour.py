@@ -37,13 +37,13 @@ async def tour_lifecycle_routes(folder):
         await until(third, lambda status: status["tasks"][0]["is_current"])
 
         file = Path(data[2]["source"])
-        file.write_text(file.read_text() + "50.5,300.5,Surgery,ill\n")
+        file.write_text("".join(file.read_text().splitlines(keepends=True)[:-1]))
         await post(third, f"/tasks/{task}/accept")
         await until(third, lambda response: bool(response["approvals"]), "/approvals")
         with pytest.raises(ControlError, match="has changed"):
             await post(third, "/approvals/risk", {"exposes": "Nothing."})
         assert (await post(third, "/approvals/risk"))["kind"] == "correction"
-        await until(author, lambda status: status["tasks"][0]["rows_total"] == 241)
+        await until(author, lambda status: status["tasks"][0]["rows_total"] == 239)
         await post(third, f"/tasks/{task}/delete-copy")
 
         with pytest.raises(ControlError, match="Only author"):
