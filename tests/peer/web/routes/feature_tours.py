@@ -104,6 +104,7 @@ async def tour_study_routes(folder):
         path = await approve_and_wait(await post(analyst, f"{study}/questions", {"question": {"kind": "histogram", "columns": ["age"]}}))
         assert await read_first_line(analyst, f"{path}/table")
         assert await read_first_line(analyst, f"{path}/plot")
+        assert await read_first_line(analyst, f"{study}/report")
         held = await post(analyst, f"{study}/questions", {"question": {"kind": "mean", "columns": ["age"]}})
         assert (await post(analyst, f"{study}/questions/{held['number']}/cancel"))["state"] == "refused"
         await post(analyst, "/budgets", {"dataset": "0" * 16, "cap": 2.0, "label": "ages"})
