@@ -15,7 +15,7 @@ from sklearn.linear_model import LogisticRegression
 from scenarios.testbed.api_proxy import DeviceControl
 from scenarios.testbed.devices import provision_network, until
 
-TRIAL = pd.read_csv(Path(__file__).parent / "data" / "periodontal_trial.csv")
+TRIAL = pd.read_csv(Path(__file__).parent / "tables" / "periodontal_trial.csv")
 FEATURES = ["age", "pocket_depth"]
 SPELLING = ("--map", "group:control=C", "--map", "group:treated=T")
 ANALYST, MISSPELT, WITHOUT_BMI, SMALL, LATE = range(5)

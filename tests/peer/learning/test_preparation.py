@@ -248,12 +248,11 @@ def test_reader_rejects_too_many_categories(make_task: Make, make_file: Callable
     assert caught.value.next == "merge rare categories in the file, or ask for a task with a larger size"
 
 
-def test_reader_rejects_long_or_unprintable_category(make_task: Make, make_file: Callable[..., str]) -> None:
+def test_reader_shortens_long_and_cleans_unprintable_categories(make_task: Make, make_file: Callable[..., str]) -> None:
     task = make_task(columns=("colour", "size"), model="categories")
-    with pytest.raises(DataError, match=r"Line 2 .*: colour is 'x+…', which is not a valid category \(65 bytes of text, not 1..64\)"):
-        read_rows(task, make_file(table(["x" * 65], ["x"])), {})
-    with pytest.raises(DataError, match="control characters"):
-        read_rows(task, make_file(table(["a\x1b[31m"], ["x"])), {})
+    colours = read_rows(task, make_file(table(["x" * 65, "x" * 66, "a\x1b[31m"], ["x"] * 3)), {}).texts[0]
+    assert len(set(colours)) == 3
+    assert all(len(colour.encode()) <= 64 and colour.isprintable() for colour in colours)
 
 
 def test_category_overflow_across_peers_is_reported(make_task: Make) -> None:
