@@ -51,7 +51,7 @@ class Roster(Structure):
 
 @dataclass(frozen=True, slots=True)
 class StepOffer(Structure):
-    """What a device has prepared for the next step of a replicated app (SPEC 14.7).
+    """A device's prepared input to the next step of a replicated app (SPEC 14.7).
 
     `request` is a digest of the step's messages, on which all devices must agree. `reply` is the SHA-256 of the `size` bytes that the
     others may download, and is absent if the device has no reply. A masked reply also has `numbers`, `tensors` and `values` to be summed.

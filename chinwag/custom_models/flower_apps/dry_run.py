@@ -51,7 +51,7 @@ TRACKERS_OFF: Final = {"WANDB_MODE": "disabled", "COMET_MODE": "OFFLINE", "NEPTU
 
 @dataclass(frozen=True, slots=True)
 class AppPlan:
-    """What a ServerApp needs. `obstacle` is the reason why its replies cannot be masked, and `size` the values in its first message."""
+    """A ServerApp's needs. `obstacle` is the reason why its replies cannot be masked, and `size` the values in its first message."""
 
     size: int
     obstacle: str | None

@@ -1,4 +1,4 @@
-"""What the commands that apply a model need to know about this device's own training rows."""
+"""Facts about this device's own training rows, for the commands that apply a model."""
 
 from __future__ import annotations
 

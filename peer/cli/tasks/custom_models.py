@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from protocol.custom_models.task_definition import CustomTask
 
 WRAPPER_NAMES: Final = re.compile(r"^(_orig_mod\.|_module\.)+|(?<=\.)_orig_mod\.")
-"""What Opacus adds to the start of a tensor's name, and what torch.compile adds to that of any compiled submodule."""
+"""The prefixes that Opacus adds to a tensor's name, and that torch.compile adds to the name of any compiled submodule."""
 
 
 def format_custom_card(out: CommandOutput, card: Mapping[str, Any]) -> list[str]:

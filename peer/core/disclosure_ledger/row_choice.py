@@ -1,4 +1,4 @@
-"""Which rows a device offers to a task or study: its current ones, earlier ones while a few new rows wait, or none (SPEC 10.6)."""
+"""The choice of rows for a task or study: the current ones, earlier ones while a few new rows wait, or none (SPEC 10.6)."""
 
 from __future__ import annotations
 

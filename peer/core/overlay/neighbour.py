@@ -1,4 +1,4 @@
-"""What a peer knows about one neighbour: its record, its connections and the backoff of dials to it.
+"""The state of one neighbour: its record, its connections and the backoff of dials to it.
 
 The backoff doubles from one second to one minute, with jitter, to avoid a reconnection storm. `partial_view.py` holds the table of
 neighbours.

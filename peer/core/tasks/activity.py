@@ -17,7 +17,7 @@ ActivityKind = Literal["task", "custom", "vertical", "study"]
 Decision = Literal["offered", "accepted", "left"]
 
 RequestKind = Literal["consent", "approval", "question", "scores"]
-"""What an owner is asked for: to take part, to allow an aggregate, to answer a study's question, or to disclose scores of single rows."""
+"""The kinds of request: to take part, to allow an aggregate, to answer a study's question, or to disclose scores of single rows."""
 
 
 @dataclass(frozen=True, slots=True)
