@@ -25,7 +25,7 @@ class BaseGrid(Grid):  # type: ignore[misc]
         self._replies: dict[str, Any] = {}
 
     def exchange(self, messages: list[Any]) -> list[Any]:
-        """Return one reply to each message. Raises ControlError."""
+        """Return one reply to each message. Each subclass implements this for its own transport. Raises ControlError."""
         raise NotImplementedError
 
     @property
