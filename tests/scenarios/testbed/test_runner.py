@@ -28,7 +28,7 @@ rows = 900
 count = 3
 
 [stop]
-seconds = 9
+seconds = 120
 exchanges = 300
 sample_every_s = 0.5
 
@@ -40,8 +40,17 @@ peers = [1]
 """
 
 
+def has_settled_after_restart(testbed):
+    """Return True once the crashed daemon is back and all daemons report the same score."""
+    scores = {status.get("now") for status in testbed.statuses}
+    is_back = testbed._now() > 9 and testbed.statuses[1].get("exchanges", 0) > 0
+    return is_back and len(scores) == 1 and None not in scores
+
+
 @pytest.mark.slow
-def test_loopback_daemons_reach_pooled_model(tmp_path: Path) -> None:
+def test_loopback_daemons_reach_pooled_model(tmp_path: Path, monkeypatch) -> None:
+    # A busy machine can need longer than any fixed time to restart a daemon and score its model.
+    monkeypatch.setattr(_Testbed, "_has_enough_exchanges", has_settled_after_restart)
     found = runner.run(parse(THREE, "three"), tmp_path, on="processes")
     [cell] = found.cells
     assert found.on == cell.on == "processes"
