@@ -1,4 +1,4 @@
-"""Check that docs/guides/models.md lists every model with its actual payload size."""
+"""Check that the documentation lists every model with its actual payload size."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from protocol.task_drafts import draft_task
 from protocol.tasks import Column, Target, Task
 
 TEXT = (Path(__file__).parents[1] / "docs/guides/models.md").read_text("utf-8")
+SETTINGS = (Path(__file__).parents[1] / "docs/reference/model-settings.md").read_text("utf-8")
 
 SHAPES = {"iris": (4, 3, False), "breast cancer": (30, 2, False), "digits": (64, 10, False), "digits, nullable": (64, 10, True)}
 """Maps each dataset to its number of columns, number of classes and nullability."""
@@ -35,23 +36,24 @@ def size(model: str, shape: tuple[int, int, bool]) -> str:
 
 
 def table() -> list[str]:
-    rows = [["model", *SHAPES]] + [[f"`{model}`", *(size(model, shape) for shape in SHAPES.values())] for model in KINDS]
+    gossiped = [model for model in KINDS if not model.startswith("boosted")]
+    rows = [["model", *SHAPES]] + [[f"`{model}`", *(size(model, shape) for shape in SHAPES.values())] for model in gossiped]
     lines = ["| " + " | ".join(row) + " |" for row in rows]
     return [lines[0], "|---" * len(rows[0]) + "|", *lines[1:]]
 
 
 def test_documented_sizes_match_payloads() -> None:
-    [documented] = re.findall(r"<!-- table: sizes -->\n(.*?)<!-- end -->", TEXT, re.DOTALL)
+    [documented] = re.findall(r"<!-- table: sizes -->\n(.*?)<!-- end -->", SETTINGS, re.DOTALL)
     assert documented.splitlines() == table(), "\n" + "\n".join(table())
 
 
 @pytest.mark.parametrize("model", KINDS)
 def test_guide_lists_every_model(model: str) -> None:
-    [choice] = re.findall(r"## Models\n(.*?)\n## ", TEXT, re.DOTALL)
+    [choice] = re.findall(r"## Models\n(.*)", TEXT, re.DOTALL)
     assert f"`{model}`" in choice
 
 
 def test_guide_lists_only_registered_models() -> None:
-    [choice] = re.findall(r"## Models\n(.*?)\n## ", TEXT, re.DOTALL)
+    [choice] = re.findall(r"## Models\n(.*)", TEXT, re.DOTALL)
     rows = [line.split("|")[2] for line in choice.splitlines() if line.startswith("|")][2:]
     assert {name for row in rows for name in re.findall(r"`([a-z-]+)`", row)} <= set(KINDS)

@@ -36,5 +36,5 @@ def test_readme_rows_match_results_page() -> None:
 def test_documented_model_costs_match_measurements(capsys: pytest.CaptureFixture[str]) -> None:
     head = "| model | local baseline | pooled baseline | exchanges | KB sent per device |"
     assert main(["prices"]) == 0
-    documented = table((ROOT / "docs/guides/models.md").read_text("utf-8"), head)
+    documented = table((ROOT / "benchmarks" / "README.md").read_text("utf-8"), head)
     assert sorted(documented) == sorted(table(capsys.readouterr().out, head))
