@@ -36,12 +36,18 @@ log = logging.getLogger(__name__)
 
 TRIGGERS: Final = (
     "task.offered", "task.revised", "task.left", "study.offered", "questions.changed", "sharing.resumed", "data.read", "standing.changed",
-    "gap",
+    "peer.connected", "gap",
 )  # fmt: skip
 """The events after which a request may have arrived, or have become acceptable."""
 
 MAX_WAIT_S: Final = 600.0
 """Seconds after which the requests are reviewed without an event, because a data file may have been repaired."""
+
+SPELLINGS_WAIT_S: Final = 30.0
+"""Seconds for which a study waits for the analyst's spelling of its categories. An analyst that contributes no rows never sends one."""
+
+SPELLINGS_POLL_S: Final = 0.25
+"""Seconds between reviews during that wait. The arrival of the spellings causes no event."""
 
 
 class OwnerRequest(NamedTuple):
@@ -62,6 +68,8 @@ class StandingAcceptor:
         self._running: asyncio.Task[None] | None = None
         self._is_due = asyncio.Event()
         self._lock = asyncio.Lock()
+        self._spelling_deadlines: dict[bytes, float] = {}
+        self._is_awaiting_spellings = False
         self.reasons: dict[bytes, str] = {}
         """The reason why each waiting request of a device with standing consent was not accepted."""
 
@@ -124,6 +132,7 @@ class StandingAcceptor:
             await self._leave_expired_studies()
             self._remember_refusals()
             reasons = {}
+            self._is_awaiting_spellings = False
             for request in self.list_requests():
                 if request.decision != "offered":
                     continue
@@ -145,6 +154,8 @@ class StandingAcceptor:
                     await self.review()
                     now = self._daemon.clock.now()
                     wait_s = min([wait_s, *(grant.statement.terms.until - now for grant in self.list_active())])
+                    if self._is_awaiting_spellings:
+                        wait_s = min(wait_s, SPELLINGS_POLL_S)
                 except ControlError as error:
                     log.error("standing consent was not applied: %s", error.sentence)
                 with suppress(TimeoutError):
@@ -193,6 +204,7 @@ class StandingAcceptor:
         if isinstance(request.card, Task):
             await self._accept_task(grant, request, request.card)
         else:
+            self._require_spellings(request.id, request.card)
             await self._accept_study(grant, request)
         self._record(grant, request)
 
@@ -263,6 +275,26 @@ class StandingAcceptor:
         if earlier.until is not None and not earlier.standing:
             until = min(until, earlier.until)
         return replace(earlier, until=until, standing=standing.id)
+
+    def _require_spellings(self, study_id: bytes, card: StudyCard) -> None:
+        """Raise ControlError while the analyst's spelling of a study's categories may still arrive.
+
+        The analyst sends it only after reading its own file, which is later than the invitation. Without it, the check for differing
+        spellings would find nothing.
+        """
+        study = self.studies.members[study_id].log
+        has_undeclared_categories = any(not column.is_numeric and column.levels is None for column in card.columns)
+        if card.epsilon is not None or not has_undeclared_categories or study.record.spellings:
+            return
+        reason = "it waits for the analyst's spelling of the categories"
+        if not self.studies.context.view.is_linked(study.analyst):
+            self._spelling_deadlines.pop(study_id, None)
+            raise _refuse(reason)
+        now = self._daemon.clock.now()
+        deadline = self._spelling_deadlines.setdefault(study_id, now + SPELLINGS_WAIT_S)
+        if now < deadline:
+            self._is_awaiting_spellings = True
+            raise _refuse(reason)
 
     async def _accept_study(self, grant: StandingGrant, request: OwnerRequest) -> None:
         terms = grant.statement.terms

@@ -1,4 +1,4 @@
-"""Standing consent among five real daemons: one action per owner covers a study and three models, and nothing beyond them."""
+"""Standing consent among real daemons: one action per owner covers a study and three models, and nothing beyond them."""
 
 import json
 
@@ -6,6 +6,7 @@ import pytest
 
 from benchmarks.studies import start_sites
 from chinwag import allow, main
+from peer.cli.output import CommandOutput
 from peer.demo.analytics import _wait_until
 
 pytestmark = pytest.mark.slow
@@ -60,3 +61,37 @@ def test_study_and_three_models_need_one_action_per_owner(capsys):
         create_task("later")
         _wait_until(lambda: "later" in get_grant(2)["running"])
         assert {task["name"]: task["decision"] for task in controls[1].get("/tasks")["tasks"]}["later"] == "offered"
+
+
+def test_consent_given_at_the_prompt_does_not_accept_other_spellings(capsys, monkeypatch):
+    with start_sites(2, 10) as (network, (analyst, owner), sources):
+        for source, labels in zip(sources, (("F", "M"), ("female", "male")), strict=True):
+            source.write_text("age,sex\n" + "".join(f"{20 + row},{labels[row % 2]}\n" for row in range(40)))
+
+        def create_study(name, columns):
+            terms = {"name": name, "columns": columns, "updates": "per-site"}
+            analyst.post("/studies", {"terms": terms, "source": str(sources[0])})
+            _wait_until(lambda: name in [study["name"] for study in owner.get("/studies")["studies"]])
+
+        def list_reasons():
+            return [request["why"] for request in owner.get("/standing-grants")["grants"][0]["waiting"]]
+
+        create_study("first", ["age", "sex"])
+        questions = []
+        monkeypatch.setattr(CommandOutput, "is_terminal", True)
+        monkeypatch.setattr("click.confirm", lambda text, **options: questions.append(text) or True)
+        assert main(["--home", str(network.peers[1].home), "study", "accept", "first", "--data", str(sources[1])]) == 0
+        assert questions[1].startswith("Accept similar requests from")
+        assert "has standing consent" in capsys.readouterr().out
+        [grant] = owner.get("/standing-grants")["grants"]
+        assert (grant["terms"]["columns"], grant["terms"]["exact_answers"]) == (["age", "sex"], True)
+
+        # The analyst's spellings follow the invitation, because they are read from its file when it contributes.
+        create_study("second", ["age", "sex"])
+        _wait_until(lambda: list_reasons() == ["It waits for the analyst's spelling of the categories."])
+        analyst.post("/studies/second/accept", {"source": str(sources[0])})
+        _wait_until(lambda: list_reasons() == ["Your file has values that may be other spellings of the analyst's."])
+
+        create_study("third", ["age"])
+        _wait_until(lambda: owner.get("/studies/third")["decision"] == "accepted")
+        assert owner.get("/studies/second")["decision"] == "offered"
