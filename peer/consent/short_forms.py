@@ -3,11 +3,14 @@
 Every form answers the same questions in the same order: who asks and why, what is read, what is sent and who sees it, the one main risk,
 and what stopping achieves. The CLI and the web page show these sentences unchanged. Each adds the dataset's name and its own command or
 control. The remaining caveats are in `details`.
+
+A form must be understood without the documentation. It therefore calls masked sums "encrypted", names the requester instead of a role,
+and explains epsilon wherever it appears.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any, Final, Literal
 
 import msgspec
@@ -18,6 +21,7 @@ from protocol.studies.study_definition import StudyCard
 from protocol.tasks import Task
 from protocol.vertical import VerticalCard
 
+from ..privacy.device_level import compute_epsilon
 from .standing_consent import MIN_CELL, StandingTerms
 
 MAX_WORDS: Final = 120
@@ -29,7 +33,11 @@ MAX_ABOUT_CHARACTERS: Final = 90
 
 RequestKind = Literal["task", "custom", "study", "question", "vertical", "scores", "approval", "standing"]
 
-_PERMANENCE: Final = "That stays so for this dataset, in all tasks."
+_ENCRYPTED_SUMS: Final = "Encrypted sums over your rows."
+
+_PERMANENCE: Final = "This permanently weakens the dataset's protection in your other tasks too."
+
+_RISK_OF_NOISE: Final = "The noise hides one row at a time, so a person with several rows is less protected."
 
 _PURPOSES_WITHOUT_TARGET: Final = {
     "transforms": "To summarize the columns over all devices.",
@@ -37,21 +45,15 @@ _PURPOSES_WITHOUT_TARGET: Final = {
 }
 
 _RISKS_OF_SHOWN_VALUES: Final = {
-    "min-max-scaling": "The smallest and largest value of each column belong to single rows, and every participant sees them.",
-    "categories": "Every participant sees every text value in these columns, even one that occurs in a single row.",
+    "min-max-scaling": "The smallest and largest value of each column belong to single rows, and everyone in the task sees them.",
+    "categories": "Everyone in the task sees every text value in these columns, even one that occurs in a single row.",
 }
 
 _STANDING_AUDIENCES: Final = {
-    None: "Members see only results with random noise.",
-    "batched": "Members see results and totals over three or more devices.",
-    "per-site": "Members see results and can work out your site's totals, but not single edits.",
-    "immediate": "Members see results and can work out each change to your rows.",
-}
-
-_APPROVAL_REQUESTS: Final = {
-    "correction": "approve a change to your rows",
-    "waiver": "give up the protection of your totals",
-    "lost-device": "go on without an absent device",
+    None: "The others see only results with random noise.",
+    "batched": "The others see results and totals over three or more devices.",
+    "per-site": "The others see results and can work out your site's totals, but not single edits.",
+    "immediate": "The others see results and can work out each change to your rows.",
 }
 
 
@@ -60,7 +62,8 @@ class ShortForm(msgspec.Struct, frozen=True, kw_only=True):
 
     `requester` asks the owner to do what `request` says. It is null for a task, whose description names the author. `about` is the start
     of the requester's own description. `reads` is empty if the request reads `columns` and `targets` from a dataset of the owner's
-    choice. `stop` says what stopping achieves, and `details` lists every disclosure in full.
+    choice. `stop` says what stopping achieves, and `details` lists every disclosure in full. For an approval, `subject` is the kind of
+    work that the owner could leave instead, or null if the device does not take part in it.
     """
 
     kind: RequestKind
@@ -76,6 +79,7 @@ class ShortForm(msgspec.Struct, frozen=True, kw_only=True):
     risk: str
     stop: str
     details: list[str]
+    subject: RequestKind | None = None
 
     def to_dict(self) -> dict[str, Any]:
         """Return the form as JSON values."""
@@ -107,61 +111,56 @@ def build_task_form(task: Task, details: Sequence[str]) -> ShortForm:
     )
 
 
+def _describe_noisy_sums(epsilon: float) -> str:
+    return f"Encrypted sums over your rows, with random noise (privacy loss epsilon {epsilon:g}; lower is safer)."
+
+
 def _describe_task_traffic(task: Task) -> str:
     if task.epsilon is not None:
-        return (
-            f"Masked sums over your rows, with random noise (differential privacy, epsilon {task.epsilon:g}). "
-            "Participants see only the model and noisy totals."
-        )
+        return f"{_describe_noisy_sums(task.epsilon)} Everyone in the task sees only the model and noisy totals."
     if not task.has_private_sums and task.stores_statistics:
-        return "Unmasked sums over your rows. Every member can see your own sums, which stay in the model while this device is off."
+        return "Sums over your rows. Everyone in the network can read your own sums, which stay in the model while this device is off."
     if not task.has_private_sums:
         weights = ", and weights trained on them" if KINDS[task.model].is_trained else ""
-        return f"Unmasked sums over your rows{weights}. Participants see the model and can see your own sums."
+        return f"Sums over your rows{weights}. Everyone in the task sees the model and can read your own sums."
     if task.updates == "immediate":
-        audience = f"Participants see the model and can work out each change to your rows. {_PERMANENCE}"
+        audience = f"sees the model and can work out each change to your rows. {_PERMANENCE}"
     elif task.updates == "per-site":
-        audience = f"Participants see the model and can work out your site's totals, but not single edits. {_PERMANENCE}"
+        audience = f"sees the model and can work out your site's totals, but not single edits. {_PERMANENCE}"
     else:
-        audience = f"Participants see only the model and totals over {task.quorum} or more devices."
-    return f"Masked sums over your rows, never a row. {audience}"
+        audience = f"sees only the model and totals over {task.quorum} or more devices."
+    return f"{_ENCRYPTED_SUMS} Everyone in the task {audience}"
 
 
 def _describe_task_risk(task: Task) -> str:
     """Return the task's most serious risk. The conditions are ordered by how directly they expose a single row."""
     if task.epsilon is not None:
-        return "The noise hides one row at a time, so a person with several rows is less protected."
+        return _RISK_OF_NOISE
     if task.model in _RISKS_OF_SHOWN_VALUES:
         return _RISKS_OF_SHOWN_VALUES[task.model]
     if KINDS[task.model].is_boosted:
-        return "The totals for trees can reveal single rows: a participant who knows a person's other columns can often read their target."
+        return "The totals for trees can reveal single rows: anyone in the task who knows a person's other columns can often read their target."
     if not task.has_private_sums:
         return "Your sums expose rare cases, such as the only row of a class, and every row that you add or edit later."
     if task.updates == "immediate":
-        return "If you add, edit or remove one row, other participants can work out its exact values."
+        return "If you add, edit or remove one row, the others can work out its exact values."
     if task.updates == "per-site":
         return "Your site's totals include small groups, so they can expose a rare case, such as a category's only row."
-    return f"If {task.colluders + 1} other participants work together, they may work out your own totals, which can expose a rare case."
+    return f"If {task.colluders + 1} of the others cooperate, they may work out your own sums, which can expose a rare case."
 
 
 def _describe_task_stop(task: Task) -> str:
     if task.epsilon is not None:
         return "The model is trained once, so your rows stay in it."
     if task.has_private_sums and task.updates in (None, "batched"):
-        return "Your rows leave the model once enough others have new rows."
+        return "Nothing more is sent. Your rows stay in the model until enough other devices have new rows."
     return "Nothing more is sent, but nothing sent can be recalled."
 
 
 def build_custom_form(task: CustomTask, details: Sequence[str]) -> ShortForm:
     """Build the short form of a task that trains a user-defined model."""
-    is_masked = task.privacy == "sums"
-    audience = "Other participants see them unmasked."
-    if is_masked:
-        audience = f"They are masked: participants see totals over {task.quorum} or more devices."
-    sends = f"Each round, the script's trained weights, example count and metrics. {audience}"
     risk = "Trained weights can reveal training examples, and Chinwag cannot check what the script puts into them."
-    if task.protocol == "app" and not is_masked:
-        sends = "Every reply of your Flower app, unmasked, to every device in the task."
+    if task.app is not None and not task.is_masked:
         risk = "A reply can contain anything that the app puts there, including raw rows. Chinwag cannot check it."
     return ShortForm(
         kind="custom",
@@ -170,26 +169,37 @@ def build_custom_form(task: CustomTask, details: Sequence[str]) -> ShortForm:
         purpose="To train a custom model.",
         about=_shorten(task.about),
         reads="No dataset. A training script that you run yourself loads its own data.",
-        sends=sends,
+        sends=_describe_custom_traffic(task),
         risk=risk,
         stop="What the model has learned stays in it.",
         details=_list_details(task.about, details),
     )
 
 
+def _describe_custom_traffic(task: CustomTask) -> str:
+    if task.app is not None and not task.is_masked:
+        return "Every reply of your Flower app. Everyone in the task can read it, including devices that join later."
+    content = "Each round, the script's trained weights, example count and metrics"
+    if not task.is_masked:
+        return f"{content}. Everyone in the task can read them."
+    sends = f"{content}, encrypted. Everyone in the task sees only totals over {task.quorum} or more devices."
+    if task.training.is_private:
+        sends += f" The weights get random noise (privacy loss epsilon {compute_epsilon(task):.3g}; lower is safer)."
+    return sends
+
+
 def build_study_form(card: StudyCard, analyst: str, details: Sequence[str]) -> ShortForm:
     """Build the short form of a study."""
     if card.epsilon:
-        sends = (
-            f"Masked sums over your rows, with random noise (differential privacy, epsilon {card.epsilon:g}). "
-            "Every member sees each question and its noisy answer."
-        )
-        risk = "The noise hides one row at a time, so a person with several rows is less protected."
+        sends = f"{_describe_noisy_sums(card.epsilon)} Everyone in the study sees each question and its noisy answer."
+        risk = _RISK_OF_NOISE
         if card.person:
             risk = f"The noise hides each {card.person} on this device, so a person with rows at several sites is less protected."
     else:
-        sends = f"Masked sums over your rows. {_describe_study_audience(card)}"
-        risk = "The analyst or another member can work out single rows by combining answers. Accept only if you trust them."
+        sends = f"{_ENCRYPTED_SUMS} Everyone in the study {_describe_study_audience(card)}"
+        if card.has_exact_times:
+            sends += " Survival curves show each event's time."
+        risk = f"By combining answers, {analyst} or anyone else in the study can work out single rows. Accept only if you trust them."
     return ShortForm(
         kind="study",
         name=card.name,
@@ -200,17 +210,17 @@ def build_study_form(card: StudyCard, analyst: str, details: Sequence[str]) -> S
         columns=[column.name for column in card.columns] + ([card.person] if card.person else []),
         sends=sends,
         risk=risk,
-        stop="Answers already given stay with the members.",
+        stop="Answers already given cannot be recalled.",
         details=_list_details(card.about, details),
     )
 
 
 def _describe_study_audience(card: StudyCard) -> str:
     if card.update_policy == "immediate":
-        return f"Every member sees each exact answer, and can work out each change to your rows. {_PERMANENCE}"
+        return f"sees each exact answer and can work out each change to your rows. {_PERMANENCE}"
     if card.update_policy == "per-site":
-        return f"Every member sees each exact answer, and can work out your site's statistics, also for small groups. {_PERMANENCE}"
-    return f"Every member sees each exact answer over {card.quorum} or more devices. Cells under {card.min_cell} rows are hidden."
+        return f"sees each exact answer and can work out your site's totals, even for small groups. {_PERMANENCE}"
+    return f"sees each exact answer, pooled over {card.quorum} or more devices. Groups under {card.min_cell} rows are hidden."
 
 
 def build_question_form(study: ShortForm, number: int, text: str) -> ShortForm:
@@ -230,10 +240,11 @@ def build_vertical_form(card: VerticalCard, position: int, lead: str, join_on: s
     """Build the short form of a vertical task for the party at `position`, which matches rows on its column `join_on`."""
     is_lead = position == 0
     if is_lead:
-        sends = "Partners learn which identifiers you share and the model's weights for their columns, which partly predict the target."
+        sends = "The partners learn which rows you both have, and the model's weights for their columns, which partly predict the target."
     else:
         sends = (
-            f"{lead} learns which identifiers you share, cross-tabulations of all columns and, if you allow predictions, a score per row."
+            f"{lead} learns which rows you both have, how your columns relate to each other and to the rest and, if you allow "
+            "predictions, a score per row."
         )
     goal = f"predict {card.target}" if card.target else "find patterns"
     return ShortForm(
@@ -241,12 +252,12 @@ def build_vertical_form(card: VerticalCard, position: int, lead: str, join_on: s
         name=card.name,
         requester=lead,
         request=f"join the vertical task {card.name}",
-        purpose=f"To {goal} from several devices' columns.",
+        purpose=f"To {goal} from several devices' columns, matching rows by {join_on}.",
         about=_shorten(card.about),
         columns=[join_on, *card.parties[position].columns],
         targets=[card.target] if is_lead and card.target else [],
         sends=f"Encrypted columns and sums. {sends}",
-        risk="A participant with modified software can extract single records. The method is experimental and has had no review.",
+        risk="Anyone in the task can extract single rows by modifying the software. The method is experimental and has had no review.",
         stop="Joint predictions end, but nothing sent can be recalled.",
         details=_list_details(card.about, details),
     )
@@ -262,31 +273,12 @@ def build_scores_form(task: ShortForm, rows: int, examples: Sequence[str]) -> Sh
         task,
         kind="scores",
         request=f"score {count} in the task {task.name}",
-        purpose="To make predictions for these identifiers:",
+        purpose="To make predictions for these rows:",
         about=_shorten(listed),
         sends=f"One rounded score for each row, computed from your columns. Only {task.requester} sees it.",
-        risk=f"{task.requester} knows how the score is computed, so it tells something about each of these people or things.",
+        risk=f"{task.requester} knows how scores are computed, so each score reveals something about your values in that row.",
         stop="A score cannot be recalled.",
         details=_list_details(listed, task.details),
-    )
-
-
-def build_approval_form(name: str, approval: Mapping[str, Any]) -> ShortForm:
-    """Build the short form of a request to approve an update of the task or study `name`. `approval` is the ledger's description."""
-    details = [approval["exposes"], "An approval is signed and logged."]
-    if approval["devices"] and approval["kind"] != "lost-device":
-        details.append(f"Also asked: {', '.join(approval['devices'])}.")
-    return ShortForm(
-        kind="approval",
-        name=name,
-        requester=name,
-        request=_APPROVAL_REQUESTS[approval["kind"]],
-        purpose="Its next update would expose more than you agreed to.",
-        reads="The dataset and columns that you already share.",
-        sends="New masked sums. Participants can compare the new totals with earlier ones.",
-        risk=approval["exposes"],
-        stop="An approval cannot be undone. Without it, the update waits.",
-        details=details,
     )
 
 
@@ -298,22 +290,25 @@ def build_standing_form(terms: StandingTerms, last_day: str) -> ShortForm:
     if terms.exact_answers:
         kinds.append("studies with exact answers")
     if terms.epsilon is not None:
-        kinds.append(f"requests with noise up to epsilon {terms.epsilon:g}")
+        kinds.append(f"requests with noise, up to privacy loss epsilon {terms.epsilon:g} (lower is safer)")
     if terms.trees or terms.exact_answers:
-        risk = "Members can work out single rows from trees or exact answers, and you will not see each request first."
+        risk = "The others can work out single rows from trees or exact answers, and you will not see each request first."
     elif terms.updates == "immediate":
-        risk = "Members can work out any single row that you add, edit or remove, and you will not see each request first."
+        risk = "The others can work out any single row that you add, edit or remove, and you will not see each request first."
     elif terms.updates is None:
         risk = "The noise hides one row at a time, and each request spends privacy budget without your review."
     else:
         risk = "Totals can expose a rare case, and you will not see each request first."
+    sends = f"{_ENCRYPTED_SUMS} {_STANDING_AUDIENCES[terms.updates]}"
+    if terms.updates in ("per-site", "immediate"):
+        sends += f" {_PERMANENCE}"
     return ShortForm(
         kind="standing",
         name=terms.device_name,
         request=f"accept requests from {terms.device_name} automatically",
-        purpose=f"To join, through {last_day}: {'; '.join(kinds)}. Anything else still asks.",
+        purpose=f"To join these until {last_day}: {'; '.join(kinds)}. You are still asked about anything else.",
         columns=list(terms.columns),
-        sends=f"Masked sums over your rows. {_STANDING_AUDIENCES[terms.updates]}",
+        sends=sends,
         risk=risk,
         stop="Tasks accepted so far go on until you leave them.",
         details=_list_standing_details(terms, last_day),

@@ -52,7 +52,7 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
     if request.get("per_site") and not is_per_site and not is_sure and out.is_terminal:
         out.print_info(*_summarize_request(out, request))
         is_per_site = click.confirm("Move this dataset to per-site updates instead of exposing every edit?", default=True)
-    out.print_info(*_format_approval(out, request, is_per_site))
+    out.print_info(*_format_approval(out, request, is_per_site, is_requested=request in requests))
     require_consent(out, is_sure, "Approve this?")
     body = {"exposes": request["exposes"]} | ({"per_site": True} if is_per_site else {})
     answer = control.post(f"/approvals/{request['id']}", body)
@@ -71,14 +71,14 @@ def _summarize_request(out: CommandOutput, request: dict[str, Any]) -> list[str]
     return lines + _describe_context(request)
 
 
-def _format_approval(out: CommandOutput, request: dict[str, Any], is_per_site: bool) -> list[str]:
+def _format_approval(out: CommandOutput, request: dict[str, Any], is_per_site: bool, is_requested: bool) -> list[str]:
     """Format what the owner is about to approve."""
     if "form" not in request:  # The daemon is older than this command.
         return _summarize_request(out, request)
-    form = request["form"]
-    if is_per_site:
-        form = form | {"request": "move this dataset to per-site updates", "risk": request["per_site"]}
-    return format_request(out, {"form": form}) + _describe_context(request)
+    form = request["per_site_form"] if is_per_site else request["form"]
+    # The list of requests gives the full exposure and its cause. An approval that nobody has asked for is not listed there.
+    details = out.settings.add_home_option("chinwag approve") if is_requested else None
+    return format_request(out, {"form": form}, dataset=request["dataset"], details=details)
 
 
 def _describe_context(request: dict[str, Any]) -> list[str]:

@@ -47,6 +47,8 @@ def format_request(
     """
     form = description["form"]
     stop_command, details_command = _COMMANDS[form["kind"]]
+    if form.get("subject") is not None:
+        stop_command = _COMMANDS[form["subject"]][0]
     stop = form["stop"]
     if stop_command is not None:
         stop = f"Any time: {_format_command(out, stop_command, form['name'])}. {stop}"

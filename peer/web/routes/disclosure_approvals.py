@@ -5,19 +5,23 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Literal
 
+import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
 from protocol.tasks import PER_SITE
 
 from ...api_client import ControlError, Exit, match_tasks
-from ...consent.short_forms import ShortForm, build_approval_form
+from ...consent.approval_forms import build_approval_form, build_per_site_form
+from ...consent.short_forms import ShortForm
 from ...core.disclosure_ledger.blocking_reasons import LedgerReporter
-from ...core.events import Approve, DeleteSnapshots, ExtensionCommand, TaskId
+from ...core.events import Approve, DeleteSnapshots, ExtensionCommand, Seconds, TaskId
+from ...core.studies.coordinator import Studies
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel, TaskNamed
 from ..routing import json_route, read_json_body, resolve_task, submit_command
+from ..study_reports import StudyReporter
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -28,7 +32,8 @@ class OpenApproval(ResponseModel, frozen=True):
 
     `name` is the task or study, and `exposes` says what other members could infer. `devices` names the other devices that must approve,
     or those that were lost. If this device takes part, `why` explains why the aggregate is blocked. `rows` counts the rows of a
-    correction. `per_site` describes the milder risk of answering a waiver request with the per-site policy.
+    correction. `per_site` describes the milder risk of answering a waiver request with the per-site policy, and `per_site_form` is
+    the short form of that answer. `dataset` names the dataset that the task or study reads here.
     """
 
     id: str
@@ -38,6 +43,8 @@ class OpenApproval(ResponseModel, frozen=True):
     rows: int | None
     per_site: str | None
     form: ShortForm
+    per_site_form: ShortForm | None
+    dataset: str | None
     devices: list[str]
     why: str | None
     next: str
@@ -117,7 +124,35 @@ def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[dict[s
         if approval is not None:
             name = reporter.get_name(scope)
             why = (report["blocked"] or {}).get("why")
-            approvals.append(
-                {"id": scope.hex(), "name": name, "why": why, "form": build_approval_form(name, approval).to_dict(), **approval}
-            )
+            forms = _describe_forms(daemon, scope, name, approval)
+            approvals.append({"id": scope.hex(), "name": name, "why": why, **forms, **approval})
     return approvals
+
+
+def _describe_forms(daemon: Daemon, scope: bytes, name: str, approval: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the short forms of an approval request, and the name of the dataset that it concerns."""
+    subject = _find_subject(daemon, scope)
+    per_site_form = build_per_site_form(name, approval, subject)
+    return {
+        "form": build_approval_form(name, approval, subject).to_dict(),
+        "per_site_form": per_site_form.to_dict() if per_site_form else None,
+        "dataset": _find_dataset_name(daemon, scope),
+    }
+
+
+def _find_subject(daemon: Daemon, scope: bytes) -> ShortForm | None:
+    """Return the short form of the task or study with this id, or None if this device does not take part in it."""
+    studies = daemon.node.extensions.get(Studies)
+    if scope in studies.members and studies.members[scope].has_data:
+        return StudyReporter(studies, scope, Seconds(daemon.clock.now())).form
+    for task in daemon.tasks():
+        if task["id"] == scope.hex() and task["decision"] == "accepted":
+            return msgspec.convert(task["form"], ShortForm)
+    return None
+
+
+def _find_dataset_name(daemon: Daemon, scope: bytes) -> str | None:
+    for dataset in daemon.datasets.describe():
+        if any(use["id"] == scope.hex() for use in dataset["used_by"]):
+            return str(dataset["name"])
+    return None

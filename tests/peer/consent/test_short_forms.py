@@ -1,5 +1,6 @@
 """The short form of every kind of request is short, and its details are complete."""
 
+import re
 from dataclasses import replace
 
 import msgspec
@@ -8,15 +9,15 @@ import pytest
 from peer.analytics import consent_text as study_text
 from peer.cli.consent.short_form import format_columns, format_request
 from peer.cli.output import CommandOutput, GlobalOptions
-from peer.consent import short_forms
+from peer.consent import approval_forms, short_forms
 from peer.consent.standing_consent import StandingTerms
 from peer.core.custom_models import training_run
-from peer.core.disclosure_ledger.exposure_text import CORRECTION_EXPOSURE
+from peer.core.disclosure_ledger.exposure_text import PER_SITE_EXPOSURE, WAIVER_EXPOSURE, count_exposed_rows, describe_correction
 from peer.core.tasks import consent_text, summary
 from peer.core.vertical import task_summary
 from peer.core.vertical.stored_state import TableSettings, VerticalTask
 from protocol.custom_models.task_builder import draft_custom_task
-from protocol.custom_models.task_definition import SharedTensor
+from protocol.custom_models.task_definition import AppSettings, SharedTensor
 from protocol.model_registry import KINDS
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import StudyCard
@@ -41,9 +42,8 @@ def describe_task(task):
     return summary.describe(bytes(32), task) | {"author_name": "north"}, disclosures
 
 
-def describe_custom(protocol, about):
-    fields = {"initial": bytes(32), "network": bytes(32), "author": bytes(32)}
-    task = draft_custom_task("x-rays", [SharedTensor("weights", "F32", (10,))], {"protocol": protocol, "about": about}, **fields)
+def describe_custom(settings, **fields):
+    task = draft_custom_task("x-rays", [SharedTensor("weights", "F32", (10,))], settings, **fields)
     disclosures = training_run.list_disclosures(task)
     return {"form": short_forms.build_custom_form(task, disclosures).to_dict(), "author_name": "north"}, disclosures
 
@@ -65,6 +65,40 @@ def describe_vertical(position, about, key="form"):
     return {"form": description[key]}, [*task_summary.list_disclosures(task, "north"), task_summary.WARNING]
 
 
+def describe_change(**counts):
+    change = dict.fromkeys(("changed", "removed", "added", "reselected", "altered", "left_alone"), 0) | counts
+    return {"kind": "correction", "exposes": describe_correction(change), "rows": count_exposed_rows(change)}
+
+
+def list_approvals(about):
+    """Return each kind of approval request in the format of `list_requests`."""
+    task = msgspec.convert(describe_task(make_task("lda", "batched", about))[0]["form"], short_forms.ShortForm)
+    study, _ = make_study(about)
+    correction = describe_change(removed=3)
+    widest_correction = describe_change(changed=2, removed=3, added=4, reselected=5, altered=6, left_alone=7)
+    absence = "Members could derive the earlier statistics of east, absent for 30 days or more."
+    waiver = {"kind": "waiver", "exposes": WAIVER_EXPOSURE, "per_site": PER_SITE_EXPOSURE}
+    examples = {
+        "correction": (correction, task),
+        "correction in a study": (widest_correction, study),
+        "waiver": (waiver, task),
+        "waiver for another task": (waiver, None),
+        "waiver with an absent device": (waiver | {"exposes": f"{WAIVER_EXPOSURE} {absence}"}, study),
+        "absent device": ({"kind": "lost-device", "exposes": absence}, task),
+        "absent device with a correction": ({"kind": "lost-device", "exposes": f"{correction['exposes']} {absence}"}, task),
+    }
+    requests = {}
+    for kind, (fields, subject) in examples.items():
+        approval = {"devices": ["south"], "per_site": None} | fields
+        name = subject.name if subject else "mortality"
+        form = approval_forms.build_approval_form(name, approval, subject)
+        requests[kind] = {"form": form.to_dict()}, [approval["exposes"]]
+        if approval["per_site"] is not None:
+            form = approval_forms.build_per_site_form(name, approval, subject)
+            requests[f"{kind}, per-site answer"] = {"form": form.to_dict()}, [PER_SITE_EXPOSURE]
+    return requests
+
+
 def list_requests(about):
     """Return an example of each kind of request, as its description and the sentences that its details must contain."""
     requests = {f"task, {updates}": describe_task(make_task("lda", updates, about)) for updates in UPDATE_POLICIES}
@@ -74,11 +108,15 @@ def list_requests(about):
     storing = replace(make_task(about=about), stores_statistics=True, needs=("stored-statistics",))
     requests["open task, stored statistics"] = describe_task(storing)
     requests["private task"] = describe_task(draft_private_task(make_task(about=about), 3.0))
-    requests |= {f"custom model, {protocol}": describe_custom(protocol, about) for protocol in ("synchronous", "gossip")}
+    for protocol in ("synchronous", "gossip"):
+        requests[f"custom model, {protocol}"] = describe_custom({"about": about, "protocol": protocol})
+    requests["custom model, private"] = describe_custom({"about": about, "clip_norm": 1.0, "noise_multiplier": 5.0})
+    requests["Flower app"] = describe_custom({"about": about, "protocol": "app"}, privacy="open", app=AppSettings(seed=0, min_nodes=2))
 
     studies = {
         "study, batched": {},
         "study, per-site": {"updates": "per-site"},
+        "study, per-site with exact times": {"updates": "per-site", "has_exact_times": True},
         "study, immediate": {"updates": "immediate"},
         "private study": {"epsilon": 2.0},
         "private study of persons": {"epsilon": 2.0, "person": "patient"},
@@ -93,8 +131,7 @@ def list_requests(about):
     requests["vertical task, lead"] = describe_vertical(0, about)
     requests["vertical task, partner"] = describe_vertical(1, about)
     requests["request for scores"] = describe_vertical(1, about, "request_form")
-    approval = {"kind": "correction", "exposes": CORRECTION_EXPOSURE, "devices": []}
-    requests["correction"] = {"form": short_forms.build_approval_form("mortality", approval).to_dict()}, [CORRECTION_EXPOSURE]
+    requests |= list_approvals(about)
     widest = StandingTerms(device="", device_name="north", dataset="", dataset_name="patients", columns=list(COLUMNS), until=0.0)
     limits = {
         "standing consent": {},
@@ -133,6 +170,35 @@ def test_details_state_every_disclosure(kind):
     assert set(disclosures) <= set(description["form"]["details"])
 
 
+@pytest.mark.parametrize("kind", REQUESTS)
+def test_form_avoids_undefined_terms(kind):
+    text = " ".join(" ".join(render(REQUESTS[kind][0])).lower().split())
+    for term in ("masked", "member", "participant", "analyst", "differencing", "aggregate"):
+        assert term not in text
+    assert ("epsilon" in text) == ("lower is safer" in text)
+
+
+def test_private_custom_model_states_its_epsilon():
+    form = REQUESTS["custom model, private"][0]["form"]
+    [epsilon] = re.findall(r"epsilon [\d.]+", form["sends"])
+    assert any(epsilon in sentence for sentence in form["details"])
+
+
+def test_correction_names_the_change_the_columns_and_how_to_leave():
+    text = " ".join(" ".join(render(REQUESTS["correction"][0])).split())
+    assert "3 rows were removed." in text
+    assert "death (the target), age, sex" in text
+    assert "chinwag leave mortality" in text
+    text = " ".join(" ".join(render(REQUESTS["correction in a study"][0])).split())
+    assert "20 rows differ" in text
+    assert "chinwag study leave cohort" in text
+
+
+@pytest.mark.parametrize("kind", ["correction in a study", "waiver with an absent device", "absent device with a correction"])
+def test_approval_with_two_exposures_states_both(kind):
+    assert "It also exposes" in REQUESTS[kind][0]["form"]["risk"]
+
+
 def test_long_description_is_cut_and_kept_in_the_details():
     form = REQUESTS["task, batched"][0]["form"]
     assert form["about"].endswith("…")
@@ -155,4 +221,4 @@ def test_every_model_that_shows_values_names_them_as_its_risk():
         task = make_task(model, "batched" if kind.is_boosted else None)
         description, _ = describe_task(task)
         if description["leaving"]["shows"]:
-            assert "participant sees" in description["form"]["risk"]
+            assert "in the task sees" in description["form"]["risk"]

@@ -1,0 +1,126 @@
+"""The short forms of requests to approve an update that the disclosure ledger holds back (see `short_forms.py`).
+
+The ledger's own description of the exposure can be of any length, so a form summarizes it and keeps it whole in the details.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from .short_forms import ShortForm
+
+MAX_CAUSE_WORDS: Final = 16
+"""Length above which the list of changes to the rows is replaced by their number."""
+
+# One approval can expose several things. These phrases mark the ledger's sentence about each.
+_CHANGED_ROWS: Final = "the statistics of these rows"
+_UNCHANGED_ROWS: Final = "shared together with them"
+_ABSENT_DEVICES: Final = "absent for 30 days"
+
+_SENDS: Final = "New encrypted sums over your rows. The others see the new totals and can compare them with earlier ones."
+
+
+class _Wording(NamedTuple):
+    request: str
+    purpose: str
+    risk: str
+
+
+_WAIVER: Final = _Wording(
+    "give up the protection of your totals",
+    "The next update cannot go ahead while your totals stay hidden.",
+    "The others can work out this dataset's totals and every later change, down to one row. This applies to all its tasks and studies.",
+)
+
+_PER_SITE: Final = _Wording(
+    "reveal your site's totals",
+    _WAIVER.purpose,
+    "The others can work out your site's totals, even for small groups, but not single later edits. This applies to all tasks and "
+    "studies on this dataset.",
+)
+
+_LOST_DEVICE: Final = _Wording(
+    "go on without an absent device",
+    "The next update waits for a device that has been absent for 30 days or more.",
+    "The others can work out the absent device's earlier totals, although its owner has not agreed.",
+)
+
+
+def build_approval_form(name: str, approval: Mapping[str, Any], subject: ShortForm | None = None) -> ShortForm:
+    """Build the short form of a request to approve an update of the task or study `name`.
+
+    Parameters
+    ----------
+    approval
+        The ledger's description of the request.
+    subject
+        The short form of that task or study, if this device takes part in it.
+    """
+    if approval["kind"] == "correction":
+        wording = _describe_correction(approval)
+    elif approval["kind"] == "waiver":
+        wording = _WAIVER
+    else:
+        wording = _LOST_DEVICE
+    return _build_form(name, approval, subject, wording, [approval["exposes"]])
+
+
+def build_per_site_form(name: str, approval: Mapping[str, Any], subject: ShortForm | None = None) -> ShortForm | None:
+    """Build the short form of the milder answer to a request for a waiver. Return None if the request has no such answer."""
+    if approval["per_site"] is None:
+        return None
+    exposures = [approval["per_site"], f"If you expose single edits too: {approval['exposes']}"]
+    return _build_form(name, approval, subject, _PER_SITE, exposures)
+
+
+def _describe_correction(approval: Mapping[str, Any]) -> _Wording:
+    # The ledger's first sentence says what changed, such as "3 rows were removed".
+    cause = approval["exposes"].partition(". ")[0]
+    if len(cause.split()) > MAX_CAUSE_WORDS:
+        cause = f"{approval['rows']:,} rows differ from those shared before"
+    risk = "The others can work out the totals of the rows that differ, and their exact values if they are few."
+    return _Wording("approve a change to your rows", f"{cause}. The next update cannot hide this change.", risk)
+
+
+def _describe_further_risk(approval: Mapping[str, Any]) -> str:
+    """Return a sentence about an exposure that the approval has besides that of its kind, or an empty string."""
+    exposes = approval["exposes"]
+    if approval["kind"] == "waiver" and _ABSENT_DEVICES in exposes:
+        return "It also exposes an absent device's totals."
+    if approval["kind"] == "lost-device" and _CHANGED_ROWS in exposes:
+        return "It also exposes the rows that have changed here."
+    if _UNCHANGED_ROWS in exposes:
+        return "It also exposes some rows that were shared together with them."
+    return ""
+
+
+def _build_form(name: str, approval: Mapping[str, Any], subject: ShortForm | None, wording: _Wording, exposures: list[str]) -> ShortForm:
+    details = [*exposures, "An approval is signed and logged."]
+    if approval["devices"] and approval["kind"] != "lost-device":
+        details.append(f"Also asked: {', '.join(approval['devices'])}.")
+    form = ShortForm(
+        kind="approval",
+        name=name,
+        requester=name,
+        request=wording.request,
+        purpose=wording.purpose,
+        reads="Nothing new. This concerns rows that you have already shared.",
+        sends="Your approval. The others can then compare new totals with earlier ones that hold your rows.",
+        risk=f"{wording.risk} {_describe_further_risk(approval)}".strip(),
+        stop="If you decline, the update waits. An approval cannot be undone.",
+        details=details,
+    )
+    if subject is None:
+        return form
+    return replace(
+        form,
+        subject=subject.kind,
+        requester=f"The {subject.kind} {name}",
+        reads=subject.reads,
+        columns=subject.columns,
+        targets=subject.targets,
+        sends=_SENDS,
+    )
