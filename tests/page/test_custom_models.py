@@ -23,7 +23,7 @@ def test_owner_accepts_a_custom_task_and_follows_its_rounds(windows):
             next(run.rounds(8))
         page.goto(Control.of(peers[1].home).post("/links")["url"])
         page.get_by_role("link", name="See request").click()
-        window.wait_for_text("see them unmasked")
+        window.wait_for_text("can read them")
         assert audit_page(page, "custom-request") == []
         page.get_by_label("Cluster").fill("north")
         page.get_by_role("button", name="Accept").click()

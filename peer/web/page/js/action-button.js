@@ -1,10 +1,8 @@
 // A button that runs an asynchronous action and shows any error next to itself.
 
-import { renderCommand, h, announce } from "./dom.js";
+import { h, announce } from "./dom.js";
+import { nameControls, renderNextStep } from "./next-steps.js";
 import { refresh } from "./state.js";
-
-/** Render an error's next step as a copyable command or as text. */
-const renderNextStep = (next) => (!next ? "" : /^chinwag [^,;]+$/.test(next) ? renderCommand(next) : h("p", {}, `Next: ${next}.`));
 
 /** Create the button and its error box. `renderFix` may return an element to show instead of the daemon's suggested command. */
 export function actionButton(text, successMessage, action, props = {}, renderFix = () => null) {
@@ -23,7 +21,8 @@ export function actionButton(text, successMessage, action, props = {}, renderFix
 					await refresh();
 					announce(successMessage);
 				} catch (error) {
-					errorBox.replaceChildren(h("p", {}, error.message), renderFix(error) ?? renderNextStep(error.next));
+					const fix = renderFix(error) ?? (error.next ? renderNextStep(error.next) : "");
+					errorBox.replaceChildren(h("p", {}, nameControls(error.message)), fix);
 				}
 				button.disabled = false;
 			},

@@ -2,7 +2,8 @@
 
 import { createSelect } from "./controls.js";
 import { h } from "./dom.js";
-import { pluralize, removeCommands } from "./format.js";
+import { pluralize } from "./format.js";
+import { removeCommands } from "./next-steps.js";
 
 export const ABSENT = "NA"; // The daemon reads a column with this mapping as missing in every row.
 

@@ -13,7 +13,9 @@ export const renderFold = (title, ...parts) => h("details", { class: "fold" }, h
 
 export const renderParagraphs = (texts, className) => texts.map((text) => h("p", { class: className }, text));
 
-export const createCheckbox = (id) => h("input", { id, type: "checkbox" });
+export const createInput = (id, props) => h("input", { id, autocomplete: "off", spellcheck: "false", ...props });
+
+export const createCheckbox = (id, checked) => h("input", { id, type: "checkbox", checked });
 
 export const renderCheckbox = (input, label) => h("label", { class: "option" }, input, h("span", {}, label));
 

@@ -3,8 +3,9 @@
 import { actionButton } from "./action-button.js";
 import { accept, decline } from "./api.js";
 import { renderPlot, withTableToggle } from "./charts.js";
-import { h, renderCommand } from "./dom.js";
+import { h } from "./dom.js";
 import { formatBytes, formatNumber, formatTitle, pluralize } from "./format.js";
+import { renderNextStep } from "./next-steps.js";
 import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { capitalize } from "./task-summary.js";
 
@@ -57,7 +58,7 @@ export function renderCustomLearning(task, card) {
 	curves.push(["Devices in the round", history.map((entry) => [entry.round, entry.devices])]);
 	return [
 		h("h1", {}, h("span", { class: "asked" }, card.about || formatTitle(task.name)), `${describeRounds(task.custom)}.`),
-		h("div", { class: "origin" }, renderProgress(task), task.next && renderCommand(task.next)),
+		h("div", { class: "origin" }, renderProgress(task), task.next && renderNextStep(task.next)),
 		history.length > 0 && h("section", {}, h("h2", {}, "Averages over the devices"), h("div", { class: "plots" }, curves.map(renderCurve))),
 		h("section", {}, h("h2", {}, "The task"), h("div", {}, renderTerms(card))),
 	];

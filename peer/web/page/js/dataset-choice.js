@@ -34,11 +34,29 @@ function renderUpload(id, label, onAdded) {
 	return h("div", { class: "upload" }, input, h("label", { for: id, ...PLAIN }, label), errorBox);
 }
 
-/** Render the choice among the stored datasets, and an upload. `onChange` receives the chosen dataset. */
-export function renderDatasetChoice(id, current, onChange) {
+export const getDefaultDataset = () => state.datasets.find((dataset) => dataset.is_default);
+
+/** Render the choice of the dataset from which new tasks, studies and offers are made. My data shows the same one. */
+export function renderDefaultDatasetChoice() {
+	const errorBox = h("p", { class: "trouble", role: "alert" });
+	const onchange = async () => {
+		try {
+			await post(`/datasets/${select.value}/select`);
+			await refresh();
+		} catch (error) {
+			errorBox.textContent = error.message;
+		}
+	};
 	const options = state.datasets.map((dataset) => [dataset.id, dataset.name]);
+	const select = createSelect("dataset", options, getDefaultDataset()?.id, onchange);
+	return h("div", {}, renderField("Dataset", select), errorBox);
+}
+
+/** Render the choice among `datasets`, and an upload. `onChange` receives the chosen dataset. */
+export function renderDatasetChoice(id, current, onChange, datasets = state.datasets) {
+	const options = datasets.map((dataset) => [dataset.id, dataset.name]);
 	const select = createSelect(`dataset-${id}`, options, current?.id, () => {
-		onChange(state.datasets.find((dataset) => dataset.id === select.value));
+		onChange(datasets.find((dataset) => dataset.id === select.value));
 		refresh();
 	});
 	const upload = renderUpload(`upload-${id}`, options.length ? "Use another file" : "Choose a file", onChange);

@@ -13,13 +13,6 @@ export const formatTitle = (name) => {
 	return text[0].toUpperCase() + text.slice(1);
 };
 
-/** Remove the sentences that suggest a command or one of its options. The page has its own controls for those. */
-export const removeCommands = (text) =>
-	text
-		.split(/(?<=[.!?])\s+(?=[A-Z])/)
-		.filter((sentence, index) => !index || !/\bchinwag [a-z]|(^|[\s(])--[a-z]/.test(sentence))
-		.join(" ");
-
 /** Convert a fraction to a whole percentage without ever rounding up to 100. */
 export const toPercent = (share) => (share < 1 ? Math.min(Math.round(100 * share), 99) : 100);
 

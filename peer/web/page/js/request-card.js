@@ -20,12 +20,12 @@ const renderEntry = (label, content, className) => h("div", { class: className }
 function describeReading(form, dataset) {
 	if (form.reads) return form.reads;
 	const targets = form.targets.map((name) => [h("strong", {}, name), " (the target), "]);
-	return [`From ${dataset || "your dataset"}: `, ...targets.flat(), `${form.columns.join(", ")}.`];
+	return [dataset ? `From your dataset ${dataset}: ` : "From your dataset: ", ...targets.flat(), `${form.columns.join(", ")}.`];
 }
 
 /** Render the five answers of a short form, followed by its details. `moreDetails` are further elements for those. */
 export function renderShortForm(form, dataset, ...moreDetails) {
-	const control = STOP_CONTROLS[form.kind];
+	const control = STOP_CONTROLS[form.subject ?? form.kind];
 	const entries = h(
 		"dl",
 		{ class: "short-form" },

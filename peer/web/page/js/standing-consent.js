@@ -25,8 +25,9 @@ const renderTerms = (draft) => renderShortForm(draft.form, draft.terms.dataset_n
 
 /** Prepare the offer of standing consent, if the request `id` is the first that the owner has accepted from `author`. */
 export async function offerStandingConsent(id, author) {
-	const hasEarlierTask = state.tasks.some((card) => card.author_name === author && card.decision !== "offered");
-	const hasEarlierStudy = state.studies.some((study) => study.analyst === author && study.decision !== "offered");
+	const isEarlier = (request) => request.id !== id && request.decision !== "offered";
+	const hasEarlierTask = state.tasks.some((card) => card.author_name === author && isEarlier(card));
+	const hasEarlierStudy = state.studies.some((study) => study.analyst === author && isEarlier(study));
 	if (hasEarlierTask || hasEarlierStudy || state.standing.some((grant) => grant.terms.device_name === author)) return;
 	const { draft } = await post("/standing-grants/suggest", { id });
 	if (!draft) return;
@@ -112,7 +113,7 @@ function renderForm(peers) {
 		renderField("Device", device),
 		renderField("Dataset that they may read", dataset),
 		columns,
-		renderField("The most that members may work out", policy),
+		renderField("The most that the others may work out", policy),
 		renderCheckbox(trees, TREES_LABEL),
 		renderCheckbox(exactAnswers, "Studies with exact answers, which can reveal single rows"),
 		renderField("Requests with noise, up to this epsilon (optional)", epsilon),

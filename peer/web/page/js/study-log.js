@@ -5,7 +5,9 @@ import { buildUrl, get, post } from "./api.js";
 import { renderSection } from "./controls.js";
 import { h } from "./dom.js";
 import { formatTime } from "./format.js";
+import { nameControls } from "./next-steps.js";
 import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
+import { findDatasetOf } from "./state.js";
 
 export function renderTable([header, ...rows], label) {
 	const head = header.map((name) => h("th", { scope: "col" }, name));
@@ -24,7 +26,7 @@ export function renderAnswer({ number, text, display }, url) {
 		renderTable(display.table, text),
 		display.sections?.map(({ title, table }) => [h("h3", {}, title), renderTable(table, title)]),
 		display.statistics && h("p", {}, h("strong", {}, display.statistics)),
-		h("p", { class: "soft small" }, display.footnotes.join(" ")),
+		h("p", { class: "soft small" }, nameControls(display.footnotes.join(" "))),
 		url && h("p", { class: "acts" }, link("table", "csv", "Download CSV"), display.has_plot && link("plot", "svg", "Download the plot")),
 	);
 }
@@ -41,7 +43,9 @@ export function createQuestionLog(path) {
 			const [old, key] = [items.get(question.number), JSON.stringify([question, isHeld])];
 			if (old?.key === key) continue;
 			const isOpen = question.state === "waiting" || (question.number > 1 && (old?.node.firstChild.open ?? question === questions.at(-1)));
-			const node = renderEntry(question, `${path}/questions/${question.number}`, { isOpen, form: study.held_forms[study.held.indexOf(question.number)], mayCancel: study.is_analyst });
+			const form = study.held_forms[study.held.indexOf(question.number)];
+			const options = { isOpen, form, dataset: findDatasetOf(study.id)?.name, mayCancel: study.is_analyst };
+			const node = renderEntry(question, `${path}/questions/${question.number}`, options);
 			if (old) old.node.replaceWith(node);
 			else list.prepend(node);
 			items.set(question.number, { key, node });
@@ -55,17 +59,17 @@ export function createQuestionLog(path) {
 	return { section, update, reveal };
 }
 
-function renderEntry(question, path, { isOpen, form, mayCancel }) {
+function renderEntry(question, path, { isOpen, form, dataset, mayCancel }) {
 	const body = h("div", { class: "stack" });
 	const plain = { class: "button plain" };
-	if (question.error) body.append(h("p", { class: "trouble" }, question.error));
+	if (question.error) body.append(h("p", { class: "trouble" }, nameControls(question.error)));
 	else if (question.state !== "answered") {
 		const actions = [
 			mayCancel && actionButton("Cancel the question", "Cancelled.", () => post(`${path}/cancel`), plain),
 		];
 		const review = (approve) => () => post(`${path}/review`, { approve });
-		if (form) body.append(renderRequestCard(renderRequestTitle(form), renderShortForm(form), renderAnswerButtons(review(true), review(false))));
-		body.append(h("p", { role: "status" }, question.why ?? "Waiting for the devices …"), h("div", { class: "acts" }, actions));
+		if (form) body.append(renderRequestCard(renderRequestTitle(form), renderShortForm(form, dataset), renderAnswerButtons(review(true), review(false))));
+		body.append(h("p", { role: "status" }, nameControls(question.why ?? "Waiting for the devices …")), h("div", { class: "acts" }, actions));
 	}
 	const ontoggle = async ({ target }) => {
 		if (!target.open || question.state !== "answered" || body.querySelector("table")) return;

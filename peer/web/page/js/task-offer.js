@@ -13,7 +13,8 @@ import { h } from "./dom.js";
 import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { offerStandingConsent, renderStandingExcess } from "./standing-consent.js";
 import { state } from "./state.js";
-import { formatAgo, formatList, formatDate, pluralize, removeCommands } from "./format.js";
+import { formatAgo, formatList, formatDate, pluralize } from "./format.js";
+import { removeCommands } from "./next-steps.js";
 
 // Previews by task, or the whole prompt while it loads or columns are being mapped, so that re-rendering does not shift the page.
 const previewCache = new Map();

@@ -4,7 +4,7 @@ import { post } from "./api.js";
 import { renderForecast } from "./budgets.js";
 import { renderField, renderFold, renderParagraphs } from "./controls.js";
 import { h } from "./dom.js";
-import { removeCommands } from "./format.js";
+import { removeCommands } from "./next-steps.js";
 import { renderShortForm } from "./request-card.js";
 import { capitalize } from "./task-summary.js";
 
@@ -117,13 +117,13 @@ function renderChoices(plan, choose) {
 }
 
 function renderCardPreview(plan, dataset) {
-	const published = [h("h3", {}, "What every member sees besides the name and purpose"), renderParagraphs(plan.published)];
+	const published = [h("h3", {}, "What the network sees besides the name and purpose"), renderParagraphs(plan.published)];
 	return h(
 		"div",
 		{},
 		h("h2", {}, "What you and the others agree to"),
 		renderShortForm(plan.form, dataset, ...published),
-		h("p", { class: "soft" }, "Every member sees the names of the columns, classes and categories."),
+		h("p", { class: "soft" }, "Everyone in the network sees the names of the columns, classes and categories."),
 		plan.open_reason && h("p", {}, `${capitalize(plan.open_reason)}.`),
 		renderParagraphs(plan.warnings.map(removeCommands), "trouble"),
 		plan.forecast && renderForecast(plan.forecast),

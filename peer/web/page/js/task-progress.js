@@ -2,8 +2,10 @@
 
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
-import { h, renderCommand } from "./dom.js";
+import { renderFold } from "./controls.js";
+import { h } from "./dom.js";
 import { formatList, formatTitle } from "./format.js";
+import { removeCommands, renderNextStep } from "./next-steps.js";
 import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { declineApproval, state } from "./state.js";
 import { capitalize } from "./task-summary.js";
@@ -22,30 +24,10 @@ export function renderBlock(task) {
 	return h(
 		"div",
 		{ class: "trouble" },
-		h("p", {}, toSentence(task.blocked.why)),
+		h("p", {}, toSentence(removeCommands(task.blocked.why))),
 		h("p", {}, `Taking part: ${formatList(["this device", ...accepted])}.`),
 		renderRemedy(task),
 	);
-}
-
-/** The page's own wording for the commands that the daemon suggests. */
-const CONTROLS = [
-	[/^(task accept|approve)/, "answer the request under Sharing"],
-	[/^study (accept|review)/, "answer the request under Studies"],
-	[/^resume/, "choose “Resume sharing” under Sharing"],
-	[/^grants?\b/, "check the limits under Sharing"],
-	[/^task start/, "choose “Start without them” on Home"],
-	[/^peers/, "see who is online under Devices"],
-	[/^start/, "switch the device on"],
-];
-
-/** Render a suggested step, which may be meant for other devices. Only a step that has no control is shown as a command. */
-export function renderNextStep(next) {
-	const [, place = "", command] = next.match(/^(on .*: )?chinwag (.*)$/) ?? [];
-	if (!command) return h("p", {}, `Next step: ${next}.`);
-	const control = CONTROLS.find(([pattern]) => pattern.test(command))?.[1];
-	if (control) return h("p", {}, `Next step${place ? ` ${place}` : ": "}${control}.`);
-	return place ? h("p", {}, `Next step ${next}`) : renderCommand(next);
 }
 
 function renderRemedy(task) {
@@ -59,14 +41,18 @@ function renderRemedy(task) {
 
 /** Render a request for this owner's approval of an update. If a waiver has a milder alternative, Accept chooses that. */
 export function renderApproval(approval) {
-	const { id, form, exposes, per_site: perSite } = approval;
-	const approve = (choice) => () => post(`/approvals/${id}`, { exposes, ...choice });
-	const waive = perSite && actionButton("Accept, and expose single edits too", "Accepted.", approve({}), { class: "quiet" });
-	const shown = perSite ? { ...form, risk: perSite, details: [`If you expose single edits too: ${exposes}`, ...form.details.slice(1)] } : form;
+	const { id, exposes, per_site_form: perSiteForm } = approval;
+	const form = perSiteForm ?? approval.form;
+	const approve = (isPerSite) => () => post(`/approvals/${id}`, { exposes, per_site: isPerSite });
+	const waive = perSiteForm && [
+		h("p", {}, approval.form.risk),
+		h("div", {}, actionButton("Accept, and expose single edits too", "Accepted.", approve(false), { class: "button plain" })),
+	];
 	return renderRequestCard(
-		renderRequestTitle(form, formatTitle(form.name)),
-		renderShortForm(shown, null, approval.why && h("p", {}, toSentence(approval.why))),
-		renderAnswerButtons(approve(perSite && { per_site: true }), () => declineApproval(approval), waive),
+		renderRequestTitle(form),
+		renderShortForm(form, approval.dataset, approval.why && h("p", {}, toSentence(removeCommands(approval.why)))),
+		waive && renderFold("More options", ...waive),
+		renderAnswerButtons(approve(Boolean(perSiteForm)), () => declineApproval(approval)),
 	);
 }
 

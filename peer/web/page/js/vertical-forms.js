@@ -3,8 +3,10 @@
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
 import { createCheckbox, createSelect, renderCheckbox, renderField, renderFold, renderParagraphs } from "./controls.js";
+import { renderDefaultDatasetChoice } from "./dataset-choice.js";
 import { h } from "./dom.js";
 import { formatList } from "./format.js";
+import { removeCommands } from "./next-steps.js";
 import { state } from "./state.js";
 import { canBeTarget } from "./task-options.js";
 import { renderCard } from "./vertical-tasks.js";
@@ -33,8 +35,8 @@ export function verticalFormView(role) {
 		offers = state.status.vertical?.offers ?? [],
 		key = JSON.stringify([role, state.file.source, state.data.columns.map(({ name }) => name), isOffer ? peers.sort() : offers]);
 	if (cached.key !== key) cached = { key, form: isOffer ? renderOfferForm(peers) : renderTaskForm(offers, new Map(peers)) };
-	const title = h("h1", {}, h("span", { class: "asked" }, state.data.source), isOffer ? "Offer columns to another device." : "Create a vertical task.");
-	return { page: h("div", { class: "narrow vertical" }, title, cached.form, h("p", {}, h("a", { href: "#/data" }, "Back to my data"))) };
+	const title = h("h1", {}, isOffer ? "Offer columns to another device." : "Create a vertical task.");
+	return { page: h("div", { class: "narrow vertical" }, title, renderDefaultDatasetChoice(), cached.form, h("p", {}, h("a", { href: "#/data" }, "Back to my data"))) };
 }
 
 function renderOfferForm(peers) {
@@ -49,7 +51,7 @@ function renderOfferForm(peers) {
 			await post("/vertical/offers", body);
 			review.replaceChildren(h("p", {}, `Offered to ${name}. When its owner creates a task, the request appears under `, h("a", { href: "#/" }, "Home"), "."));
 		};
-		const terms = renderParagraphs([`Columns for ${name}: ${formatList(plan.columns)}.`, ...plan.notes, plan.disclosure]);
+		const terms = renderParagraphs([`Columns for ${name}: ${formatList(plan.columns)}.`, ...plan.notes.map(removeCommands), plan.disclosure]);
 		return [terms, actionButton("Offer these columns", "The columns were offered.", send)];
 	});
 }
@@ -87,7 +89,7 @@ function renderTaskForm(offers, names) {
 			cached = {};
 			location.hash = "#/";
 		};
-		return [[renderParagraphs(plan.notes), renderCard(plan)], actionButton("Create and take part", "The task was created.", create)];
+		return [[renderParagraphs(plan.notes.map(removeCommands)), renderCard(plan)], actionButton("Create and take part", "The task was created.", create)];
 	});
 }
 

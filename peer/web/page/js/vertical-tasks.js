@@ -3,8 +3,10 @@
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
 import { renderScoreBar } from "./charts.js";
-import { h, renderCommand } from "./dom.js";
+import { renderDatasetChoice } from "./dataset-choice.js";
+import { h } from "./dom.js";
 import { formatBytes, formatList, formatNumber, formatTitle, pluralize } from "./format.js";
+import { removeCommands, renderNextStep } from "./next-steps.js";
 import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { getVerticalTasks, state } from "./state.js";
 
@@ -53,7 +55,7 @@ function renderTask(task) {
 		task.stage && h("p", {}, h("label", {}, h("progress", { value: task.progress }), ` Training: ${task.stage}.`)),
 		task.state === "waiting" && !task.why && h("p", {}, `${lead} trains the model once all devices have accepted.`),
 		renderResults(task.report),
-		task.why && h("p", { class: task.next ? "trouble" : "soft" }, task.why),
+		task.why && h("p", { class: task.next ? "trouble" : "soft" }, removeCommands(task.why)),
 		task.next && renderRemedy(task),
 		h("details", {}, h("summary", {}, "What is shared"), renderCard(task), renderTerms(task)),
 		["ready", "failed"].includes(task.state) && renderActions(task),
@@ -61,9 +63,8 @@ function renderTask(task) {
 }
 
 function renderRemedy(task) {
-	if (!task.next.startsWith("chinwag ")) return h("p", {}, `To fix this: ${task.next}.`);
 	if (task.next.endsWith(" --disclose-values")) return h("p", {}, "You can allow such scores under “What is shared”.");
-	if (!task.next.endsWith(" --reuse-identifiers")) return renderCommand(task.next);
+	if (!task.next.endsWith(" --reuse-identifiers")) return renderNextStep(task.next);
 	const reuse = actionButton("Reuse the identifiers", "Training is tried again.", () => send(task, "accept", { reuse_identifiers: true }), PLAIN);
 	return [h("p", {}, task.reuse_warning), h("div", { class: "acts" }, reuse)];
 }
@@ -82,16 +83,17 @@ function renderActions(task) {
 }
 
 /** Render the columns, cost and disclosures that an owner reads before consenting. */
-export function renderCard(task) {
+export function renderCard(task, dataset = getFileName(task)) {
 	const time = task.estimated_s < 90 ? pluralize(task.estimated_s, "second") : pluralize(Math.round(task.estimated_s / 60), "minute");
 	const parties = task.parties.map((party) => h("p", {}, h("strong", {}, `${party.name}: `), party.columns.join(", ") || "only the target"));
 	const cost = h("p", {}, `Rows are matched on ${task.join_on}. Training takes about ${time} and ${formatBytes(task.estimated_bytes)} of traffic.`);
-	return renderShortForm(task.form, getFileName(task), parties, cost);
+	return renderShortForm(task.form, dataset, parties, cost);
 }
 
 const getFileName = (task) => task.source.split(/[\\/]/).at(-1);
 
-function renderTerms(task) {
+/** Render the owner's permissions and answer. `source` replaces the file that was offered. */
+function renderTerms(task, source) {
 	const isNew = task.state === "offered";
 	const leave = actionButton("Leave this task", "This device does not take part.", () => send(task, "leave"), PLAIN);
 	if (task.is_lead) return h("div", { class: "acts" }, leave);
@@ -104,7 +106,7 @@ function renderTerms(task) {
 		choices.map((value) => h("option", { value, selected: value === current }, describe(value))),
 	);
 	const disclose = h("input", { type: "checkbox", checked: task.disclose_values });
-	const accept = () => send(task, "accept", { predictions: policy.value, disclose_values: disclose.checked });
+	const accept = () => send(task, "accept", { source, predictions: policy.value, disclose_values: disclose.checked });
 	return h(
 		"div",
 		{ class: "terms" },
@@ -130,14 +132,28 @@ export function renderResults(report) {
 	];
 }
 
-const requestCards = new Map(); // The card of each offered task, so that unsent choices survive re-rendering.
+const invitations = new Map(); // By task: the chosen dataset, and the card, so that unsent choices survive re-rendering.
+
+/** Render the invitation to a vertical task. The owner may replace the offered file with any dataset that has its columns. */
+function renderInvitation(task) {
+	if (!invitations.has(task.id)) invitations.set(task.id, {});
+	const invitation = invitations.get(task.id);
+	const offered = { id: "offered", name: `${getFileName(task)}, as offered` };
+	const fits = (dataset) => task.form.columns.every((name) => dataset.columns.includes(name));
+	const datasets = [offered, ...state.datasets.filter((dataset) => dataset.id === invitation.chosen || fits(dataset))];
+	const chosen = datasets.find(({ id }) => id === invitation.chosen) ?? offered;
+	const key = JSON.stringify([chosen.id, datasets.map(({ id }) => id)]);
+	if (invitation.key === key) return invitation.card;
+	const choice = renderDatasetChoice(task.id, chosen, ({ id }) => (invitation.chosen = id), datasets);
+	const name = chosen === offered ? getFileName(task) : chosen.name;
+	invitation.key = key;
+	invitation.card = renderRequestCard(renderRequestTitle(task.form), renderCard(task, name), choice, renderTerms(task, chosen.source));
+	return invitation.card;
+}
 
 /** Render the request to join a vertical task, or to score rows in one. */
 export function renderVerticalRequest(task) {
-	if (task.state === "offered") {
-		if (!requestCards.has(task.id)) requestCards.set(task.id, renderRequestCard(renderRequestTitle(task.form), renderCard(task), renderTerms(task)));
-		return requestCards.get(task.id);
-	}
+	if (task.state === "offered") return renderInvitation(task);
 	const answer = (approve) => () => send(task, "answer", { digest: task.report.request.digest, approve });
 	const form = task.request_form;
 	return renderRequestCard(renderRequestTitle(form), renderShortForm(form, getFileName(task)), renderAnswerButtons(answer(true), answer(false)));

@@ -1,7 +1,8 @@
 // The New task view: the choice of a dataset and a target, followed by the task form.
 
-import { post, setTarget } from "../api.js";
+import { setTarget } from "../api.js";
 import { createSelect, renderField } from "../controls.js";
+import { renderDefaultDatasetChoice } from "../dataset-choice.js";
 import { h } from "../dom.js";
 import { refresh, state } from "../state.js";
 import { renderTaskForm } from "../task-form.js";
@@ -16,12 +17,9 @@ export default function newTaskView() {
 	}
 	const errorBox = h("p", { class: "trouble", role: "alert" });
 	const apply = (request) => request.then(refresh, (error) => (errorBox.textContent = error.message));
-	const datasets = state.datasets.map(({ id, name }) => [id, name]);
-	const current = state.datasets.find((dataset) => dataset.is_default)?.id;
-	const dataset = createSelect("dataset", datasets, current, () => apply(post(`/datasets/${dataset.value}/select`)));
 	const targets = profile.columns.filter((column) => canBeTarget(column) || column.name === profile.target).map(({ name }) => [name, name]);
 	const target = createSelect("target", targets, profile.target, () => apply(setTarget(target.value)));
-	const choices = h("div", {}, h("div", { class: "pairs" }, renderField("Dataset", dataset), renderField("Column to predict", target)), errorBox);
+	const choices = h("div", {}, h("div", { class: "pairs" }, renderDefaultDatasetChoice(), renderField("Column to predict", target)), errorBox);
 	const body = profile.card ? renderTaskForm(profile, choices) : [choices, h("p", {}, profile.obstacle ?? "No column of this file can be learned.")];
 	return { page: h("div", { class: "new-task" }, title, body) };
 }

@@ -2,7 +2,8 @@
 
 import { getForm, predict } from "../api.js";
 import { renderHistogram, renderTable } from "../charts.js";
-import { renderCommand, h, announce } from "../dom.js";
+import { h, announce } from "../dom.js";
+import { renderNextStep } from "../next-steps.js";
 import { renderDisc } from "../disc.js";
 import { renderDownloads, renderJointPrediction } from "../downloads.js";
 import { getActiveTasks, getVerticalTasks } from "../state.js";
@@ -33,7 +34,7 @@ export default function predictView(taskName) {
 	else
 		getForm(task.id)
 			.then((schema) => container.append(renderForm(schema), ...renderDownloads(task)))
-			.catch((error) => container.append(h("h1", {}, error.message), error.next && renderCommand(error.next)));
+			.catch((error) => container.append(h("h1", {}, error.message), error.next ? renderNextStep(error.next) : ""));
 	return { page: h("div", {}, learned.length > 1 && tabs, container) };
 }
 

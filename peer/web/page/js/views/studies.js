@@ -1,16 +1,20 @@
 // The Studies page: the list of studies, one study with its questions and answers, and the privacy budgets.
 
 import { actionButton } from "../action-button.js";
-import { get, post } from "../api.js";
+import { buildUrl, get, post } from "../api.js";
 import { renderBudgets } from "../budgets.js";
-import { renderSection } from "../controls.js";
+import { createCheckbox, renderCheckbox, renderSection } from "../controls.js";
 import { h } from "../dom.js";
 import { pluralize } from "../format.js";
+import { renderNewStudyForm } from "../new-study-form.js";
+import { removeCommands } from "../next-steps.js";
 import { renderRequestCard, renderRequestTitle } from "../request-card.js";
 import { renderStandingOffer } from "../standing-consent.js";
 import { getApprovals, needsOwner, state } from "../state.js";
-import { getStudyDataset, renderAcceptanceNotes, renderAcceptForm, renderNewStudyForm, renderQuestionForm, renderTerms } from "../study-forms.js";
+import { getStudyDataset, renderAcceptanceNotes, renderAcceptForm } from "../study-acceptance.js";
 import { createQuestionLog, renderTable } from "../study-log.js";
+import { mayOmitDevices, renderQuestionForm } from "../study-question-form.js";
+import { renderTerms } from "../study-terms.js";
 import { renderApproval } from "../task-progress.js";
 
 const DECISIONS = { offered: "has not accepted", accepted: "accepted", optional: "accepted as optional", left: "declined or left" };
@@ -51,7 +55,7 @@ function createListPage() {
 	const load = async () => {
 		const [{ studies }, response] = await Promise.all([get("/studies"), get("/budgets")]);
 		list.show(studies, () => studies.length && renderSection("In this network", h("ul", { class: "rows" }, studies.map(renderStudyRow))));
-		form.show([state.data?.source, state.data?.columns.length], () => renderSection("New study", renderNewStudyForm(state.data)));
+		form.show([state.data?.source, state.data?.columns.length, state.datasets.length], () => renderSection("New study", renderNewStudyForm(state.data)));
 		budgets.show(response, () => renderBudgets(response.budgets));
 	};
 	return { page: h("div", { class: "studies" }, h("h1", {}, "Studies"), h("p", {}, introduction), list, form, budgets), load };
@@ -84,13 +88,15 @@ function createStudyPage(path) {
 		const isInvited = study.state !== "closed" && !study.source && !study.is_analyst;
 		const approval = getApprovals().find(({ id }) => id === study.id);
 		const mayAsk = study.is_analyst && study.state === "running";
+		const hasAnswers = questions.some((question) => question.state === "answered");
 		const consentKey = [study.state === "closed", study.decision, study.source, study.is_reviewed, getStudyDataset(study)?.source, state.datasets.length];
-		head.show([summarize(study), study.why, approval, renderAcceptanceNotes(study).length], () => [
+		head.show([summarize(study), study.why, hasAnswers, approval, renderAcceptanceNotes(study).length], () => [
 			h("h1", {}, study.name),
 			study.about && h("p", {}, study.about),
 			h("p", { class: "soft" }, summarize(study)),
-			study.why && h("p", { role: "status" }, study.why),
+			study.why && h("p", { role: "status" }, removeCommands(study.why)),
 			...renderAcceptanceNotes(study),
+			hasAnswers && h("p", { class: "acts" }, h("a", { class: "button plain", href: buildUrl(`${path}/report`), download: "" }, "Download the report")),
 			approval && renderApproval(approval),
 		]);
 		const dataset = getStudyDataset(study)?.name;
@@ -107,13 +113,17 @@ function createStudyPage(path) {
 function renderDevices(study, path) {
 	const rows = study.devices.map((d) => [d.name, DECISIONS[d.decision], d.is_online ? "yes" : "no", d.is_in_cohort ? "yes" : "no"]);
 	const isNew = study.state === "enrolling";
-	const start = actionButton(isNew ? "Start the study" : "Include new rows and devices", "Requested.", () => post(`${path}/start`), {
-		class: isNew ? "button" : "button plain",
-	});
+	const partial = createCheckbox();
+	const label = isNew ? "Start the study" : "Include new rows and devices";
+	const start = () => post(`${path}/start`, { partial: partial.checked });
+	const controls = [
+		mayOmitDevices(study) && renderCheckbox(partial, "Go on without absent devices"),
+		h("div", {}, actionButton(label, "Requested.", start, { class: isNew ? "button" : "button plain" })),
+	];
 	return renderSection(
 		"Devices",
-		renderTable([["device", "decision", "online", "in the cohort"], ...rows], "Devices in the study"),
-		study.is_analyst && study.state !== "closed" && h("div", {}, start),
+		renderTable([["device", "decision", "online", "included"], ...rows], "Devices in the study"),
+		study.is_analyst && study.state !== "closed" && controls,
 	);
 }
 
@@ -127,8 +137,14 @@ function renderChanges(study, path) {
 			h("p", {}, text),
 			actionButton(label, "Done.", () => post(`${path}/${verb}`)),
 		);
+	// The form reads the file, so it is made only when it is opened. It stays open when the choice of a dataset redraws it.
+	const form = h("div");
+	const ontoggle = ({ target }) => {
+		form.replaceChildren(target.open ? renderAcceptForm(study, path) : "");
+	};
+	const isOpen = document.getElementById("study-changes")?.open;
 	return [
-		h("details", {}, h("summary", {}, study.source ? "Change the file or the options" : "Contribute rows"), renderAcceptForm(study, path)),
+		h("details", { id: "study-changes", open: isOpen, ontoggle }, h("summary", {}, study.source ? "Change the file or the options" : "Contribute rows"), form),
 		study.source && renderExit("Leave the study", "This device answers no further questions. Earlier answers cannot be recalled.", "leave"),
 		study.is_analyst && renderExit("Close the study", "No further questions can be asked. Every device keeps the log.", "close"),
 	];

@@ -1,0 +1,30 @@
+// The banners on Home that point to waiting requests, and to those that standing consent has accepted.
+
+import { h } from "./dom.js";
+import { getApprovals, getOffers, getStudyRequests, getVerticalRequests, state } from "./state.js";
+
+const ACCEPTANCE_NOTICE_S = 86_400; // How long Home announces a request that standing consent has accepted.
+
+export const renderNotice = (who, what, href, act) =>
+	h("div", { class: "ask" }, h("p", {}, h("strong", {}, who), what), href && h("a", { class: "button plain", href }, act));
+
+const renderRequestNotice = (form, requester = form.requester, href = "#/sharing") =>
+	renderNotice(`${requester} asks you `, `to ${form.request}.`, href, "See request");
+
+function renderAcceptanceNotices({ accepted, terms }) {
+	const recent = accepted.filter(({ at }) => Date.now() / 1000 - at < ACCEPTANCE_NOTICE_S);
+	const reason = `${terms.device_name} has your standing consent.`;
+	return recent.map(({ name }) => renderNotice(`This device joined ${name}. `, reason, "#/sharing", "See sharing"));
+}
+
+export function renderRequestNotices() {
+	const offers = state.status.is_revoked ? [] : getOffers();
+	return [
+		...offers.map((card) => renderRequestNotice(card.form, card.author_name)),
+		...getApprovals().map((approval) => renderRequestNotice(approval.per_site_form ?? approval.form)),
+		...getVerticalRequests().map((task) => renderRequestNotice(task.state === "offered" ? task.form : task.request_form)),
+		...getStudyRequests().map((study) => renderRequestNotice(study.held_forms[0] ?? study.form, study.analyst, `#/studies/${study.id}`)),
+		...state.pending.map((guest) => renderNotice(`${guest.name} wants to join. `, "Do both screens show the same words?", "#/devices", "Compare")),
+		...state.standing.flatMap(renderAcceptanceNotices),
+	];
+}

@@ -1,0 +1,120 @@
+// The form with which an owner contributes a dataset to a study. It compares the file's spelling of categories with the analyst's first.
+
+import { post } from "./api.js";
+import { ABSENT } from "./column-mapping.js";
+import { createCheckbox, createSelect, renderCheckbox, renderField, renderFold, renderParagraphs } from "./controls.js";
+import { findBestDataset, renderDatasetChoice } from "./dataset-choice.js";
+import { h } from "./dom.js";
+import { pluralize } from "./format.js";
+import { removeCommands } from "./next-steps.js";
+import { renderAnswerButtons } from "./request-card.js";
+import { offerStandingConsent } from "./standing-consent.js";
+import { findDatasetOf, state } from "./state.js";
+import { getCellOverrides } from "./study-terms.js";
+
+/** Notes on the accepted file by study, which must outlive the form. */
+export const acceptanceNotes = new Map();
+
+const chosenDatasets = new Map(); // The id of the dataset that the owner chose, by study.
+
+export const renderAcceptanceNotes = (study) => renderParagraphs((acceptanceNotes.get(study.id) ?? []).map(removeCommands), "soft");
+
+/** Return the dataset that a study reads, or would read if the owner accepted it now. */
+export function getStudyDataset(study) {
+	const chosen = state.datasets.find(({ id }) => id === chosenDatasets.get(study.id));
+	return chosen ?? findDatasetOf(study.id) ?? findBestDataset(study.form.columns);
+}
+
+/** Return the mapping entries of the drop-down lists that have a value. `selects` maps each entry's key to its list. */
+function readMapping(selects) {
+	const entries = [...selects].map(([key, select]) => [key, select.value]);
+	return Object.fromEntries(entries.filter(([, value]) => value));
+}
+
+/**
+ * Create the comparison of the file's categories with the study's.
+ *
+ * `update(request)` reads the file and lists the values that differ. It resolves to true if any of them was not listed before.
+ * `read` returns the owner's answers as mapping entries.
+ */
+function createSpellingCheck(study, path) {
+	const element = h("div", { class: "stack" });
+	let selects = new Map();
+	let latest = 0;
+
+	function show({ unmatched, notes, rows }) {
+		const earlier = selects;
+		selects = new Map();
+		const fields = unmatched.map(({ column, value, rows: count, choices }, index) => {
+			const key = `${column}:${value}`;
+			const options = [["", "a category of its own"], ...choices.map((choice) => [choice, choice])];
+			selects.set(key, createSelect(`spelling-${index}`, options, earlier.get(key)?.value));
+			return renderField(`${column} “${value}” (${pluralize(count, "row")}) is`, selects.get(key));
+		});
+		element.replaceChildren(h("p", { class: "soft" }, `${pluralize(rows, "row")} would be used.`), ...renderParagraphs(notes.map(removeCommands), "soft"));
+		if (fields.length > 0) {
+			const advice = `Your file has values that ${study.analyst} does not use. If they are other spellings, say what they mean.`;
+			element.append(h("p", { class: "trouble" }, advice), ...fields);
+		}
+		return [...selects.keys()].some((key) => !earlier.has(key));
+	}
+
+	async function update(request) {
+		const number = ++latest;
+		const result = await post(`${path}/check`, request);
+		return number === latest && show(result);
+	}
+
+	const showError = (error) => element.replaceChildren(h("p", { class: "trouble" }, removeCommands(error.message)));
+	return { element, update, showError, read: () => readMapping(selects) };
+}
+
+export function renderAcceptForm(study, path) {
+	const isInvitation = study.decision === "offered" && !study.is_analyst;
+	const decline = isInvitation && (() => post(`${path}/leave`));
+	const dataset = getStudyDataset(study);
+	const datasetChoice = renderDatasetChoice(study.id, dataset, ({ id }) => chosenDatasets.set(study.id, id));
+	if (!dataset) return h("div", { class: "stack" }, datasetChoice, renderAnswerButtons(null, decline));
+
+	const review = createCheckbox(null, study.is_reviewed);
+	const optional = createCheckbox(null, study.decision === "optional");
+	const spellings = createSpellingCheck(study, path);
+	const options = [["", "Choose a column"], ...dataset.columns.map((name) => [name, name]), [ABSENT, "not in my table"]];
+	const missing = study.form.columns.filter((name) => !dataset.columns.includes(name));
+	const columns = new Map(missing.map((name, index) => [name, createSelect(`map-${index}`, options, dataset.map[name], checkFile)]));
+	const listUnanswered = () => missing.filter((name) => !columns.get(name).value);
+
+	function readFileChoices() {
+		const overrides = dataset.is_default && state.data ? getCellOverrides(study.columns) : {};
+		return { source: dataset.source, map: { ...overrides, ...readMapping(columns) } };
+	}
+
+	function checkFile() {
+		if (listUnanswered().length === 0) spellings.update(readFileChoices()).catch(spellings.showError);
+	}
+
+	async function accept() {
+		const [unanswered] = listUnanswered();
+		if (unanswered) throw new Error(`Choose your column for ${unanswered}, or “not in my table”.`);
+		const { source, map } = readFileChoices();
+		// The analyst's spellings can arrive after the invitation.
+		if (await spellings.update({ source, map })) throw new Error("Check the values listed above, then accept again.");
+		const body = { source, map: { ...map, ...spellings.read() }, review: review.checked, optional: optional.checked };
+		const { notes } = await post(`${path}/accept`, body);
+		acceptanceNotes.set(study.id, notes);
+		if (isInvitation) await offerStandingConsent(study.id, study.analyst);
+	}
+
+	checkFile();
+	const optionalChoice = [renderCheckbox(optional, "Let questions go on without this device"), h("p", {}, study.optional_warning)];
+	return h(
+		"div",
+		{ class: "stack" },
+		datasetChoice,
+		[...columns].map(([name, select]) => renderField(`Your column for ${name}`, select)),
+		spellings.element,
+		renderCheckbox(review, "Hold each question until I approve it"),
+		study.optional_warning && renderFold("More options", ...optionalChoice),
+		renderAnswerButtons(accept, decline),
+	);
+}

@@ -1,0 +1,27 @@
+// The terms of a study, as its invitation, its proposal and its page show them.
+
+import { h } from "./dom.js";
+import { renderShortForm } from "./request-card.js";
+import { state } from "./state.js";
+
+const MAX_LISTED_LEVELS = 8;
+
+function describeValues({ levels, low, high }) {
+	if (levels.length > 0 && levels.length <= MAX_LISTED_LEVELS) return levels.join(", ");
+	return low === null ? "" : `${low} to ${high}`;
+}
+
+function describeColumn(column) {
+	const details = [column.unit, describeValues(column)].filter(Boolean).join(": ");
+	return details ? `${column.name} (${details})` : column.name;
+}
+
+export const describeColumns = (columns) => `Columns: ${columns.map(describeColumn).join(", ")}.`;
+
+export const renderTerms = (study, dataset) => renderShortForm(study.form, dataset, h("p", {}, describeColumns(study.columns)));
+
+/** Return the corrections from the My data page that concern these columns. */
+export function getCellOverrides(columns) {
+	const isRelevant = ([key]) => columns.some(({ name }) => key.startsWith(`${name}:`));
+	return Object.fromEntries(Object.entries(state.data.said.map).filter(isRelevant));
+}
