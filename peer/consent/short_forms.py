@@ -139,7 +139,7 @@ def _describe_task_risk(task: Task) -> str:
     if task.model in _RISKS_OF_SHOWN_VALUES:
         return _RISKS_OF_SHOWN_VALUES[task.model]
     if KINDS[task.model].is_boosted:
-        return "The totals for trees can reveal single rows: anyone in the task who knows a person's other columns can often read their target."
+        return "The totals for trees can reveal single rows: anyone who knows a person's other columns can often read their target."
     if not task.has_private_sums:
         return "Your sums expose rare cases, such as the only row of a class, and every row that you add or edit later."
     if task.updates == "immediate":
