@@ -18,11 +18,12 @@ if TYPE_CHECKING:
     from .networks import GossipClassifier, GossipClusterer, GossipRegressor, GossipTransformer, Network, NetworkWarning
     from .standing_consent import allow, disallow
     from .studies import Study, StudyError
+    from .validation import validate
     from .vertical import VerticalTask, VerticalTaskError
 
 __all__ = [
     "GossipClassifier", "GossipClusterer", "GossipRegressor", "GossipTransformer", "Network", "NetworkWarning", "Run", "Scenario",
-    "Study", "StudyError", "VerticalTask", "VerticalTaskError", "__version__", "allow", "disallow", "main", "participate",
+    "Study", "StudyError", "VerticalTask", "VerticalTaskError", "__version__", "allow", "disallow", "main", "participate", "validate",
 ]  # fmt: skip
 
 _LAZY_MODULES = {
@@ -31,6 +32,7 @@ _LAZY_MODULES = {
     **dict.fromkeys(("VerticalTask", "VerticalTaskError"), "chinwag.vertical"),
     **dict.fromkeys(("allow", "disallow"), "chinwag.standing_consent"),
     "participate": "chinwag.custom_models.training_loop",
+    "validate": "chinwag.validation",
 }
 """Modules of the public names that do not come from `chinwag.networks`."""
 

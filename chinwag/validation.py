@@ -1,83 +1,109 @@
-"""Leave-one-site-out validation of a risk model on a pooled table, also known as internal-external cross-validation."""
+"""Leave-one-site-out validation of a risk model, also known as internal-external cross-validation.
+
+`validate` runs it across the devices of a task, and `validate_by_site` on one pooled table.
+"""
 
 from __future__ import annotations
 
 import copy
 from dataclasses import dataclass
 from importlib import import_module
-from typing import Any, Final
+from pathlib import Path
+from typing import Any
 
+import msgspec
 import numpy as np
 
-from peer.analytics.meta_analysis import pool_estimates
-from peer.analytics.plots import render_svg, render_text
-from peer.analytics.query_results import Plot, Series
-from peer.learning.validation import Z_95, Estimate, Validation, validate_risks
+from peer.analytics.plots import render_svg
+from peer.analytics.validation_report import (
+    MEASURES,
+    POOLED,
+    ValidationReport,
+    build_forest_plot,
+    build_report,
+    format_table,
+    list_footnotes,
+    list_records,
+)
+from peer.api_client import Control, ControlError
+from peer.cli.models.validate import DEFAULT_TIMEOUT_S, request_validation, wait_for_validation
+from peer.cli.output import CommandOutput, GlobalOptions, align_columns
+from peer.cli.tasks.display import find_task
+from peer.home.config import Home
+from peer.learning.validation import validate_risks
 
-__all__ = ["SiteValidation", "validate_by_site"]
-
-POOLED: Final = "Pooled (random effects)"
-
-MEASURES: Final = {
-    "auc": ("AUC", 0.5),
-    "brier": ("Brier score", None),
-    "calibration_slope": ("Calibration slope", 1.0),
-    "calibration_intercept": ("Calibration intercept", 0.0),
-}
-"""The label of each measure, and the value at which its forest plot has a reference line."""
-
-PROPORTIONS: Final = ("auc", "brier")
-"""The measures whose intervals are computed, and which are pooled, on the logit scale."""
+__all__ = ["POOLED", "SiteValidation", "validate", "validate_by_site"]
 
 
 @dataclass(frozen=True)
 class SiteValidation:
-    """The performance at each site of a model that was trained on all other sites."""
+    """The performance at each site of a model that was trained on all other sites.
 
-    sites: dict[str, Validation]
+    `report.sites` and `report.pooled` hold the numbers, and `report.notes` says which sites were left out.
+    """
 
-    def summarize(self, measure: str) -> dict[str, list[float]]:
-        """Return [estimate, low, high] with a 95 % interval for each site that determines a measure, and for their pooled value."""
-        if measure not in MEASURES:
-            raise ValueError(f"measure is one of {', '.join(MEASURES)}, not {measure!r}")
-        raw: dict[str, Estimate] = {site: getattr(validation, measure) for site, validation in self.sites.items()}
-        estimates = {site: estimate for site, estimate in raw.items() if estimate.se > 0.0}
-        if measure in PROPORTIONS:
-            estimates = {site: Estimate(np.log(p / (1.0 - p)), se / (p * (1.0 - p))) for site, (p, se) in estimates.items()}
-        if len(estimates) > 1:
-            values, errors = np.array(list(estimates.values())).T
-            pooled = pool_estimates(values, errors**2).random
-            estimates[POOLED] = Estimate(pooled.value, pooled.se)
-        intervals = {site: value + Z_95 * se * np.array([0.0, -1.0, 1.0]) for site, (value, se) in estimates.items()}
-        if measure in PROPORTIONS:
-            intervals = {site: 1.0 / (1.0 + np.exp(-logits)) for site, logits in intervals.items()}
-        return {site: interval.tolist() for site, interval in intervals.items()}
+    report: ValidationReport
 
     def to_frame(self) -> Any:
         """Return a pandas frame with one row per site and one for the pooled values."""
-        rows: dict[str, dict[str, float]] = {site: {"rows": each.rows, "events": each.events} for site, each in self.sites.items()}
-        rows[POOLED] = {name: sum(row[name] for row in rows.values()) for name in ("rows", "events")}
-        for measure in MEASURES:
-            for site, validation in self.sites.items():
-                rows[site][measure] = getattr(validation, measure).value
-            for site, interval in self.summarize(measure).items():
-                rows[site].update(zip((measure, f"{measure}_low", f"{measure}_high"), interval, strict=True))
-        return import_module("pandas").DataFrame.from_dict(rows, orient="index")
+        records = list_records(self.report)
+        return import_module("pandas").DataFrame([record for _, record in records], index=[name for name, _ in records])
 
-    def plot(self, measure: str = "auc") -> str:
-        """Return the forest plot of a measure as SVG."""
-        return render_svg(self._build_plot(measure))
+    def plot(self, measure: str | None = None) -> str:
+        """Return the forest plot of one measure, or by default of all, as SVG. Raises ValueError if there is nothing to draw."""
+        if measure is not None and measure not in MEASURES:
+            raise ValueError(f"measure is one of {', '.join(MEASURES)}, not {measure!r}")
+        plot = build_forest_plot(self.report, [measure] if measure else list(MEASURES))
+        if plot is None:
+            raise ValueError("no site has a value to plot")
+        return render_svg(plot)
 
-    def _build_plot(self, measure: str) -> Plot:
-        series = [Series(site, [list(interval)], is_summary=site == POOLED) for site, interval in self.summarize(measure).items()]
-        label, reference = MEASURES[measure]
-        return Plot("intervals", f"{label} with 95% confidence interval", series, reference=reference)
-
-    def _repr_svg_(self) -> str:
-        return self.plot()
+    def _repr_svg_(self) -> str | None:
+        return self.plot() if self.report.sites else None
 
     def __str__(self) -> str:
-        return "\n".join(render_text(self._build_plot("auc")))
+        return "\n".join([*align_columns(format_table(self.report)), "", *list_footnotes(self.report)])
+
+
+def validate(task: str, *, timeout: float = DEFAULT_TIMEOUT_S, home: str | Path | None = None) -> SiteValidation:
+    """Validate a task's model across its devices by leaving out each site in turn, like `chinwag validate`.
+
+    All members see each site's scores. The author's first call therefore revises the task, gives this owner's consent and prints its
+    terms to standard error. The other owners must then accept the task again.
+
+    Parameters
+    ----------
+    task : str
+        The name or id of a task with two classes and per-site updates.
+    timeout : float
+        The seconds to wait for the result.
+    home : path, optional
+        The home folder of the daemon.
+
+    Raises
+    ------
+    ValueError
+        If the task cannot be validated, or the daemon is not running.
+    TimeoutError
+        If there is no result yet. The validation goes on, so call the function again later.
+    """
+    folder = Home.find(home).path
+    out = CommandOutput(GlobalOptions(home=folder, is_plain=True))
+    try:
+        control = Control.of(folder)
+        card = find_task(control.get("/tasks")["tasks"], task)
+        task_id = card["id"]
+        if control.get(f"/models/{task_id}/validation")["state"] == "available":
+            task_id = request_validation(out, control, card, is_sure=True)
+        status = wait_for_validation(control, task_id, timeout, lambda why: out.note(f"Waiting: {why}"))
+    except ControlError as error:
+        raise ValueError(error.sentence) from None
+    if status["state"] == "waiting":
+        raise TimeoutError(f"The validation has been requested but has no result yet. {status['why']}")
+    if status["state"] != "done":
+        remedy = f" Next: {status['next']}" if status["next"] else ""
+        raise ValueError(status["why"] + remedy)
+    return SiteValidation(msgspec.convert(status["result"], ValidationReport))
 
 
 def validate_by_site(estimator: Any, X: Any, y: Any, sites: Any) -> SiteValidation:
@@ -108,15 +134,15 @@ def validate_by_site(estimator: Any, X: Any, y: Any, sites: Any) -> SiteValidati
         raise ValueError("validation needs at least two sites")
 
     y = np.asarray(y)
-    results = {}
+    results = []
     for site in names:
         is_held_out = labels == site
         model = copy.deepcopy(estimator).fit(_select_rows(X, ~is_held_out), y[~is_held_out])
         if len(model.classes_) != 2:
             raise ValueError(f"the sites other than {site} have only one class")
         risks = model.predict_proba(_select_rows(X, is_held_out))[:, 1]
-        results[site] = validate_risks(y[is_held_out] == classes[1], risks)
-    return SiteValidation(results)
+        results.append((site, validate_risks(y[is_held_out] == classes[1], risks)))
+    return SiteValidation(build_report(f"y = {classes[1]}", results))
 
 
 def _select_rows(X: Any, is_selected: Any) -> Any:

@@ -13,6 +13,7 @@ from typing import Any
 from .model_registry import KINDS
 from .multi_model_tasks import SUBMODEL_OPTIONS, SUBMODELS
 from .secagg.attendance import ABSENT_DEVICES
+from .site_validation import SITE_VALIDATION
 from .stored_statistics import STORED_STATISTICS
 from .tasks import ABILITIES, DERIVED_COLUMNS, DIFFERENTIAL_PRIVACY, LEDGER, MIN_VERSION, Column, Target, Task, Thresholds
 from .tree_settings import AUTO_BINS
@@ -38,6 +39,7 @@ def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
         SUBMODEL_OPTIONS: has_submodels and (fields.get("is_evaluated") or has_extensible_targets),
         ABSENT_DEVICES: fields.get("wait_for_absent") is not None,
         AUTO_BINS: has_auto_bins,
+        SITE_VALIDATION: fields.get("is_validated"),
         STORED_STATISTICS: bool(fields.get("stores_statistics")),
     }
     return tuple(name for name in ABILITIES if is_required[name]) or None

@@ -19,6 +19,7 @@ from .model_registry import KINDS, MODELS
 from .multi_model_tasks import MAX_CLUSTERS, MAX_TARGETS, SUBMODEL_OPTIONS, SUBMODELS, check_submodels
 from .secagg.attendance import ABSENT_DEVICES, MAX_WAIT_FOR_ABSENT_S
 from .signed_envelopes import open_card
+from .site_validation import SITE_VALIDATION, check_site_validation
 from .stored_statistics import STORED_STATISTICS, check_stored_statistics
 from .task_fields import DATE_PARTS as DATE_PARTS
 from .task_fields import MAX_CATEGORY_BYTES as MAX_CATEGORY_BYTES
@@ -78,6 +79,7 @@ ABILITIES: Final[tuple[str, ...]] = (
     SUBMODEL_OPTIONS,
     AUTO_BINS,
     ABSENT_DEVICES,
+    SITE_VALIDATION,
 )
 """Optional capabilities that a task can require.
 
@@ -145,6 +147,8 @@ class Task(Structure):
         Unix times in seconds. Without `ends`, the task runs until its members leave.
     is_evaluated : bool, optional
         Whether peers also average their scores on held-out rows.
+    is_validated : bool, optional
+        Whether each site also scores a model that was trained without it, and shares the scores (SPEC 17.3).
     needs : tuple of str, optional
         The capabilities required to participate.
     updates : str, optional
@@ -192,6 +196,7 @@ class Task(Structure):
     cluster: str | None = optional(Text(64))
     stores_statistics: bool | None = optional(Bool())
     wait_for_absent: int | None = optional(UInt(0, MAX_WAIT_FOR_ABSENT_S))
+    is_validated: bool | None = optional(Bool())
 
     def validate(self) -> None:
         names = [c.name for c in self.columns] + [self.target.name]
@@ -230,6 +235,7 @@ class Task(Structure):
             raise OutOfBounds(f"a minimum version has three numbers, such as 1.2.3, and requires {MIN_VERSION}")
         check_submodels(self)
         check_stored_statistics(self)
+        check_site_validation(self)
 
     def _check_epsilon(self) -> None:
         if self.epsilon is None:
@@ -333,7 +339,7 @@ class Task(Structure):
     @property
     def may_have_groups(self) -> bool:
         """True if the task can scale to many devices by running secure aggregation in separate groups and combining their results."""
-        if self.epsilon is not None or self.has_submodels:
+        if self.epsilon is not None or self.has_submodels or self.is_validated:
             return False
         is_nonlinear = self.model.startswith("rff-") or self.setting("strategy", DEFAULT_STRATEGY) != "mean"
         lacks_ranges = any(c.low is None and (c.source is None or c.part == "years") for c in self.columns)
@@ -344,7 +350,7 @@ class Task(Structure):
     @property
     def carries_totals(self) -> bool:
         """True if the model is fitted from one secure sum, in which the statistics of absent devices stay."""
-        if self.wait_for_absent is None or self.epsilon is not None:
+        if self.wait_for_absent is None or self.epsilon is not None or self.is_validated:
             return False
         return KINDS[self.model].is_one_sum and not self.is_evaluated and not self.has_submodels
 

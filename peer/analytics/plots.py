@@ -17,6 +17,11 @@ from .query_results import Plot, Series
 MAX_LANES: Final = 40
 """A plot with more series than this is unreadable and is omitted."""
 
+MAX_FOREST_LANES: Final = 130
+"""A forest plot has one lane for each of up to 128 sites, and two for the pooled estimates."""
+
+MAX_PANELS: Final = 12
+
 COLOURS: Final = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000", "#8c564b")
 MARKERS: Final = "●○×+■□▲△"
 
@@ -42,7 +47,17 @@ TEXT_WIDTH, TEXT_HEIGHT = 48, 11
 
 
 def is_drawable(plot: Plot | None) -> bool:
-    return plot is not None and 0 < len(plot.series) <= (MAX_LANES if _has_lanes(plot) else len(COLOURS))
+    """Return True if a plot has at least one series, and few enough to be read."""
+    if plot is None or not plot.series:
+        return False
+    if not _has_lanes(plot):
+        return len(plot.series) <= len(COLOURS)
+    is_forest = any(series.is_summary for series in plot.series)
+    return len(plot.series) <= (MAX_FOREST_LANES if is_forest else MAX_LANES)
+
+
+def _list_panels(plot: Plot) -> list[Plot]:
+    return [plot, *filter(is_drawable, plot.panels[: MAX_PANELS - 1])]
 
 
 def _has_lanes(plot: Plot) -> bool:
@@ -83,6 +98,25 @@ def _shorten(name: str, limit: int = 28) -> str:
 
 def render_svg(plot: Plot) -> str:
     """Render a query result's plot as a standalone SVG image with a white background."""
+    panels = _list_panels(plot)
+    groups = []
+    height = 0
+    for panel in panels:
+        if len(panels) > 1:
+            # The axis title is at the bottom of a panel, which may be out of sight.
+            heading = _shorten(panel.axis.partition(" with 95%")[0], LINE_CHARS - 4)
+            height += TOP + FONT_SIZE
+            groups.append(f'<g font-weight="bold">{_draw_text(8, height, heading, "start")}</g>')
+        marks, panel_height = _draw_panel(panel)
+        groups.append(f'<g transform="translate(0 {height})">{"".join(marks)}</g>')
+        height += panel_height
+    size = f'width="{round(WIDTH * ZOOM)}" height="{round(height * ZOOM)}" viewBox="0 0 {WIDTH} {height}"'
+    attributes = f'xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="{FONT_SIZE}"'
+    return f'<svg {attributes}><rect width="{WIDTH}" height="{height}" fill="#fff"/>{"".join(groups)}</svg>'
+
+
+def _draw_panel(plot: Plot) -> tuple[list[str], int]:
+    """Return the SVG elements of one plot, and their height."""
     if _has_lanes(plot):
         bottom = TOP + LANE * len(plot.series)
         x = ChartScale(*_find_x_range(plot), MARGIN, WIDTH - MARGIN, plot.is_log)
@@ -102,9 +136,7 @@ def render_svg(plot: Plot) -> str:
         marks.append(f'<path d="M{CURVE_LEFT} {height - 4}h16" stroke="{colour}" stroke-width="3"/>')
         marks.append(_draw_text(CURVE_LEFT + 22, height, _shorten(name), "start"))
         height += LINE
-    size = f'width="{round(WIDTH * ZOOM)}" height="{round(height * ZOOM)}" viewBox="0 0 {WIDTH} {height}"'
-    attributes = f'xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="{FONT_SIZE}"'
-    return f'<svg {attributes}><rect width="{WIDTH}" height="{height}" fill="#fff"/>{"".join(marks)}</svg>'
+    return marks, height
 
 
 def _draw_text(x: float, y: float, text: str, anchor: str = "middle") -> str:
@@ -139,8 +171,10 @@ def _draw_lanes(plot: Plot, x: ChartScale) -> list[str]:
         y = baseline + 12
         value, *interval = series.points[0]
         figures = _format_point(value, interval)
-        marks.append(_draw_text(8, baseline, _shorten(series.name, LINE_CHARS - len(figures)), "start"))
-        marks.append(_draw_text(WIDTH - 8, baseline, figures, "end"))
+        name = _draw_text(8, baseline, _shorten(series.name, LINE_CHARS - len(figures)), "start")
+        numbers = _draw_text(WIDTH - 8, baseline, figures, "end")
+        # A white outline keeps the grid lines from crossing the letters.
+        marks.append(f'<g stroke="#fff" stroke-width="5" paint-order="stroke">{name}{numbers}</g>')
         if not interval:
             marks.append(f'<path d="M{x(0):.1f} {y}H{x(value):.1f}" stroke="{colour}" stroke-width="12"/>')
         elif series.is_summary:
@@ -155,11 +189,16 @@ def _draw_lanes(plot: Plot, x: ChartScale) -> list[str]:
 def _format_point(value: float, interval: list[float]) -> str:
     if not interval:
         return format_cell(value)
-    digits = 3 if abs(value) < 1000 else 6
     low, high = interval
-    if low == high:
-        return f"{value:.{digits}g}"
-    return f"{value:.{digits}g} [{low:.{digits}g}, {high:.{digits}g}]"
+    if not low < high:
+        return f"{value:.6g}" if abs(value) >= 1000 else f"{value:.3g}"
+    style = "z.3g"
+    if 1e-5 < high - low < 1e6:
+        # All three numbers get the decimals that show two digits of the narrower half of the interval.
+        margin = min(value - low, high - value) if low < value < high else high - low
+        decimals = min(max(1 - math.floor(math.log10(margin)), 0), 7)
+        style = f"z.{decimals}f"
+    return f"{value:{style}} [{low:{style}}, {high:{style}}]"
 
 
 def _draw_curves(plot: Plot, x: ChartScale, y: ChartScale) -> list[str]:
@@ -179,6 +218,13 @@ def _draw_curves(plot: Plot, x: ChartScale, y: ChartScale) -> list[str]:
 
 def render_text(plot: Plot) -> list[str]:
     """Draw a plot in at most 80 terminal columns."""
+    lines = []
+    for panel in _list_panels(plot):
+        lines += ["", *_write_panel(panel)]
+    return lines[1:]
+
+
+def _write_panel(plot: Plot) -> list[str]:
     x = ChartScale(*_find_x_range(plot), 0, TEXT_WIDTH - 1, plot.is_log)
     positions = [x.low + (x.high - x.low) * column / (TEXT_WIDTH - 1) for column in range(TEXT_WIDTH)]
     if _has_lanes(plot):

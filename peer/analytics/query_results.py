@@ -35,7 +35,8 @@ class Series(msgspec.Struct, omit_defaults=True):
 class Plot(msgspec.Struct, omit_defaults=True):
     """The data for plotting a query result as step curves, a histogram, confidence intervals or one horizontal bar per count.
 
-    For intervals, `reference` is the value that means no effect, and `is_log` selects a logarithmic axis.
+    For intervals, `reference` is the value that means no effect, and `is_log` selects a logarithmic axis. `panels` holds further
+    plots, which are drawn below this one, each with its own axis.
     """
 
     kind: Literal["steps", "bars", "intervals", "counts"]
@@ -43,6 +44,7 @@ class Plot(msgspec.Struct, omit_defaults=True):
     series: list[Series]
     reference: float | None = None
     is_log: bool = False
+    panels: list[Plot] = []
 
     def __post_init__(self) -> None:
         size = {"steps": 2, "counts": 1}.get(self.kind, 3)

@@ -17,6 +17,7 @@ from .descriptive import list_group_names
 from .design_matrix import INTERCEPT, find_present_levels, list_columns, require_rows
 from .local_table import Frame
 from .meta_analysis import pool_estimates
+from .plots import MAX_PANELS
 from .query_results import Answer, Plot, Series, StudyError, build_answer, build_section
 from .suppression import Suppressor, sum_counts
 from .tail_probabilities import Z_95, compute_chi2_p
@@ -140,8 +141,12 @@ def _tabulate_results(query: Query, example: Answer, results: dict[str, list[Res
         answer.name_event(example.event)
     if homogeneous := [str(row[0]) for row in heterogeneity if row[1] == 0]:
         answer.notes.append(f"The variance between groups is estimated at zero for {', '.join(homogeneous)}, so both pooled results agree.")
-    first = next(iter(results))
-    answer.plot = _plot_forest(first, results[first], ratio)
+    plotted = [name for name in results if name != INTERCEPT] or [INTERCEPT]
+    if len(plotted) > MAX_PANELS:
+        answer.notes.append(f"The plot shows the first {MAX_PANELS} coefficients.")
+    first, *others = (_plot_forest(name, results[name], ratio) for name in plotted[:MAX_PANELS])
+    first.panels = others
+    answer.plot = first
     return answer
 
 

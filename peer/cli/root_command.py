@@ -46,6 +46,7 @@ SECTIONS: Final[dict[str, dict[str, str]]] = {
         "evaluate": "models.predict:evaluate",
         "compare": "models.compare:compare",
         "scores": "models.scores:scores",
+        "validate": "models.validate:validate",
         "model": "models.commands:model",
         "publish": "models.mqtt_publishing:publish",
     },

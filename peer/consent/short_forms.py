@@ -92,6 +92,8 @@ def build_task_form(task: Task, details: Sequence[str]) -> ShortForm:
     columns = list(dict.fromkeys(column.origin for column in task.columns))
     if len(targets) > 1:
         purpose = f"To train models that predict {len(targets)} targets."
+    elif task.is_validated:
+        purpose = f"To predict {targets[0]}, and show everybody each site's scores by name."
     elif targets:
         purpose = f"To train a model that predicts {targets[0]}."
     else:

@@ -32,7 +32,7 @@ _KNOWN_TASK_FIELDS: Final = frozenset({
     "cluster", "cluster_names",
     # These disclose nothing beyond the totals, or are stated in the consent text of every standing grant.
     "name", "about", "alpha", "protocol", "encoding", "network", "created", "ends", "settings", "is_evaluated", "needs", "expected",
-    "is_extensible", "amends", "min_version", "prunes_clusters", "wait_for_absent",
+    "is_extensible", "amends", "min_version", "prunes_clusters", "wait_for_absent", "is_validated",
 })  # fmt: skip
 
 _KNOWN_STUDY_FIELDS: Final = frozenset({
@@ -125,6 +125,7 @@ def _find_excess_of_task(terms: StandingTerms, task: Task) -> str | None:
     # The update policies hide an edit among this many rows, so a lower minimum would weaken them.
     if task.thresholds.min_rows < DEFAULT_MIN_ROWS:
         return f"it sums fewer than {DEFAULT_MIN_ROWS} rows of a device"
+    # Scores under a site's name are among its own totals, and the card's update policy has been checked above.
     # Totals over subsets of the devices say more than batched updates promise, but no more than a site's own totals.
     if task.has_submodels and terms.updates == "batched":
         return "it sums over subsets of the devices"

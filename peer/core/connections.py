@@ -25,6 +25,7 @@ from protocol.secagg.attendance import ABSENT_DEVICES
 from protocol.secagg.fixed_cohort_sessions import STEPS
 from protocol.secagg.groups import GROUPS
 from protocol.secagg.session import SUMS
+from protocol.site_validation import SITE_VALIDATION
 from protocol.tasks import PER_SITE, TASK
 from protocol.tree_settings import AUTO_BINS
 
@@ -244,6 +245,7 @@ class ConnectionManager:
             PER_SITE,
             SUBMODEL_OPTIONS,
             AUTO_BINS,
+            SITE_VALIDATION,
             *self.extension_capabilities,
         )
         return Hello(versions=(VERSION,), agent=self._agent, capabilities=advertised, revocations=revocations, tasks=tasks)

@@ -102,6 +102,7 @@ def _set_options(schema: NewTask, options: TaskOptions) -> NewTask:
         thresholds=thresholds,
         ends=options.ends,
         is_evaluated=options.is_evaluated or None,
+        is_validated=options.is_validated or None,
         epsilon=options.epsilon,
         min_version=options.min_version,
         wait_for_absent=options.wait_for_absent,

@@ -52,6 +52,7 @@ class TaskOptions:
     """Hyperparameters by the field names of `protocol.tasks.Settings`."""
     is_robust: bool = False
     is_evaluated: bool = False
+    is_validated: bool = False
     encoding: str | None = None
 
     # The columns.

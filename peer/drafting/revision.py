@@ -36,6 +36,7 @@ class Revision(RequestModel, frozen=True):
     min_peers: int | None = None
     updates: UpdatePolicy | None = None
     ends: int | None = None
+    is_validated: bool | None = None
     is_preview: bool = False
 
     def apply(self, task: Task, participants: tuple[bytes, ...], now: int) -> Task:
@@ -62,6 +63,8 @@ class Revision(RequestModel, frozen=True):
             changes["thresholds"] = replace(changes["thresholds"], min_peers=self.min_peers or task.quorum, max_rows=None)
             changes["is_extensible"] = True
         changes |= self._select("about", "model", "alpha", "updates", "ends")
+        if self.is_validated is not None:
+            changes["is_validated"] = self.is_validated or None
         revised = replace_task(extended, **changes)
         if revised == task and (self.min_peers is None or task.expected is None):
             raise OutOfBounds("nothing would change")

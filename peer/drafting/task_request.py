@@ -114,6 +114,7 @@ class NewTask(RequestModel, frozen=True):
     optional_columns: bool | None = None
     stores_statistics: bool | None = None
     wait_for_absent: int | None = None
+    is_validated: bool | None = None
 
     @property
     def has_submodels(self) -> bool:

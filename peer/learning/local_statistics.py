@@ -13,6 +13,7 @@ import numpy as np
 
 from protocol.merge_rules import is_set
 from protocol.model_registry import KINDS
+from protocol.site_validation import list_score_shapes
 from protocol.tasks import Task
 from protocol.tensors import Arrays, Manifest, TensorSpec
 
@@ -74,7 +75,7 @@ def _shapes(task: Task, part: str) -> Shapes:
         case "slopes":
             return {"rows": (), "loss": (), **{f"slope/{name}": shape for name, shape in kind.weights(task).items()}}
     moments: Shapes = {MOMENTS: (3, len(task.columns) + 1)} if uses_moments(task) else {}
-    return {"rows": (), "starter": (), **moments, **kind.shapes(task)}
+    return {"rows": (), "starter": (), **moments, **kind.shapes(task), **list_score_shapes(task)}
 
 
 def compute_statistics(task: Task, rows: Rows, given: Arrays | None = None) -> dict[str, Floats]:
@@ -85,7 +86,8 @@ def compute_statistics(task: Task, rows: Rows, given: Arrays | None = None) -> d
     """
     kind, weight = kind_of(task), rows.weights
     if (algorithm := kind.train(task, rows, CohortInfo(1, 0))) is not None:
-        return run_locally([algorithm])[0]["statistics"] | {"starter": np.array(0.0)}
+        no_scores = {name: np.zeros(shape) for name, shape in list_score_shapes(task).items()}
+        return run_locally([algorithm])[0]["statistics"] | no_scores | {"starter": np.array(0.0)}
     statistics = {name: np.zeros(shape) for name, shape in _shapes(task, "statistics").items()} | kind.start(task)
     statistics |= {name: np.array(a) for name, a in (given or {}).items()}
     if MOMENTS in statistics and MOMENTS not in (given or {}):

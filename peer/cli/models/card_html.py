@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
 from collections.abc import Iterable, Mapping
 from html import escape
 from typing import Any, Final
 
+import msgspec
+
+from ...analytics.plots import render_svg
+from ...analytics.validation_report import ValidationReport, build_forest_plot, format_table, list_footnotes
 from ...pages import html_layout
 from ..output import format_score, plural
 from ..tasks.display import MODEL_TITLES, describe_source_columns, get_alpha_label
@@ -18,6 +23,7 @@ STYLE: Final = """
 h1 + p { margin-bottom: 8px; } .big { font-size: 2rem; font-weight: 600; margin-bottom: 8px; }
 tbody th, .columns td:not(:first-child, :nth-child(3)) { white-space: nowrap; } .facts td { overflow-wrap: anywhere; }
 .columns td:first-child { overflow-wrap: anywhere; min-width: 8rem; }
+.sites { font-size: 0.875rem; } img { max-width: 100%; height: auto; margin-top: 16px; }
 """
 
 
@@ -27,6 +33,7 @@ def render_model_card(card: Mapping[str, Any]) -> str:
     parts = [
         ("Performance", _render_scores(card)),
         ("Validation", _render_validation(card)),
+        ("Validation by site", _render_site_validation(card)),
         ("Odds ratios", _render_odds_ratios(card)),
         ("Model details", html_layout.render_html_table(_list_details(card), kind="facts")),
         ("Columns", html_layout.render_html_table(_list_columns(card), ("name", "unit", "values", "imputed value"), "columns")),
@@ -78,14 +85,34 @@ def _render_validation(card: Mapping[str, Any]) -> str:
     return about + html_layout.render_html_table(list_validation_rows(card["validation"]), ("measure", "value (95 % interval)"), "numbers")
 
 
+def _render_site_validation(card: Mapping[str, Any]) -> str:
+    if "site_validation" not in card:
+        return ""
+    report = msgspec.convert(card["site_validation"], ValidationReport)
+    header, *rows = format_table(report)
+    parts = [f"<p>{escape(' '.join(list_footnotes(report)))}</p>", html_layout.render_html_table(rows, header, "sites")]
+    plot = build_forest_plot(report)
+    if plot is not None:
+        image = b64encode(render_svg(plot).encode()).decode()
+        parts.append(f'<img src="data:image/svg+xml;base64,{image}" alt="Forest plot of the values in the table above">')
+    return "".join(parts)
+
+
 def _render_odds_ratios(card: Mapping[str, Any]) -> str:
     ratios = card.get("odds_ratios", ())[:MAX_COLUMNS_SHOWN]
     if not ratios:
         return ""
     event = escape(f"{card['target']} = {card['positive']}")
     about = f"<p>The odds of {event}. The fit is penalized, so the ratios have no intervals; a study's regression gives those.</p>"
-    rows = [(f"{ratio['name']}, {ratio['basis']}", format_number(ratio["odds_ratio"])) for ratio in ratios]
+    rows = [(f"{ratio['name']}, {ratio['basis']}", _format_ratio(ratio["odds_ratio"])) for ratio in ratios]
     return about + html_layout.render_html_table(rows, ("feature", "odds ratio"), "numbers")
+
+
+def _format_ratio(ratio: float) -> str:
+    """Format an odds ratio. One that is close to 1, as per unit of a large quantity, gets more decimals."""
+    if 0.0 < abs(ratio - 1.0) < 0.01:
+        return f"{ratio:.5f}"
+    return format_number(ratio)
 
 
 def _list_details(card: Mapping[str, Any]) -> Iterable[tuple[str, str]]:

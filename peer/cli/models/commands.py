@@ -159,21 +159,11 @@ def export(task: str, target: Path, form: str | None, use: str | None, personali
 
 def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
     """Build the model card, which records the model's description, participants and scores."""
-    from protocol.identity import PeerId, format_short_id
-    from protocol.peer_records import open_record
-
-    from ...home.config import Home, load_config, load_identity
     from .loader import fetch_task_status
+    from .participants import list_participants, load_device_names
     from .training_rows import describe_risk_model
 
-    own = load_identity(Home(home)).peer
-    participants = [{"id": own.hex(), "short": format_short_id(own), "name": load_config(Home(home)).peer.name}]
-    if stored.saved.tasks[stored.task_id].decision != "accepted":
-        participants = []
-    for card in stored.saved.records.values():
-        peer, record = open_record(card)
-        if bytes(stored.task_id) in record.tasks and peer != own:
-            participants.append({"id": peer.hex(), "short": format_short_id(PeerId(peer)), "name": record.name})
+    names = load_device_names(home, stored)
     points = stored.saved.scores.get(stored.task_id, ())
     live = fetch_task_status(home, stored)
     scores = {"metric": stored.metric, "alone": live.get("alone"), "now": None, "exchanges": 0, "network": live.get("evaluation")}
@@ -192,12 +182,28 @@ def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
         "privacy": stored.task.privacy,
         "encoding": stored.task.encoding,
         "epoch": stored.result.epoch.number,
-        "took_part": participants,
+        "took_part": list_participants(home, stored, names),
         "scores": scores,
         **describe_risk_model(home, stored),
+        **_describe_site_validation(stored, names),
         "made": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
         "version": __version__,
     }
+
+
+def _describe_site_validation(stored: StoredModel, names: Mapping[bytes, str]) -> dict[str, Any]:
+    """Return the model card's field for leave-one-site-out validation, if the task has a result and the model is the shared one."""
+    import msgspec
+
+    from ...analytics.validation_report import read_report
+
+    statistics = stored.saved.results.get((stored.task_id, "statistics"))
+    if statistics is None or stored.model.about.get("variant", "shared") != "shared":
+        return {}
+    report = read_report(stored.task, statistics.arrays, names)
+    if report is None:
+        return {}
+    return {"site_validation": msgspec.to_builtins(report)}
 
 
 def _read_umask() -> int:

@@ -135,6 +135,7 @@ def _read_options(chosen: Mapping[str, Any]) -> TaskOptions:
         settings=normalize_settings(_read_settings(chosen)),
         is_robust=chosen["protocol"] == "robust",
         is_evaluated=chosen["is_evaluated"],
+        is_validated=chosen["is_validated"],
         encoding=chosen["encoding"],
         has_gaps=chosen["has_gaps"],
         propose=chosen["propose"],

@@ -141,6 +141,7 @@ SITE_OPTIONS: Final = (
     click.option("--max-rows", type=POSITIVE, help="With secure aggregation, the most rows per device (default: no limit)."),
     click.option("--min-version", metavar="X.Y.Z", help="Exclude devices that run an older version of Chinwag."),
     click.option("--evaluate", "is_evaluated", is_flag=True, help="Also aggregate the model's scores on each device's held-out rows."),
+    click.option("--validate", "is_validated", is_flag=True, help="Also score each site on a model of the others; see `chinwag validate`."),
     click.option(
         "--clusters",
         metavar="K|auto|A,B",

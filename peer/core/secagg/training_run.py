@@ -130,6 +130,7 @@ class TaskRun:
         settings: dict[str, Any] = {
             "size": len(members),
             "index": members.index(self._me),
+            "peer": bytes(self._me),
             "view": None,
             "spent": self._spent,
             "is_protected": True,

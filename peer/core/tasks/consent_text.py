@@ -15,6 +15,7 @@ from protocol.tasks import Task
 from ...learning.local_statistics import layout
 from ...learning.models import kind_of
 from ...learning.multi_model_tasks.consent_text import edit_submodel_disclosures
+from ...learning.secagg.leave_one_site_out import edit_validation_disclosures
 from ...learning.trees.privacy_limits import edit_tree_disclosures
 from ...privacy.accounting import DELTA
 from ..model_state.stored_statistics import uses_stored_statistics
@@ -23,6 +24,7 @@ DISCLOSURE_EDITORS: Final[list[Callable[[Task, list[str]], list[str]]]] = [
     # Each function receives a task and the sentences so far, and returns them adapted to one optional feature.
     edit_tree_disclosures,
     edit_submodel_disclosures,
+    edit_validation_disclosures,
 ]
 
 WAIVER_SCOPE: Final = "If this takes a waiver, it also exposes every later change to these rows, in all tasks, and cannot be undone."

@@ -18,11 +18,12 @@ from ..encoded_dataset import Rows
 from ..fitted_models import Model
 from ..learners.layers import draw_uniform
 from ..models.base import CohortInfo
+from ..secagg.lockstep import gather
 from ..secagg.multi_step_algorithm import Algorithm, sum_arrays
 from ..secagg.wide_range_sums import pool_moments
 from ..stats.sufficient_statistics import Floats
 from . import cluster_criteria as criteria
-from .device_subset_training import check_counts, count_devices, gather
+from .device_subset_training import check_counts, count_devices
 from .differencing_protection import DevicePartition
 from .multi_target import fit_targets, train_targets
 from .parameter_packing import Submodel

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Sequence
-from typing import Any, TypeVar
 
 import numpy as np
 
@@ -12,11 +10,9 @@ from protocol.tasks import Task
 
 from ..encoded_dataset import Rows
 from ..models.base import CohortInfo
-from ..secagg.multi_step_algorithm import Algorithm, Step, StepFailed, sum_arrays
+from ..secagg.multi_step_algorithm import Algorithm, Step, StepFailed
 from ..secagg.training import train
 from .parameter_packing import Submodel
-
-R = TypeVar("R")
 
 
 def get_quorum(task: Task, cohort: CohortInfo) -> int:
@@ -38,24 +34,6 @@ def train_subset(task: Task, rows: Rows, cohort: CohortInfo, devices: int) -> Al
     if devices < get_quorum(task, cohort):
         return Submodel(devices, None)
     return Submodel(devices, (yield from train(task, rows, cohort)))
-
-
-def gather(algorithms: Sequence[Algorithm[R]]) -> Algorithm[list[R]]:
-    """Run several secure aggregation algorithms in lockstep, batching their sums into shared rounds, and return their results."""
-    results: dict[int, R] = {}
-    totals: dict[int, Any] = dict.fromkeys(range(len(algorithms)))
-    while True:
-        steps = {}
-        for index, total in totals.items():
-            try:
-                steps[index] = algorithms[index].send(total)
-            except StopIteration as stop:
-                results[index] = stop.value
-        if not steps:
-            return [results[index] for index in range(len(algorithms))]
-        point = hashlib.sha256(b"".join(step.point for step in steps.values())).digest()
-        sums = yield from sum_arrays([step.values for step in steps.values()], point, steps[min(steps)].progress)
-        totals = dict(zip(steps, sums, strict=True))
 
 
 def check_counts(counts: Sequence[int], cohort: CohortInfo) -> None:

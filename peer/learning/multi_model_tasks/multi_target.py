@@ -22,12 +22,13 @@ from ..local_statistics import compute_statistics
 from ..models import kind_of, learner_of
 from ..models.base import CohortInfo, TrainedParts
 from ..secagg.lbfgs import FederatedLBFGS, prepare_objective
+from ..secagg.lockstep import gather
 from ..secagg.multi_step_algorithm import Algorithm
 from ..secagg.training import FixedPointSums
 from ..stats.pooled_moments import Scaling, compute_scaling
 from ..stats.standardization import pool_column_moments
 from ..stats.sufficient_statistics import MOMENTS, Floats
-from .device_subset_training import count_devices, gather, get_quorum, train_subset
+from .device_subset_training import count_devices, get_quorum, train_subset
 from .differencing_protection import DevicePartition
 from .parameter_packing import Submodel
 

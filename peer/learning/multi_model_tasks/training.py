@@ -9,10 +9,10 @@ from protocol.tasks import Task
 
 from ..encoded_dataset import Rows
 from ..models.base import CohortInfo, TrainedParts
+from ..secagg.lockstep import gather
 from ..secagg.multi_step_algorithm import Algorithm
 from ..stats.sufficient_statistics import MOMENTS, Floats
 from .clusters import train_clusters
-from .device_subset_training import gather
 from .differencing_protection import DevicePartition
 from .missing_features import admit_columns
 from .multi_target import admit_targets, fit_targets, train_targets

@@ -31,6 +31,7 @@ from ..stats.standardization import pool_column_moments
 from ..stats.sufficient_statistics import MOMENTS, Floats, uses_moments
 from .carried_statistics import update_carried_total
 from .lbfgs import FederatedLBFGS, initial_iterate, prepare_objective
+from .leave_one_site_out import train_and_validate
 from .multi_step_algorithm import Algorithm, Interrupted, JobOutput, Step, StepFailed
 from .resumption import finish_early, resume
 
@@ -44,12 +45,17 @@ def run_training_job(task: Task, rows: Rows, settings: Mapping[str, Any], arrays
     cohort = CohortInfo(settings["size"], settings["index"], settings.get("is_protected", False))
     if "carry" in settings:
         return (yield from update_carried_total(task, rows, settings["carry"], arrays))
+    algorithm = train(task, rows, cohort)
+    if task.is_validated:
+        algorithm = train_and_validate(train, task, rows, cohort, None if settings.get("is_interrupted") else settings["peer"])
     if task.epsilon is not None:
         parts = yield from train_privately(task, rows, cohort, settings["spent"])
     elif "resume" in settings:
-        parts = yield from resume(train(task, rows, cohort), cohort, settings["resume"], arrays)
+        parts = yield from resume(algorithm, cohort, settings["resume"], arrays)
     elif settings.get("is_interrupted"):
-        parts = finish_early(train(task, rows, cohort), arrays)
+        parts = finish_early(algorithm, arrays)
+    elif task.is_validated:
+        parts = yield from algorithm
     else:
         parts = yield from train(task, rows, cohort, arrays or None)
     return {f"{part}/{name}": array for part, named in parts.items() for name, array in named.items()}, {}

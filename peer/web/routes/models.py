@@ -21,6 +21,7 @@ from ...home.uploads import PendingUpload
 from ..requests import RequestModel, ServingChoice
 from ..responses import Assessment, Number, ResponseModel, Serving
 from ..routing import json_route, parse_query, read_json_body, resolve_task
+from . import site_validation
 from .datasets import FileName
 from .predict import run_model_job
 
@@ -133,6 +134,7 @@ def routes(daemon: Daemon) -> list[Route]:
         json_route("POST", "/models/{id}/use", use, Serving, takes=ServingChoice, command="chinwag model use"),
         json_route("GET", "/models/{id}/export", export, BINARY, query=ExportFormat, command="chinwag model export"),
         json_route("POST", "/predict/{id}/file", predict_file, "text/csv", takes=BINARY, query=FileName, command="chinwag predict"),
+        *site_validation.routes(daemon),
     ]
 
 

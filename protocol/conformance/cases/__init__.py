@@ -30,6 +30,7 @@ from . import (  # noqa: F401
     relay,
     result_download,
     revocation,
+    site_validation,
     software_releases,
     stored_statistics,
     studies,

@@ -1,5 +1,8 @@
-"""Mutants of the card rules for clusters, several targets and optional columns (SPEC 17)."""
+"""Mutants of the card rules for clusters, several targets, optional columns and validation by site (SPEC 17)."""
 
 from .mutant import Mutant
 
-SUBMODEL_MUTANTS = (Mutant("submodel-cards-are-not-checked", "protocol/tasks.py", "check_submodels(self)", "pass", ("17.1.1",)),)
+SUBMODEL_MUTANTS = (
+    Mutant("submodel-cards-are-not-checked", "protocol/tasks.py", "check_submodels(self)", "pass", ("17.1.1",)),
+    Mutant("validated-cards-are-not-checked", "protocol/tasks.py", "check_site_validation(self)", "pass", ("17.3.1",)),
+)

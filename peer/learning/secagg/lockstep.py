@@ -1,0 +1,29 @@
+"""Several multi-step algorithms that share their secure sums, so that they take no more round trips than the longest."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from typing import Any, TypeVar
+
+from .multi_step_algorithm import Algorithm, sum_arrays
+
+R = TypeVar("R")
+
+
+def gather(algorithms: Sequence[Algorithm[R]]) -> Algorithm[list[R]]:
+    """Run several secure aggregation algorithms in lockstep, batching their sums into shared rounds, and return their results."""
+    results: dict[int, R] = {}
+    totals: dict[int, Any] = dict.fromkeys(range(len(algorithms)))
+    while True:
+        steps = {}
+        for index, total in totals.items():
+            try:
+                steps[index] = algorithms[index].send(total)
+            except StopIteration as stop:
+                results[index] = stop.value
+        if not steps:
+            return [results[index] for index in range(len(algorithms))]
+        point = hashlib.sha256(b"".join(step.point for step in steps.values())).digest()
+        sums = yield from sum_arrays([step.values for step in steps.values()], point, steps[min(steps)].progress)
+        totals = dict(zip(steps, sums, strict=True))

@@ -1,0 +1,130 @@
+"""REST endpoints for the leave-one-site-out validation of a task. Its author requests one by revising the task."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Literal
+
+import msgspec
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from protocol.model_registry import KINDS
+from protocol.site_validation import SITE_VALIDATION, count_required_sites, find_validation_obstacle
+from protocol.tasks import Task, open_task
+
+from ...analytics.plots import render_svg
+from ...analytics.validation_report import ValidationReport, build_forest_plot, format_table, list_footnotes, read_report
+from ...api_client import Exit, check_task_supported
+from ...core.events import TaskId
+from ...core.tasks.consent_text import join_names
+from ..auth import RequestRefused
+from ..responses import ResponseModel
+from ..routing import json_route, resolve_task
+from ..static import HEADERS
+
+if TYPE_CHECKING:
+    from ...daemon.process_lifecycle import Daemon
+
+
+class ValidationStatus(ResponseModel, frozen=True):
+    """The state of a task's leave-one-site-out validation, and its result once the state is "done".
+
+    In the state "available", this device can request it by revising the task with `is_validated`. If the state is "unavailable" or
+    "waiting", `why` gives the reason and `next` a remedy. `table` and `footnotes` hold the result as text.
+    """
+
+    id: str
+    name: str
+    state: Literal["unavailable", "available", "waiting", "done"]
+    why: str | None = None
+    next: str | None = None
+    result: ValidationReport | None = None
+    table: list[list[str]] = msgspec.field(default_factory=list)
+    footnotes: list[str] = msgspec.field(default_factory=list)
+
+
+def routes(daemon: Daemon) -> list[Route]:
+    async def get_validation(request: Request) -> Mapping[str, Any]:
+        """Return the scores of each site on a model that was trained without it, or the reason why there are none."""
+        status: dict[str, Any] = msgspec.to_builtins(describe_validation(daemon, *resolve_task(daemon, request)))
+        return status
+
+    async def get_plot(request: Request) -> Response:
+        """Return the forest plot of a task's validation by site."""
+        report = describe_validation(daemon, *resolve_task(daemon, request)).result
+        plot = build_forest_plot(report) if report is not None else None
+        if plot is None:
+            raise RequestRefused(404, "No site has scores yet.", "chinwag validate TASK", Exit.FAILED)
+        return Response(render_svg(plot), media_type="image/svg+xml", headers=HEADERS)
+
+    return [
+        json_route("GET", "/models/{id}/validation", get_validation, ValidationStatus, command="chinwag validate"),
+        json_route("GET", "/models/{id}/validation/plot", get_plot, "image/svg+xml", command="chinwag validate --output"),
+    ]
+
+
+def describe_validation(daemon: Daemon, task_id: TaskId, summary: Mapping[str, Any]) -> ValidationStatus:
+    """Return the state of a task's validation. `summary` is the task's entry in `GET /tasks`."""
+    check_task_supported(summary)
+    status = ValidationStatus(id=summary["id"], name=summary["name"], state="unavailable")
+    task = open_task(daemon.node.card(task_id))[1]
+    if not isinstance(task, Task):
+        return msgspec.structs.replace(status, why="Only a built-in model can be validated by site.")
+    device = daemon.status()
+    progress: Mapping[str, Any] = next((each for each in device["tasks"] if each["id"] == summary["id"]), {})
+    if not task.is_validated:
+        obstacle = _find_obstacle(task, summary, progress, device)
+        if obstacle is None:
+            return msgspec.structs.replace(status, state="available")
+        return msgspec.structs.replace(status, why=obstacle[0], next=obstacle[1])
+
+    arrays = daemon.node.get_model_arrays(task_id) or {}
+    statistics = {name.removeprefix("statistics/"): array for name, array in arrays.items()}
+    names = {bytes.fromhex(member["id"]): member["name"] for member in device["members"]}
+    names[bytes.fromhex(device["peer"])] = device["name"]
+    report = read_report(task, statistics, names)
+    if report is not None:
+        return msgspec.structs.replace(status, state="done", result=report, table=format_table(report), footnotes=list_footnotes(report))
+    if summary["is_closed"]:
+        return msgspec.structs.replace(status, why=f"{task.name} was closed before its validation finished.")
+    if summary["decision"] != "accepted":
+        why = f"This device has not accepted {task.name} with its validation."
+        return msgspec.structs.replace(status, why=why, next=shlex.join(["chinwag", "task", "accept", task.name]))
+    why = progress.get("why")
+    if not why or why.startswith("training"):  # The task's own text changes with every step.
+        why = "training the model, and one more without each site"
+    return msgspec.structs.replace(status, state="waiting", why=f"{why[:1].upper()}{why[1:].rstrip('.')}.", next=progress.get("next"))
+
+
+def _find_obstacle(
+    task: Task, summary: Mapping[str, Any], progress: Mapping[str, Any], device: Mapping[str, Any]
+) -> tuple[str, str | None] | None:
+    """Return the reason why this device cannot request a task's validation now and a remedy, or None if it can."""
+    name = shlex.quote(task.name)
+    obstacle = find_validation_obstacle(task)
+    if obstacle is not None:
+        remedy = None
+        if task.has_private_sums and "per-site" in obstacle:
+            remedy = f"chinwag task revise {name} --updates per-site"
+        elif "per-site" in obstacle:
+            remedy = "create the task again with --updates per-site --validate"
+        return f"{task.name} cannot be validated: {obstacle}.", remedy
+    if summary["is_closed"]:
+        return f"{task.name} is closed.", "create the task again with --validate"
+    if summary["author"] != device["peer"]:
+        author = summary["author_name"]
+        return f"{task.name} has not been validated, and only its author can request that.", f"ask {author} to run chinwag validate {name}"
+
+    contributors = progress.get("contributors") or ()
+    members = [member for member in device["members"] if member["name"] in contributors]
+    older = [member["name"] for member in members if SITE_VALIDATION not in member["capabilities"]]
+    if older:
+        return f"Chinwag on {join_names(older)} is too old for validation by site.", "update Chinwag there"
+    required = count_required_sites(task)
+    if 0 < len(contributors) < required:
+        title = KINDS[task.model].title
+        return f"Validating {title} needs {required} sites, and {task.name} has {len(contributors)}.", None
+    return None
