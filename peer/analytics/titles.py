@@ -83,9 +83,10 @@ def format_title(query: Query, event: str | None = None) -> str:
     else:
         template = SUBJECTS[query.kind]
     by = _join_variables(query.by)
-    title = template.format(
-        values=_join_variables(query.values), outcome=_join_variables(query.values[:1]), by=by, terms=terms, name=query.name
-    )
+    outcome = _join_variables(query.values[:1])
+    if query.kind == "glm" and event and query.values and query.values[0].test is not None:
+        outcome = query.values[0].column  # The event repeats the condition.
+    title = template.format(values=_join_variables(query.values), outcome=outcome, by=by, terms=terms, name=query.name)
     details = [
         query.random_intercept and f" with a random intercept per {query.random_intercept}",
         by and query.kind != "crosstab" and f" by {by}",

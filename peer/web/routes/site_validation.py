@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 import msgspec
 from starlette.requests import Request
@@ -17,16 +17,17 @@ from protocol.tasks import Task, open_task
 
 from ...analytics.plots import render_svg
 from ...analytics.validation_report import ValidationReport, build_forest_plot, format_table, list_footnotes, read_report
-from ...api_client import Exit, check_task_supported
+from ...api_client import check_task_supported
 from ...core.events import TaskId
 from ...core.tasks.consent_text import join_names
-from ..auth import RequestRefused
 from ..responses import ResponseModel
 from ..routing import json_route, resolve_task
 from ..static import HEADERS
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
+
+NO_SCORES_IMAGE: Final = '<svg xmlns="http://www.w3.org/2000/svg" width="400" height="30"><text y="20">No site has scores.</text></svg>'
 
 
 class ValidationStatus(ResponseModel, frozen=True):
@@ -53,12 +54,11 @@ def routes(daemon: Daemon) -> list[Route]:
         return status
 
     async def get_plot(request: Request) -> Response:
-        """Return the forest plot of a task's validation by site."""
+        """Return the forest plot of a task's validation by site, or an image that says that there are no scores."""
         report = describe_validation(daemon, *resolve_task(daemon, request)).result
         plot = build_forest_plot(report) if report is not None else None
-        if plot is None:
-            raise RequestRefused(404, "No site has scores yet.", "chinwag validate TASK", Exit.FAILED)
-        return Response(render_svg(plot), media_type="image/svg+xml", headers=HEADERS)
+        image = NO_SCORES_IMAGE if plot is None else render_svg(plot)
+        return Response(image, media_type="image/svg+xml", headers=HEADERS)
 
     return [
         json_route("GET", "/models/{id}/validation", get_validation, ValidationStatus, command="chinwag validate"),
@@ -93,7 +93,7 @@ def describe_validation(daemon: Daemon, task_id: TaskId, summary: Mapping[str, A
     if summary["decision"] != "accepted":
         why = f"This device has not accepted {task.name} with its validation."
         return msgspec.structs.replace(status, why=why, next=shlex.join(["chinwag", "task", "accept", task.name]))
-    why = progress.get("why")
+    why = progress.get("why") or ""
     if not why or why.startswith("training"):  # The task's own text changes with every step.
         why = "training the model, and one more without each site"
     return msgspec.structs.replace(status, state="waiting", why=f"{why[:1].upper()}{why[1:].rstrip('.')}.", next=progress.get("next"))

@@ -44,6 +44,8 @@ async def tour_model_routes(daemon, task, source):
     assert json.loads(await read_first_line(daemon, f"/models/{task}/report"))["scores"]
     assert (await post(daemon, f"/models/{task}/use", {"threshold": 0.4}))["threshold"] == 0.4
     assert await read_first_line(daemon, f"/models/{task}/export")
+    assert "per-site" in (await get(daemon, f"/models/{task}/validation"))["why"]
+    assert b"No site has scores" in await read_first_line(daemon, f"/models/{task}/validation/plot")
     content = await asyncio.to_thread(Path(source).read_bytes)
     assert b"prediction" in await read_first_line(daemon, f"/predict/{task}/file?name=rows.csv", content)
 
