@@ -17,22 +17,31 @@ def add_provenance(
 ) -> dict[str, Any]:
     """Return the description of a question with its absent sites and its snapshot, and with a footnote that states them."""
     entry = log.entries[number]
-    absent = list_names(entry.absent)
+    offline = list_names(entry.absent)
+    unapproved: list[str] = []
+    outdated: list[str] = []
     snapshot = None
     if entry.answer is not None and entry.snapshot is not None:
-        snapshot = {"number": entry.snapshot, "at": log.entries[entry.snapshot].at}
-    described = question | {"absent": absent, "snapshot": snapshot}
+        discovery = log.entries[entry.snapshot]
+        snapshot = {"number": entry.snapshot, "at": discovery.at}
+        unapproved = list_names(peer for peer in discovery.held_back if peer not in discovery.members)
+        outdated = list_names(peer for peer in discovery.held_back if peer in entry.members)
+    described = question | {"absent": sorted(offline + unapproved), "outdated": outdated, "snapshot": snapshot}
     if question["display"] is None or not question["devices"]:
         return described
 
     sentences = [f"Sites: {_join(question['devices'])}."]
-    if absent:
-        sentences.append(f"Not included: {_join(absent)}.")
+    if offline:
+        sentences.append(f"Not included: {_join(offline)}.")
+    if unapproved:
+        sentences.append(f"Not included: {_join(unapproved)}, where a small change to the rows was waiting for the owner's approval.")
     if entry.snapshot is not None:
         day = time.strftime("%Y-%m-%d %H:%M", time.localtime(log.entries[entry.snapshot].at))
         sentences.append(
             f"The rows are those of the {'start' if entry.snapshot == 1 else 'refresh'} of {day} (log entry {entry.snapshot})."
         )
+    if outdated:
+        sentences.append(f"Earlier rows were used for {_join(outdated)}, where a small change was waiting for approval or for more rows.")
     described["display"] = question["display"] | {"footnotes": [*question["display"]["footnotes"], " ".join(sentences)]}
     return described
 

@@ -36,6 +36,10 @@ WAITS: Final = {
     "held": ("Waiting for the owner of {names} to review the question.", "on {names}: chinwag study review {study}"),
     "unreadable": ("The data file on {names} cannot be read.", "on {names}: chinwag study status {study}"),
     "left": ("{names} left the study, so its cohort must be formed again.", "chinwag study refresh {study}"),
+    "unapproved": (
+        "The study needs at least {quorum} devices with data, and the owner of {names} has yet to approve a small change to the rows.",
+        "on {names}: chinwag approve",
+    ),
     "quorum": ("The study needs at least {quorum} devices with data.", "on another device: chinwag study accept {study} --data FILE"),
 }
 
@@ -188,8 +192,16 @@ class StudyReporter:
         if log.record.version is None:
             return "Start once every site has accepted. Adding one later may need its owner's approval.", f"chinwag study start {study}"
         if not log.card.epsilon and tuple(self.analyst.enrolled) != log.cohort:
-            return "Devices have joined or left since the cohort was formed.", f"chinwag study refresh {study}"
+            return self._explain_outdated_cohort(), f"chinwag study refresh {study}"
         return None, f"chinwag ask describe --study {study}"
+
+    def _explain_outdated_cohort(self) -> str:
+        log = self.log
+        held_back = log.entries[log.snapshot].held_back if log.snapshot is not None else ()
+        names = ", ".join(self._list_names(peer for peer in held_back if peer not in log.cohort))
+        if names:
+            return f"The study went on without {names}, where a small change needed the owner's approval. Refresh once it is approved."
+        return "Devices have joined or left since the cohort was formed."
 
     def _explain_wait(self, number: int) -> Advice:
         session, wait = self.member.session, self.analyst.waits.get(number) if self.analyst else None
@@ -208,7 +220,8 @@ class StudyReporter:
         else:
             return None, None
         may_skip = self.log.is_discovery(number) or (wait is not None and self.member.may_omit(wait.peers))
-        if why and wait is not None and wait.cause != "quorum" and may_skip and not self.log.questions[number].is_partial:
+        has_quorum = wait is not None and wait.cause not in ("quorum", "unapproved")
+        if why and has_quorum and may_skip and not self.log.questions[number].is_partial:
             condition = "" if self.log.card.is_per_site else ", if that exposes nobody"
             why += f" With --partial, it goes on without waiting{condition}."
         return why, command
@@ -256,6 +269,7 @@ def describe_answer(question: Question, answer: Answer | None) -> dict[str, Any]
         "state": "answered",
         "devices": [],
         "absent": [],
+        "outdated": [],
         **dict.fromkeys(("at", "why", "next", "error", "snapshot")),
         "answer": msgspec.to_builtins(answer),
         "display": format_display(answer, question.share) if answer else None,

@@ -66,7 +66,8 @@ class Attempt(Structure):
     """One attempt to answer an analyst's query `number` by secure aggregation among the devices `members`.
 
     `basis` identifies the data snapshot to query, or the agreed plan for taking a new one. `replayed` is the number of differentially
-    private sums reused from an interrupted attempt, which spend no further privacy budget.
+    private sums reused from an interrupted attempt, which spend no further privacy budget. In a per-site discovery, `held_back` lists
+    the devices whose current rows are not used. Those among `members` contribute earlier rows, and the others none.
     """
 
     number: int = wire(NUMBER)
@@ -74,6 +75,7 @@ class Attempt(Structure):
     members: tuple[bytes, ...] = wire(MEMBERS)
     basis: bytes | None = optional(DIGEST)
     replayed: int | None = optional(UInt(1, 4096))
+    held_back: tuple[bytes, ...] | None = optional(MEMBERS)
 
     def validate(self) -> None:
         if any(a >= b for a, b in pairwise(self.members)):
@@ -119,7 +121,7 @@ class StudyReport(Message):
 
     `known` counts the queries received, and `missing` is the first finished one whose answer the device lacks. `ended` identifies the
     last aggregation attempt that it finished or gave up. `permit` is the hash of the aggregation plan that its privacy checks allow, and
-    `members` lists that plan's devices.
+    `members` lists that plan's devices. `rows` says what the device can contribute to a per-site discovery if it holds back a small change.
     """
 
     TYPE: ClassVar[int] = 0xCA
@@ -132,6 +134,7 @@ class StudyReport(Message):
     ended: bytes | None = optional(XID)
     permit: bytes | None = optional(DIGEST)
     members: tuple[bytes, ...] | None = optional(MEMBERS)
+    rows: str | None = optional(Choice(("earlier", "none")))
 
 
 @register_message

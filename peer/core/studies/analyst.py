@@ -153,11 +153,20 @@ class Analyst:
         Return a `Wait` until enough of the `ready` devices agree on the member list.
         """
         self._is_forming = True
-        for report in (self.reports[peer] for peer in ready):
-            members = tuple(sorted(set(report.members or ())))
-            is_agreed = all(peer in ready and self.reports[peer].permit == report.permit for peer in members)
-            if is_agreed and len(members) >= self._log.card.quorum and (members == ready or self._log.questions[number].is_partial):
-                return Attempt(number, self._context.random.randbytes(16), members, report.permit)
+        card = self._log.card
+        held_back = tuple(peer for peer in ready if card.is_per_site and self.reports[peer].rows is not None)
+        # No device waits for another owner's approval, so a site that has no usable rows is left out without being asked for.
+        sitting_out = tuple(peer for peer in held_back if self.reports[peer].rows == "none")
+        expected = tuple(peer for peer in ready if peer not in sitting_out)
+        if len(expected) < card.quorum:
+            return Wait("unapproved", sitting_out)
+        for peer in expected:
+            permit = self.reports[peer].permit
+            members = tuple(sorted(set(self.reports[peer].members or ())))
+            is_agreed = all(member in expected and self.reports[member].permit == permit for member in members)
+            is_complete = members == expected or self._log.questions[number].is_partial
+            if is_agreed and is_complete and len(members) >= card.quorum:
+                return Attempt(number, self._context.random.randbytes(16), members, permit, held_back=held_back or None)
         return Wait("release")
 
     def _get_readiness(self, peer: bytes, number: int) -> str:

@@ -158,6 +158,7 @@ class Member:
             ended=session.attempt.nonce if session is not None else None,
             permit=permit.digest if permit is not None else None,
             members=tuple(sorted(permit.members)) if permit is not None else None,
+            rows=self._find_substitute_rows(),
         )
 
     # Decisions
@@ -218,6 +219,20 @@ class Member:
         """Return True if a question may go on without `peers`, which lets members work out those devices' totals."""
         return self.log.card.is_per_site or self.ledger.may_omit(self.log.id, peers)
 
+    def _find_substitute_rows(self) -> str | None:
+        """Return "earlier" or "none" if the per-site rule keeps the current rows out of the queued discovery, and otherwise None."""
+        scope = self.ledger.scopes.get(self.log.id)
+        if scope is None or not self.log.card.is_per_site or scope.status != "ready" or not scope.is_compared:
+            return None
+        offer = self.ledger.offers.get(self.log.id, {}).get(self.context.me)
+        if offer is None or offer.status == "paused":
+            return None  # The egress gate has not allowed the device to say whether its rows have changed.
+        if scope.choice.view is None:
+            return "none"
+        if scope.choice.view != scope.view:
+            return "earlier"
+        return None
+
     def _suits_policy(self, permit: Permit) -> bool:
         """Return False if a per-site study would take in rows that are still protected, since its answers reveal each site's totals."""
         return not self.log.card.is_per_site or permit.role == "waived"
@@ -231,6 +246,17 @@ class Member:
         if log.card.epsilon:
             return True
         if log.is_discovery(attempt.number):
-            permit = self.ledger.scopes[log.id].find_valid_permit(attempt.basis)
-            return permit is not None and self._suits_policy(permit) and set(permit.members) == members
+            return self._may_join_discovery(attempt)
         return attempt.basis == log.record.version and members <= set(log.cohort) and self.may_omit(set(log.cohort) - members)
+
+    def _may_join_discovery(self, attempt: Attempt) -> bool:
+        scope = self.ledger.scopes[self.log.id]
+        permit = scope.find_valid_permit(attempt.basis)
+        if permit is None or not self._suits_policy(permit):
+            return False
+        if self.log.card.is_per_site:
+            # The answers state whose rows are not current, so the attempt must be right about this device.
+            is_listed = self.context.me in (attempt.held_back or ())
+            if is_listed != (permit.view != scope.view):
+                return False
+        return set(permit.members) == set(attempt.members)

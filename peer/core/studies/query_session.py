@@ -91,6 +91,7 @@ class QuerySession:
                 if "answer" in facts and log.is_discovery(self.attempt.number) and log.analyst == self._context.me:
                     log.record.version = self.id
                     actions += log.persist()
+                log.entries[self.attempt.number].held_back = self.attempt.held_back or ()
                 actions += log.finish(self.attempt.number, facts.get("answer"), facts.get("error"), self.attempt.members, is_computed=True)
                 return merge_persists(actions)
         return []

@@ -85,7 +85,7 @@ class LogEntry(msgspec.Struct):
 
     `snapshot` is the number of the discovery whose rows the answer used. While the question waits, it is the one for which the analyst
     planned it. `absent` lists the members of that snapshot that did not answer. `replaced_by` is the number under which the analyst
-    asked the question again, after a refresh had changed its categories.
+    asked the question again, after a refresh had changed its categories. `held_back` is the field of a discovery's `Attempt`.
     """
 
     signed: bytes
@@ -99,6 +99,7 @@ class LogEntry(msgspec.Struct):
     snapshot: int | None = None
     absent: tuple[bytes, ...] = ()
     replaced_by: int | None = None
+    held_back: tuple[bytes, ...] = ()
 
     @property
     def is_finished(self) -> bool:

@@ -183,7 +183,9 @@ class StudyQuestion(ResponseModel, frozen=True):
     error: str | None
     devices: list[str]
     absent: list[str]
-    """The sites of the cohort that a partial question went on without."""
+    """The sites that the question went on without, because they were absent or had no approved rows."""
+    outdated: list[str]
+    """The sites that contributed earlier rows, because a small change was waiting for approval or for more rows."""
     snapshot: StudySnapshot | None
     share: float | None
     answer: StudyAnswerTable | None

@@ -1,16 +1,19 @@
 """Tests of per-site studies, and of questions that a refresh overtakes, between real cores on the simulated network."""
 
+from types import SimpleNamespace
+
 import numpy as np
 
 from peer.analytics.category_discovery import read_schema
 from peer.analytics.query_builder import build_question
 from peer.analytics.request_schemas import QuestionRequest
+from peer.core.events import Approve
 from peer.core.studies.coordinator import Studies
 from peer.learning.encoded_dataset import Rows
 from peer.web.study_reports import StudyReporter
 from scenarios.sim.secagg_test_network import Consortium
 from scenarios.sim.studies import SimulatedStudy
-from tests.peer.core.studies.test_coordinator import MEAN, assert_pooled_mean, start_study
+from tests.peer.core.studies.test_coordinator import MEAN, assert_pooled_mean, report, start_study
 
 
 def describe(study, number):
@@ -20,6 +23,11 @@ def describe(study, number):
 
 def list_approval_requests(world):
     return [number for _, number, kind, _ in world.events if kind == "approval.requested"]
+
+
+def approve(study, device):
+    device.feed(Approve(study.id))
+    study.world.run(1.0)
 
 
 def test_two_sites_get_the_pooled_answer():
@@ -83,3 +91,57 @@ def test_question_asked_during_a_refresh_uses_the_new_categories():
     described = describe(study, refresh + 1)
     assert [row[0] for row in described["answer"]["table"]] == ["0", "0.25", "0.5", "0.75"]
     assert (described["answer"]["missing"], described["snapshot"]["number"]) == ({}, refresh)
+
+
+def test_refresh_keeps_the_earlier_rows_of_a_site_whose_correction_is_not_approved():
+    world, study = start_study(3, updates="per-site")
+    corrected = world.devices[2]
+    earlier = SimpleNamespace(rows=corrected.rows)
+    world.edit(world.devices[1], add=30)
+    world.edit(corrected, add=1, remove=1)
+    assert study.wait(study.start()).devices == 3
+    number = study.ask(**MEAN)
+    assert_pooled_mean(study.wait(number), [*world.devices[:2], earlier])
+    described = describe(study, number)
+    assert described["outdated"] == ["c"]
+    assert "Earlier rows were used for c" in described["display"]["footnotes"][-1]
+    assert list_approval_requests(world) == [2]
+
+    approve(study, corrected)
+    assert study.wait(study.start()).devices == 3
+    number = study.ask(**MEAN)
+    assert_pooled_mean(study.wait(number), world.devices)
+    assert describe(study, number)["outdated"] == []
+
+
+def start_after_a_task_and_a_correction(size):
+    world = Consortium(max(size, 3))
+    world.create_task(world.devices, "per-site")
+    world.run(6.0)
+    world.edit(world.devices[size - 1], add=1, remove=1)
+    world.run(2.0)
+    study = SimulatedStudy(world, updates="per-site")
+    study.accept(world.devices[:size])
+    return world, study, study.start()
+
+
+def test_study_goes_on_without_a_site_that_has_no_approved_rows():
+    world, study, start = start_after_a_task_and_a_correction(3)
+    assert study.wait(start).devices == 2
+    number = study.ask(**MEAN)
+    assert_pooled_mean(study.wait(number), world.devices[:2])
+    described = describe(study, number)
+    assert described["absent"] == ["c"]
+    assert "Not included: c, where a small change" in described["display"]["footnotes"][-1]
+    assert report(study, study.analyst)["why"].startswith("The study went on without c")
+
+    approve(study, world.devices[2])
+    assert study.wait(study.start()).devices == 3
+
+
+def test_two_site_study_names_the_approval_that_it_cannot_do_without():
+    world, study, start = start_after_a_task_and_a_correction(2)
+    assert study.wait(start, 3.0) is None
+    assert describe(study, start)["next"] == "on b: chinwag approve"
+    approve(study, world.devices[1])
+    assert study.wait(start).devices == 2
