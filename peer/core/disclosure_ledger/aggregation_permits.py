@@ -15,7 +15,7 @@ from protocol.identity import PeerId
 from protocol.secagg.absence_planning import plan_aggregate
 from protocol.secagg.differencing_protection import ACTIVE, UNPLANNED, Absences, Decision, Terms, find_latest
 from protocol.secagg.groups import are_in_group
-from protocol.secagg.participation_records import Account, Offer, Version, get_owner
+from protocol.secagg.participation_records import Account, Offer, Statement, Version, get_owner
 from protocol.tasks import PER_SITE
 
 from ...consent.audit_log import AuditEntry
@@ -29,6 +29,7 @@ from .blocking_reasons import LedgerReporter
 from .dataset_history import NAMESPACE, Dataset, DatasetTable
 from .owner_approvals import PendingApproval
 from .replication import StatementGossip
+from .restored_backups import recover_releases
 from .task_state import Permit, ScopeState
 
 RESERVATION_S: Final = 20.0
@@ -216,6 +217,15 @@ class LedgerCoordinator(StatementGossip):
         """Answer the waiver request of the task or study `scope` by moving its dataset to the per-site rule."""
         assert command.verb == PER_SITE, command.verb
         return self.approve(command.arguments["scope"], now, is_per_site=True)
+
+    def on_own_statement(self, statement: Statement, now: Seconds) -> list[Action]:
+        offer = statement.offer
+        if offer is not None and offer.status != "left" and offer.scope not in self.scopes:
+            # The backup predates the acceptance of this scope. Unless the offer is withdrawn, the others wait for this device for ever.
+            self.is_dirty |= self.declare(Offer(offer.scope, "left", 0, ()))
+        if not recover_releases(self.datasets, statement):
+            return []
+        return [*self._refresh(now), Notify("identity.restored", {})]
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
         if result.job == "ledger.open":

@@ -61,6 +61,8 @@ class ScopeRecord(msgspec.Struct):
     waiver_since: int | None = None
     """The number of the latest aggregate at the time when the owner approved in advance, or None without an approval."""
     is_eager: bool = False
+    recovered_number: int = 0
+    """The number of the last aggregate that was found missing after a restore from a backup."""
 
 
 class DatasetRecord(msgspec.Struct):

@@ -127,7 +127,11 @@ class StatementGossip(Extension):
         self._graph, self.is_dirty = None, True
         self._schedule_save(now)
         relayed = [card for peer, held in self._statements.items() if peer not in self.graph.online for _, card in held.values()]
-        return self._send_cards([link], [*(card for _, card in sorted(self._own_cards.items())), *relayed])
+        own = [card for _, card in sorted(self._own_cards.items())]
+        # The peer's own statements come first, so that it notices a restore from a backup before it can plan with this device.
+        assert link.peer is not None
+        returned = [card for _, (_, card) in sorted(self._statements.get(link.peer, {}).items())]
+        return self._send_cards([link], [*returned, *own, *relayed])
 
     def on_link_down(self, link: Link, now: Seconds) -> list[Action]:
         self._graph, self.is_dirty = None, True
@@ -140,7 +144,9 @@ class StatementGossip(Extension):
     def on_message(self, link: Link, message: Message, now: Seconds) -> list[Action]:
         assert isinstance(message, Statements)
         assert link.peer is not None
-        newer, relayed = [], []
+        newer = []
+        relayed = []
+        actions = []
         for card in message.cards:
             signer, statement = open_statement(card)
             subject = get_subject(statement.content)
@@ -148,6 +154,7 @@ class StatementGossip(Extension):
             size = self._sizes.get(link.peer, 0) + len(card) - len(held_card)
             if signer == self.context.me:
                 self._overtake(statement, card)
+                actions += self.on_own_statement(statement, now)
             elif held is not None and held.sequence >= statement.sequence:
                 newer += [held_card] if signer == link.peer and held_card != card else []
             elif size <= MAX_BYTES_PER_SENDER:
@@ -155,7 +162,12 @@ class StatementGossip(Extension):
                 relayed += [card] if signer != link.peer and signer not in self.graph.online else []
                 self._store(signer, statement, card)
                 self._schedule_save(now)
-        return self._send_cards([link], newer) + self._send_cards([k for k in self.links.values() if k is not link], relayed)
+        others = [other for other in self.links.values() if other is not link]
+        return actions + self._send_cards([link], newer) + self._send_cards(others, relayed)
+
+    def on_own_statement(self, statement: Statement, now: Seconds) -> list[Action]:
+        """Handle a statement of this device that a member has returned."""
+        return []
 
     def _overtake(self, own: Statement, card: bytes) -> None:
         """Reissue this device's announcements with higher sequence numbers if a peer holds an old one that would take precedence.

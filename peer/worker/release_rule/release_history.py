@@ -197,6 +197,7 @@ class ReleaseHistory:
         if release.is_fresh and not release.is_correction:
             self._add_covers(new, smaller, larger, min_rows)
         if view.is_compacted:
+            self._add_unused_rows(view, ids)
             self.blocks.first_divisible = len(self.blocks)
             return
         group = release.version or hashlib.sha256(np.sort(ids).astype("<i4").tobytes()).digest()
@@ -228,6 +229,13 @@ class ReleaseHistory:
         table = RowTable(rows.cells, rows.read, ids.copy())
         add_table(self.tables, table if is_new_layout else table.take(unknown))
         return ids[unknown]
+
+    def _add_unused_rows(self, view: View, ids: Indices) -> None:
+        """Count the rest of a view's file as released. The release whose record was lost may have selected other rows."""
+        if view.cells.source is None:
+            return
+        unused = np.setdiff1d(np.arange(len(view.cells.source.cells)), view.positions)
+        self._add_rows(_build_file_table(view, unused), self.identify_file_rows(view, unused, ids))
 
     def _add_covers(self, new: Indices, smaller: list[int], larger: list[int], min_rows: int) -> None:
         """Record which rows made a snapshot fresh: its new rows if they suffice, and otherwise either part of the divided blocks."""
