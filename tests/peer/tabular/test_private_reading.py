@@ -1,18 +1,17 @@
 """Sensitivity under differential privacy: removing one row, or one person, moves each unnoised sum by at most the noise's bound.
 
-Each algorithm runs on a table and on a neighbour of it. Both receive the same totals, as they would from the noisy mechanism.
+Each algorithm runs to its end on a table and on a neighbour of it. Both receive the same totals, as they would from the noisy mechanism.
 """
 
 import itertools
-from dataclasses import replace
 
 import numpy as np
 import pytest
 
 from peer.analytics.dataset_snapshots import read_frame
 from peer.analytics.local_simulation import LocalStudy
-from peer.analytics.query_builder import build_card
-from peer.analytics.query_execution import answer_question
+from peer.analytics.query_builder import build_card, build_discovery
+from peer.analytics.query_execution import PRIVATE, answer_question
 from peer.analytics.request_schemas import QuestionRequest, StudyOptions
 from peer.analytics.suppression import Suppressor
 from peer.learning.differential_privacy.training import train_privately
@@ -21,9 +20,10 @@ from peer.learning.models.base import CohortInfo
 from peer.privacy.mechanism import UNIT
 from peer.tabular.column_types import make_date_columns, make_one_hot_columns
 from peer.worker.dataset_split import load_split
+from protocol.model_registry import KINDS
 from protocol.studies.queries import DATE_UNIT, StudyColumn
 from protocol.task_drafts import draft_private_task, draft_task
-from protocol.tasks import Column, Target
+from protocol.tasks import PRIVATE_MODELS, Column, Target, Thresholds
 
 NAMES = ("patient", "age", "level", "ward", "seen", "outcome")
 
@@ -43,7 +43,15 @@ QUESTIONS = (
     QuestionRequest(kind="histogram", columns=["level"]),
     QuestionRequest(kind="corr", columns=["age", "level"]),
     QuestionRequest(kind="glm", formula="outcome ~ age + ward", family="binomial"),
+    QuestionRequest(kind="crosstab", columns=["ward", "outcome"], where=["age > 30"]),
+    QuestionRequest(kind="quantiles", columns=["age", "level"], by=["ward"]),
+    QuestionRequest(kind="describe", columns=["age", "ward"], by=["outcome"]),
+    QuestionRequest(kind="km", columns=["age", "outcome"], by=["ward"], event="ill"),
+    QuestionRequest(kind="flow", name="adults", columns=["age > 30", "ward == ICU"]),
 )
+
+SIMILAR_DEVICES = 30
+"""The factor by which totals exceed one device's sums. The algorithms would otherwise take these small tables for noise."""
 
 
 def make_rows(random, rare_cell):
@@ -77,19 +85,33 @@ def write_source(folder, rows, layout):
     return str(folder / "rows.csv") + option
 
 
-def measure_sensitivity(first, second, max_steps=5):
-    """Return the largest change of a noisy step between two runs of an algorithm, as a multiple of the assumed bound."""
+def advance(algorithm, total):
+    """Return an algorithm's next step, or None if it has finished."""
+    try:
+        return algorithm.send(total)
+    except StopIteration:
+        return None
+
+
+def measure_sensitivity(first, second):
+    """Run two algorithms to their end, and return the change of each noisy sum as a multiple of the assumed bound.
+
+    Everything else that leaves a device must not depend on the rows: the number, size and cost of the sums, and any sum without noise.
+    """
     changes = []
     total = None
-    for _ in range(max_steps):
-        try:
-            step, neighbour = first.send(total), second.send(total)
-        except StopIteration:
-            break
-        total = step.values
-        if step.rho is not None:
+    while True:
+        step = advance(first, total)
+        neighbour = advance(second, total)
+        if step is None or neighbour is None:
+            assert step is neighbour
+            return changes
+        assert (step.rho, step.point, step.values.shape) == (neighbour.rho, neighbour.point, neighbour.values.shape)
+        if step.rho is None:
+            assert np.array_equal(step.values, neighbour.values)
+        else:
             changes.append(np.linalg.norm(step.values - neighbour.values) / UNIT)
-    return max(changes)
+        total = SIMILAR_DEVICES * step.values if step.rho is not None else step.values
 
 
 def count_changed_rows(first, second):
@@ -99,28 +121,52 @@ def count_changed_rows(first, second):
     return int(np.abs(np.bincount(indices.ravel(), signs)).sum())
 
 
-def make_private_task(model="lda"):
-    columns = (
-        Column("age", True, low=0.0, high=2000.0),
-        Column("level", True, low=0.0, high=10_000.0),
+def make_private_task(model="lda", *, has_ranges=True):
+    age_range = {"low": 0.0, "high": 2000.0} if has_ranges else {}
+    level_range = {"low": 0.0, "high": 10_000.0} if has_ranges else {}
+    columns = [
+        Column("age", True, **age_range),
         *make_one_hot_columns("ward", ["ICU", "Surgery", ""], ()),
         *make_date_columns("seen", ["hour", "season"], (), is_gappy=True),
-    )
-    return replace(draft_private_task(draft_task(columns, Target("outcome", ("ill", "well")), "lda"), 10.0), model=model)
+    ]
+    if KINDS[model].does == "estimates":
+        target = Target("level", (), **level_range)
+    else:
+        columns.insert(1, Column("level", True, **level_range))
+        target = Target("outcome", ("ill", "well")) if KINDS[model].does == "classifies" else Target("", ())
+    task = draft_task(tuple(columns), target, model, privacy="sums", updates="batched", thresholds=Thresholds(1, 3))
+    return draft_private_task(task, 10.0)
 
 
-def make_private_study(unit):
+def measure_training(task, neighbours):
+    return measure_sensitivity(*(train_privately(task, rows, CohortInfo(1, 0)) for rows in neighbours))
+
+
+def make_private_study(unit, *, has_ranges=True):
     categories = {"ward": ["ICU", "Surgery"], "outcome": ["ill", "well"]}
-    ranges = {"age": (0.0, 100.0), "level": (0.0, 10_000.0), "seen": (2000.0, 2030.0)}
+    ranges = {"seen": (2000.0, 2030.0)}
+    if has_ranges:
+        ranges |= {"age": (0.0, 100.0), "level": (0.0, 10_000.0)}
     options = StudyOptions(name="visits", epsilon=10.0, unit=unit, categories=categories, ranges=ranges)
     numbers = [StudyColumn("age", True), StudyColumn("level", True), StudyColumn("seen", True, DATE_UNIT)]
     return build_card(options, [*numbers, StudyColumn("ward", False), StudyColumn("outcome", False)], bytes(32), bytes(32), bytes(16))
 
 
-@pytest.mark.parametrize("n_neighbours", [1, pytest.param(2, marks=pytest.mark.slow)])
-def test_one_row_moves_the_sums_of_a_task_by_at_most_the_bound(tmp_path, n_neighbours):
+@pytest.mark.parametrize("has_ranges", [True, False])
+@pytest.mark.parametrize("model", PRIVATE_MODELS)
+def test_an_outlier_moves_every_sum_of_a_model_by_at_most_the_bound(tmp_path, model, has_ranges):
+    task = make_private_task(model, has_ranges=has_ranges)
+    rows = make_rows(np.random.default_rng(2), ("age", "1999"))
+    rows[0]["level"] = "9999.5"
+    whole = load_split(task, {"source": write_source(tmp_path, rows, "csv"), "holdout": 0.0}).train
+    changes = measure_training(task, [whole, whole.take(np.arange(1, len(whole)))])
+    assert 0.5 < max(changes) <= 1.0, "the outlier must come near the bound"
+
+
+@pytest.mark.parametrize(("models", "n_neighbours"), [(("lda", "gaussian-nb"), 1), pytest.param(PRIVATE_MODELS, 2, marks=pytest.mark.slow)])
+def test_one_row_moves_the_sums_of_a_task_by_at_most_the_bound(tmp_path, models, n_neighbours):
     random = np.random.default_rng(n_neighbours)
-    tasks = [make_private_task(model) for model in ("lda", "logistic", "boosted-classifier")]
+    tasks = [make_private_task(model, has_ranges=has_ranges) for model in models for has_ranges in (True, False)]
     combinations = list(itertools.product(LAYOUTS, MAPPINGS, SPLITS))
     n_compared = 0
     for layout, mapping, split in combinations:
@@ -136,7 +182,7 @@ def test_one_row_moves_the_sums_of_a_task_by_at_most_the_bound(tmp_path, n_neigh
             except DataError:  # Whether a device can read its file is not protected.
                 continue
             assert count_changed_rows(*neighbours) <= 1, (layout, mapping, split, rows[k])
-            assert measure_sensitivity(*(train_privately(task, each, CohortInfo(1, 0)) for each in neighbours)) <= 1.0
+            assert max(measure_training(task, neighbours)) <= 1.0, (task.model, layout, mapping, split)
             n_compared += 1
     assert n_compared > 0.75 * n_neighbours * len(combinations), "most tables must be readable"
 
@@ -155,6 +201,13 @@ def test_one_cell_does_not_change_how_other_rows_are_read(tmp_path, rare_cell):
     assert count_changed_rows(whole, part) == 1
 
 
+def remove_first(rows, unit):
+    """Return a table without its first row, or without all rows of that row's person."""
+    if unit is None:
+        return rows[1:]
+    return [row for row in rows if row[unit] != rows[0][unit]]
+
+
 def start_question(study, question):
     return answer_question(study.card, question, study.frames[0], 3, Suppressor(study.card.min_cell, 0, bytes(32), bytes))
 
@@ -166,7 +219,7 @@ def test_one_row_or_person_moves_the_sums_of_a_study_by_at_most_the_bound(tmp_pa
     n_compared = 0
     for layout, mapping in itertools.product(LAYOUTS, MAPPINGS):
         rows = make_rows(random, RARE_CELLS[random.integers(len(RARE_CELLS))])
-        others = [row for row in rows if row["patient"] != rows[0]["patient"]] if unit else rows[1:]
+        others = remove_first(rows, unit)
         mapping = mapping | {"seen:31/12/2024": "2024-12-31"}
         try:
             frames = [read_frame(card, write_source(tmp_path / layout, each, layout), mapping)[0] for each in (rows, others)]
@@ -175,9 +228,28 @@ def test_one_row_or_person_moves_the_sums_of_a_study_by_at_most_the_bound(tmp_pa
         studies = [LocalStudy(card, [frame] * 3, random.bytes) for frame in frames]
         for request in QUESTIONS:
             question = studies[0].plan(request)
-            assert measure_sensitivity(*(start_question(study, question) for study in studies), max_steps=1) <= 1.0, (layout, request)
+            changes = measure_sensitivity(*(start_question(study, question) for study in studies))
+            assert max(changes) <= 1.0, (layout, request)
         n_compared += 1
     assert n_compared >= 10, "most tables must be readable"
+
+
+@pytest.mark.parametrize("unit", [None, "patient"])
+def test_one_row_or_person_moves_the_search_for_ranges_by_at_most_the_bound(tmp_path, unit):
+    card = make_private_study(unit, has_ranges=False)
+    rows = make_rows(np.random.default_rng(3), ("age", "88"))
+    question = build_discovery(bytes(32), card, card.columns)
+    algorithms = []
+    for table in (rows, remove_first(rows, unit)):
+        frame = read_frame(card, write_source(tmp_path, table, "csv"), {"seen:31/12/2024": "2024-12-31"})[0]
+        algorithms.append(answer_question(card, question, frame, 3, Suppressor(card.min_cell, 0, bytes(32), bytes)))
+    changes = measure_sensitivity(*algorithms)
+    assert len(changes) == 2
+    assert 0.0 < max(changes) <= 1.0
+
+
+def test_every_private_kind_of_question_is_covered():
+    assert {request.kind for request in QUESTIONS} | {"discover"} == PRIVATE.keys()
 
 
 @pytest.mark.parametrize("option", ["#carry=patient", "#pivot=ward,patient,level"])
