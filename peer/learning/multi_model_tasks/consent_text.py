@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from protocol.model_registry import KINDS
-from protocol.multi_model_tasks import MIN_PATTERN_ROWS
 from protocol.tasks import Task
 
 
@@ -34,17 +33,21 @@ def _list_open_risks(task: Task) -> list[str]:
 
 
 def _list_secure_risks(task: Task) -> list[str]:
-    risks = ["They also see, without names, roughly how each device's averages and errors differ from the rest."] if task.clusters else []
+    risks = []
+    if task.clusters:
+        risks.append("They also see, without names, roughly how each device's averages and errors differ from the rest.")
     if task.updates == "batched":
-        partial = "Rows that lack a label or value are not protected as a group: comparing tasks or updates can reveal their sums."
         risks.append("A total is left out if it would single out fewer devices.")
-        return [*risks, partial] if task.extra_targets or task.optional_columns else risks
-    waived = {
-        "If this device changes cluster between two updates, they can derive its sums.": task.clusters,
-        f"By comparing targets, they may derive this device's own sums over as few as {MIN_PATTERN_ROWS} rows.": task.extra_targets,
-        "If no other device has the same set of columns, they may derive some of this device's own sums.": task.optional_columns,
-    }
-    return risks + [sentence for sentence, applies in waived.items() if applies]
+        if task.extra_targets or task.optional_columns:
+            risks.append("Rows that lack a label or value are not protected as a group: comparing tasks or updates can reveal their sums.")
+        return risks
+    if task.clusters:
+        risks.append("If this device changes cluster between two updates, they can derive its sums.")
+    if task.extra_targets:
+        risks.append("By comparing targets, tasks or updates, they may derive its sums over rows with or without a label, even one row.")
+    if task.optional_columns:
+        risks.append("If no other device has the same set of columns, they may derive some of this device's own sums.")
+    return risks
 
 
 def describe_structure(task: Task) -> list[str]:
