@@ -15,6 +15,7 @@ from peer.core.secagg.statistics import GROUP_TOTAL_PREFIX, SecureStatistics
 from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics, secagg_layout
 from peer.learning.stats.sufficient_statistics import MOMENTS
+from protocol.exchange import Epoch
 from protocol.identity import PeerId
 from protocol.secagg.attendance import Carry
 from protocol.tensors import Arrays
@@ -39,6 +40,15 @@ class CarriedExposureChecker(ExposureChecker):
         """Return the rows that a device contributed to the session with the given short id."""
         return self._by_short_id[session].rows[self._numbers[peer]]
 
+    @property
+    def carrying_sessions(self) -> int:
+        """The number of sessions that carried an absent device."""
+        return len(self._carries)
+
+    def find_session(self, task: TaskId, epoch: Epoch) -> ObservedSession | None:
+        session = super().find_session(task, epoch)
+        return None if session is None else self._add_carried(session)
+
     def _add_input(self, host: SimulatedHost, task: TaskId, session: ObservedSession) -> None:
         super()._add_input(host, task, session)
         assert host.node is not None
@@ -47,8 +57,9 @@ class CarriedExposureChecker(ExposureChecker):
         if run is None or scope is None or scope.running is None:
             return
         self._by_short_id[run.cohort.digest(task)[:16]] = session
-        if scope.running.carry is not None:
-            self._carries[id(session)] = scope.running.carry
+        carry = getattr(scope.running, "carry", None)  # The permits of release 0.3.0 have no such field.
+        if carry is not None:
+            self._carries[id(session)] = carry
 
     def _list_obtainable(self, curious: int) -> list[ObservedSession]:
         return [self._add_carried(session) for session in super()._list_obtainable(curious)]

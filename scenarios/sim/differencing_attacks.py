@@ -68,7 +68,8 @@ class ExposureChecker:
         self.waived |= {number} if "waived" in stages else set()
         self.waiving |= {number} if stages - {"protected"} else set()
         for record in records:
-            if isinstance(record, KeepShown) and (run := node._exchanges.secagg.get_run(record.task)) is not None:
+            # The class is recognized by its name, because the device may run an earlier release.
+            if type(record).__name__ == KeepShown.__name__ and (run := node._exchanges.secagg.get_run(record.task)) is not None:
                 members = {self._numbers[peer] for peer in run.cohort.members}
                 session = self.sessions.setdefault((record.task, Epoch(*run.cohort[:2]), frozenset(members)), ObservedSession(members))
                 if number not in session.inputs:
@@ -93,7 +94,7 @@ class ExposureChecker:
         session.is_protected = bool(permit.protected)
         marks = session.inputs[host.number] = Counter(fingerprint_rows(session.rows[host.number]).tolist())
         self.record_permit(host, permit, marks)
-        if permit.role == "waived" and ledger.scopes[task].dataset.policy == "per-site":
+        if permit.role == "waived" and getattr(ledger.scopes[task].dataset, "policy", None) == "per-site":
             self._record_site_total(host.number, ledger.scopes[task], permit, set(marks))
 
     def _record_site_total(self, number: int, state: ScopeState, permit: Permit, rows: set[float]) -> None:

@@ -12,6 +12,8 @@ import numpy as np
 from peer.core import events as ev
 from peer.core.events import TaskId, Train, Trained
 from peer.core.node import NodeConfig
+from peer.core.persisted_records import HoldState
+from peer.core.secagg.attendance_record import TOTAL_PART
 from peer.learning.encoded_dataset import Rows
 from protocol.multi_model_tasks import draft_submodels
 from protocol.signed_envelopes import card_id, sign_card
@@ -55,6 +57,8 @@ class Device(SimulatedHost):
     """A simulated device that can mimic a slow-loading dataset by delaying reads until the virtual time `readable_at`."""
 
     readable_at = 0.0
+    is_released = False
+    """True if the device runs the code of an earlier release (see `released_devices.py`)."""
 
     def _train(self, job: Train, boots: int) -> None:
         if job.job == "open" and self.context.queue.now < self.readable_at:
@@ -86,19 +90,28 @@ class Device(SimulatedHost):
         return next((status for status in self.node.status(self.now())["tasks"] if status["id"] == self.resolve(task).hex()), {})
 
 
+DeviceFactory = Callable[[int, Rows], Device]
+
+
 class Consortium:
     """A simulated network of devices on which tests script secure aggregation tasks, data edits and outages.
 
     The devices are named a, b, c and so on, run the production protocol code and start out connected. An exception in that code raises
-    RuntimeError.
+    RuntimeError. `factories` maps the numbers of some devices to functions that build them from their number and rows.
     """
 
-    def __init__(self, size: int, seed: int = 0, latency: Latency | None = None) -> None:
+    def __init__(
+        self, size: int, seed: int = 0, latency: Latency | None = None, factories: Mapping[int, DeviceFactory] | None = None
+    ) -> None:
         self.queue, self._generator = EventQueue(), np.random.default_rng(seed)
         self.tasks: dict[TaskId, Task] = {}
         self.events: list[tuple[float, int, str, Mapping[str, Any]]] = []
-        trainers = [_MultiTaskTrainer(self._find_task, self._draw_rows(INITIAL_ROWS)) for _ in range(size)]
-        self.devices = [Device(k, make_member_identity(k), NodeConfig(chr(ord("a") + k)), trainers[k]) for k in range(size)]
+        self.checked_totals = 0
+        """The number of stored carried totals that were compared with the sum over their snapshots."""
+        self.devices: list[Device] = []
+        for number in range(size):
+            make_device = (factories or {}).get(number, self._make_device)
+            self.devices.append(make_device(number, self._draw_rows(INITIAL_ROWS)))
         self.network = SimulatedNetwork(NetworkConditions(latency or Latency()), self.queue, Random(seed), self.devices)
         self.exposure = CarriedExposureChecker(self.devices)
         context = HostContext(self.queue, self.network, seed, 0.0, self._record_event, self._check_transaction)
@@ -185,6 +198,10 @@ class Consortium:
         for task in self.tasks:
             device.feed(ev.RowsChanged(device.resolve(task)))
 
+    def _make_device(self, number: int, rows: Rows) -> Device:
+        config = NodeConfig(chr(ord("a") + number))
+        return Device(number, make_member_identity(number), config, _MultiTaskTrainer(self._find_task, rows))
+
     def _find_task(self, task: TaskId) -> Task:
         """Look up a task definition by id, first among the tasks that the test created and then on the running devices."""
         nodes = (device.node for device in self.devices if device.node is not None)
@@ -195,6 +212,7 @@ class Consortium:
 
     def _check_transaction(self, number: int, records: tuple[Any, ...]) -> None:
         self.exposure.observe(number, records)
+        self.checked_totals += any(isinstance(record, HoldState) and record.part == TOTAL_PART for record in records)
         if (problem := find_wrong_total(self.devices[number], records, self.exposure)) is not None:
             raise RuntimeError(problem)
 

@@ -30,7 +30,7 @@ from protocol.secagg.participation_records import Account, Input, Request
 from protocol.secagg.privacy_waivers import WaiverGraph
 
 from .differencing_attacks import ExposureChecker, ObservedSession
-from .lifecycle_soak import InvariantViolation
+from .simulated_month import InvariantViolation
 
 STEPS: Final = 8
 QUORUM: Final = 3

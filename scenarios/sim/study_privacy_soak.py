@@ -25,8 +25,8 @@ from protocol.studies.messages import Attempt
 from protocol.wire import decode
 
 from .file_differencing_check import check_files
-from .lifecycle_soak import InvariantViolation
 from .secagg_test_network import INITIAL_ROWS, Consortium, Device
+from .simulated_month import InvariantViolation
 from .studies import SimulatedStudy
 from .study_differencing_check import check_release_rule
 

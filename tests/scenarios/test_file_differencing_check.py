@@ -5,17 +5,26 @@ from collections import Counter
 import numpy as np
 import pytest
 
+from peer.learning.multi_model_tasks import training
+from peer.learning.multi_model_tasks.differencing_protection import DevicePartition
 from peer.worker.dataset_snapshots import View
 from peer.worker.release_rule.release_history import ReleaseHistory
 from peer.worker.release_rule.row_comparison import RowComparison
 from scenarios.sim.file_differencing_check import check_files
-from scenarios.sim.lifecycle_soak import InvariantViolation
 from scenarios.sim.row_isolation import count_isolated_rows
+from scenarios.sim.simulated_month import InvariantViolation
 
+
+def selects_a_subset(history, ours, theirs):
+    return np.isin(ours.ids, theirs.ids).all()
+
+
+# Each leak has a seed whose schedule reveals it, and the arguments that plant it.
 PLANTED_LEAKS = {
-    "rows are identified after clipping": (View, "with_source", lambda self, source: self),
-    "any part of a version repeats it": (ReleaseHistory, "_selects_same_rows", lambda _, ours, theirs: np.isin(ours.ids, theirs.ids).all()),
-    "any new row is enough": (RowComparison, "_count_hidden", lambda self: 100 * self._current.new_rows),
+    "rows are identified after clipping": (8, View, "with_source", lambda self, source: self),
+    "any part of a version repeats it": (0, ReleaseHistory, "_selects_same_rows", selects_a_subset),
+    "any new row is enough": (0, RowComparison, "_count_hidden", lambda self: 100 * self._current.new_rows),
+    "a subtotal may omit one site": (12, training, "DevicePartition", lambda min_size: DevicePartition(1)),
 }
 
 
@@ -26,15 +35,21 @@ def test_isolation_needs_a_combination_that_cancels_all_other_rows():
     assert count_isolated_rows([first, second, range(22)], (20, 21), 4) == 0
 
 
+def test_approved_rows_excuse_only_those_that_were_first_released_with_them():
+    assert count_isolated_rows([range(10), range(14)], (12, 13), 4) == 0
+    assert count_isolated_rows([range(10), range(12)], (0, 1, 2), 4) == 2
+
+
 @pytest.mark.slow
 def test_random_options_expose_nothing():
-    counts = sum(map(check_files, (0, 3, 5)), Counter())
-    assert all(counts[key] for key in ("batched", "per-site", "task totals", "study totals", "approvals"))
+    counts = sum(map(check_files, (0, 8, 12)), Counter())
+    assert all(counts[key] for key in ("batched", "per-site", "task totals", "study totals", "submodel totals", "approvals"))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("leak", "seed"), list(zip(PLANTED_LEAKS, (5, 3, 0), strict=True)))
-def test_planted_leak_is_found(monkeypatch, leak, seed):
-    monkeypatch.setattr(*PLANTED_LEAKS[leak])
+@pytest.mark.parametrize("leak", PLANTED_LEAKS)
+def test_planted_leak_is_found(monkeypatch, leak):
+    seed, *arguments = PLANTED_LEAKS[leak]
+    monkeypatch.setattr(*arguments)
     with pytest.raises(InvariantViolation, match=r"^safety"):
         check_files(seed)
