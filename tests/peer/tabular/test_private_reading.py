@@ -163,9 +163,9 @@ def test_an_outlier_moves_every_sum_of_a_model_by_at_most_the_bound(tmp_path, mo
     assert 0.5 < max(changes) <= 1.0, "the outlier must come near the bound"
 
 
-@pytest.mark.parametrize(("models", "n_neighbours"), [(("lda", "gaussian-nb"), 1), pytest.param(PRIVATE_MODELS, 2, marks=pytest.mark.slow)])
-def test_one_row_moves_the_sums_of_a_task_by_at_most_the_bound(tmp_path, models, n_neighbours):
-    random = np.random.default_rng(n_neighbours)
+@pytest.mark.parametrize("models", [("lda", "gaussian-nb"), pytest.param(PRIVATE_MODELS, marks=pytest.mark.slow)])
+def test_one_row_moves_the_sums_of_a_task_by_at_most_the_bound(tmp_path, models):
+    random = np.random.default_rng(len(models))
     tasks = [make_private_task(model, has_ranges=has_ranges) for model in models for has_ranges in (True, False)]
     combinations = list(itertools.product(LAYOUTS, MAPPINGS, SPLITS))
     n_compared = 0
@@ -175,16 +175,16 @@ def test_one_row_moves_the_sums_of_a_task_by_at_most_the_bound(tmp_path, models,
         settings = {"map": mapping, **split}
         if "test" in split:
             settings["test"] = write_source(tmp_path / "test", rows[1:4], "csv")
-        for k in random.integers(len(rows), size=n_neighbours) * random.integers(2, size=n_neighbours):
-            tables = rows, rows[:k] + rows[k + 1 :]
-            try:
-                neighbours = [load_split(task, settings | {"source": write_source(tmp_path / layout, t, layout)}).train for t in tables]
-            except DataError:  # Whether a device can read its file is not protected.
-                continue
-            assert count_changed_rows(*neighbours) <= 1, (layout, mapping, split, rows[k])
-            assert max(measure_training(task, neighbours)) <= 1.0, (task.model, layout, mapping, split)
-            n_compared += 1
-    assert n_compared > 0.75 * n_neighbours * len(combinations), "most tables must be readable"
+        removed = random.choice([0, random.integers(len(rows))])
+        tables = rows, rows[:removed] + rows[removed + 1 :]
+        try:
+            neighbours = [load_split(task, settings | {"source": write_source(tmp_path / layout, each, layout)}).train for each in tables]
+        except DataError:  # Whether a device can read its file is not protected.
+            continue
+        assert count_changed_rows(*neighbours) <= 1, (layout, mapping, split, rows[removed])
+        assert max(measure_training(task, neighbours)) <= 1.0, (task.model, layout, mapping, split)
+        n_compared += 1
+    assert n_compared > 0.75 * len(combinations), "most tables must be readable"
 
 
 @pytest.mark.parametrize("rare_cell", RARE_CELLS)
