@@ -211,11 +211,13 @@ def build_frame_reader(X: Any, kind: ModelKind) -> tuple[FrameReader, list[str]]
         cells = _to_strings(column)
         detector = DateFormatDetector()
         detector.add(cells)
-        if not is_category_column(column) and (form := detector.form) is not None:
+        form = None if is_category_column(column) else detector.form
+        if form is not None and form.is_period and (_find_categories(cells, is_category=False) is not None or not kind.has_negatives):
+            form = None  # A few frequent months or quarters are categories, as in a file.
+        if form is not None:
             forms[source] = form
-            parts = ["weekday"] * form.has_date
-            if kind.has_negatives:  # Cyclical encodings take negative values.
-                parts += ["hour"] * form.has_time + ["season"] * form.has_date
+            # Cyclical encodings take negative values.
+            parts = [part for part in form.parts if part == "weekday" or kind.has_negatives]
             derived = make_date_columns(source, parts, taken, is_gappy=detector.n_missing > 0)
         elif (categories := _find_categories(cells, is_category=is_category_column(column))) is not None:
             derived = make_one_hot_columns(source, categories, taken)

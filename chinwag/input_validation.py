@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 import numpy as np
 from sklearn.utils import check_array, check_X_y
 from sklearn.utils.validation import check_is_fitted, validate_data
 
-from peer.tabular.column_types import accepts_encoded_features
+from peer.tabular.column_types import IDENTIFIER_NAME, accepts_encoded_features
+from peer.tabular.outliers import find_column_outliers
 from protocol.model_registry import KINDS, ModelKind
 from protocol.tasks import Column
 
@@ -18,6 +19,8 @@ from .dataframe_encoding import FrameReader, build_frame_reader, find_non_numeri
 from .parameter_checks import check_parameters, get_model_kind
 from .site_simulation import pop_site_column
 from .sklearn_model_wrapper import describe_estimator
+
+MAX_LISTED_OUTLIERS: Final = 5
 
 
 class InputValidationMixin:
@@ -57,12 +60,40 @@ class InputValidationMixin:
         check_parameters(self, kind)
         self._site_column = getattr(self.network, "site", None)
         X, self._sites = pop_site_column(X, self._site_column)
+        is_frame = hasattr(X, "columns")
         if not kind.has_target:
-            return self._validate_input(X, is_first=is_first)
+            X = self._validate_input(X, is_first=is_first)
+            if is_frame:
+                self._warn_of_outliers(X)
+            return X
         X, y = self._validate_input(X, y, is_first=is_first, y_numeric=self._does == "estimates")
+        if is_frame:
+            self._warn_of_outliers(X, y)
         if kind.is_count and (y < 0.0).any():
             raise ValueError(f"{self._name()} models counts, but y has a negative value")
         return X, y
+
+    def _warn_of_outliers(self, X: Any, y: Any = None) -> None:
+        """Warn of values that lie far from all others, as for a file. X is an encoded data frame, and y its target."""
+        if self._is_categorical():
+            return
+        reader = getattr(self, "_reader", None)
+        if reader is not None:
+            columns = {column.name: X[:, k] for k, column in enumerate(reader.columns) if column.source is None}
+        else:
+            names = getattr(self, "feature_names_in_", [f"column {k}" for k in range(X.shape[1])])
+            columns = dict(zip(names, X.T, strict=True))
+        if y is not None and self._does == "estimates":
+            columns["y"] = y
+        notes = []
+        for name, values in columns.items():
+            outliers = [] if IDENTIFIER_NAME.search(name) else find_column_outliers(np.asarray(values, np.float64))
+            notes += [f"{name}: {value:.15g}" for value in outliers]
+        if notes:
+            listed = "; ".join(notes[:MAX_LISTED_OUTLIERS])
+            if len(notes) > MAX_LISTED_OUTLIERS:
+                listed += f"; and {len(notes) - MAX_LISTED_OUTLIERS} more"
+            warn_caller(f"Values that stand apart from all others are used as they are ({listed}). Check them for errors.", UserWarning)
 
     def _validate_for_predict(self, X: Any) -> Any:
         """Validate and encode rows for prediction. Missing values are accepted if the model family allows them in training."""

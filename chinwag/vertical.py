@@ -138,7 +138,7 @@ class VerticalTask:
         self._task = self._post("extend", data, timezone=timezone, duplicates=duplicates)
         return self
 
-    def predict(self, data: Any, *, require_all: bool = False, timezone: str | None = None) -> Any:
+    def predict(self, data: Any, *, require_all: bool = False, timezone: str | None = None, probabilities: bool = False) -> Any:
         """Predict rows together with the partners, each of which learns which of its identifiers are requested.
 
         A row that a partner does not score is predicted by the local model with a NetworkWarning, or is an error with `require_all`.
@@ -148,11 +148,13 @@ class VerticalTask:
         pandas.DataFrame
             One row per input row, with the index of a pandas input. The columns are `prediction` (and `probability` for a classifier)
             or the principal components, and `used`, which is "joint" or "local". Integer and boolean class labels have those types.
+            With `probabilities`, there is also a column `probability_CLASS` for each class.
         """
         pandas = import_module("pandas")
         if data is None:  # The daemon would request the scores of the whole training table.
             raise VerticalTaskError("Pass the rows to predict as a data frame or a path.")
-        result = self._post("predict", data, timezone=timezone)
+        extra = {"probabilities": True} if probabilities else {}  # An older daemon rejects fields that it does not know.
+        result = self._post("predict", data, timezone=timezone, **extra)
         if hasattr(data, "columns") and len(data) != len(result["rows"]):
             raise VerticalTaskError(f"{len(result['rows']):,} of {len(data):,} rows were read. Remove empty rows and rows of totals.")
         if require_all:

@@ -17,7 +17,7 @@ import numpy as np
 from protocol.studies.queries import StudyColumn
 
 from ..learning.errors import DataError
-from ..tabular.dates import DateFormat, DateFormatDetector, find_stated_order
+from ..tabular.dates import DateFormatDetector, find_stated_order
 from ..tabular.encoders import resolve_day_order, select_overrides
 from ..tabular.io.number_formats import NUMERIC_MISSING
 from ..tabular.io.table import quote_cell
@@ -80,13 +80,6 @@ def convert_dates_to_years(frame: Frame) -> Frame:
     return replace(frame, values={**frame.values, **years})
 
 
-def detect_date_format(cells: Sequence[str]) -> DateFormat | None:
-    """Return the format of a column's dates, or None if it holds something else, such as times of day."""
-    detector = DateFormatDetector(allow_unix=True)
-    detector.add(cells)
-    return form if (form := detector.form) is not None and form.has_date else None
-
-
 def parse_dates(
     name: str, cells: Sequence[str], mapping: Mapping[str, str], command: str, *, infers_order: bool = True
 ) -> tuple[Floats, list[str]]:
@@ -102,7 +95,8 @@ def parse_dates(
     detector.add(cells)
     form = resolve_day_order(detector.date_form, overrides)
     dates = form.parse(cells).astype("datetime64[D]")
-    is_missing, notes = np.isnat(dates), []
+    is_missing = np.isnat(dates)
+    notes = detector.describe_partial_dates(name)
     for cell in (cells[k] for k in np.flatnonzero(is_missing).tolist()):
         if cell.lower() not in NUMERIC_MISSING:
             remedy = f"{command} {shlex.quote(f'{name}:{cell}=NA')}   if it is missing; otherwise give its date instead of NA"

@@ -305,6 +305,8 @@ class FormatDetector:
         values.count = self.values.count + ambiguous.count
         explained = {*self.overrides.values(), *self._find_declared_codes()}
         missing, doubtful = ([], []) if self.is_code else values.classify(file.codes)
+        if IDENTIFIER_NAME.search(self.name):
+            doubtful = []  # Identifiers have gaps.
         return [code for code in missing if code not in explained], [code for code in doubtful if code not in explained]
 
     def _find_declared_codes(self) -> set[float]:

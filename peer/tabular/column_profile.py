@@ -245,7 +245,13 @@ class ColumnProfiler:
 
     @cached_property
     def date_form(self) -> DateFormat | None:
-        return self.dates.form if self.declared_type in (None, DATE) else None
+        """The format of the column's dates or times, or None if it holds none. A few frequent months or quarters are categories."""
+        form = self.dates.form if self.declared_type in (None, DATE) else None
+        if form is not None and form.is_period and self.declared_type is None:
+            text_type = infer_text_type(self.category_counts, self.n_empty, is_complete=self.is_complete)
+            if self.is_target or text_type in CATEGORICAL_TYPES:
+                return None
+        return form
 
     @property
     def has_timestamps(self) -> bool:
@@ -316,7 +322,7 @@ class ColumnProfiler:
         texts = self._frequent_categories() if self.column_type in CATEGORICAL_TYPES and not self.is_target else ()
         parts: tuple[str, ...] = ()
         if self.column_type == DATE and (form := self.date_form) is not None:
-            parts = ("weekday",) * form.has_date + ("hour",) * form.has_time + ("season",) * form.has_date
+            parts = form.parts
         missing = self.dates.n_missing if self.column_type == DATE else self.missing
         for_trees = self._list_tree_categories()
         return ColumnReport(self.name, self.kind, missing, low, high, mean, distinct, self.column_type, texts, parts, bars, for_trees)

@@ -9,7 +9,7 @@ from typing import Final
 
 from ..learning.encoded_dataset import MAX_VALUE
 from .column_profile import MAP_COMMAND, MAX_LISTED, ColumnProfiler
-from .column_types import CATEGORICAL_TYPES, DATE, DURATION, NUMBER
+from .column_types import CATEGORICAL_TYPES, DATE, DURATION, IDENTIFIER_NAME, NUMBER
 from .dates import DateFormat
 from .io.date_parsing import SERIALS, UNIX_TIME
 from .missing_codes import CODES, MIN_SPIKE
@@ -30,7 +30,10 @@ HALF_DAY_S: Final = 12 * 3600
 
 def describe_column(column: ColumnProfiler) -> list[str]:
     """Return user-facing notes on how a column's ambiguous values, such as possible dates or missing-value codes, were interpreted."""
-    return [*_describe_missing_words(column), *_describe_spikes(column), *_describe_timestamps(column), *_describe_interpretation(column)]
+    notes = [*_describe_missing_words(column), *_describe_spikes(column), *_describe_timestamps(column), *_describe_interpretation(column)]
+    if column.column_type == DATE:
+        notes += column.dates.describe_partial_dates(column.name)
+    return notes
 
 
 def _describe_missing_words(column: ColumnProfiler) -> list[str]:
@@ -51,7 +54,7 @@ def _describe_spikes(column: ColumnProfiler) -> list[str]:
 
     Such a value occurs repeatedly, and no other value lies within three quarters of the column's range of it.
     """
-    if column.column_type != NUMBER or len(column.distinct) <= 2 * MIN_SPIKE:
+    if column.column_type != NUMBER or len(column.distinct) <= 2 * MIN_SPIKE or IDENTIFIER_NAME.search(column.name):
         return []
     bars = column.histogram.bars(column.low, column.high, BARS + 1, is_integer=False) if 0 < column.high - column.low < MAX_VALUE else ()
     return [

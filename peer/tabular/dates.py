@@ -18,8 +18,20 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .column_format_detector import MAX_INVALID_FRACTION, MIN_MEASUREMENTS, CellExamples
-from .io.date_parsing import DATE_ORDERS, DAY_FIRST, DAY_S, MAX_CHARACTERS, MONTH_FIRST, NAT, TIME_ONLY, YEAR_FIRST, parse_date_cells
-from .io.number_formats import NUMERIC_MISSING
+from .io.date_parsing import (
+    DATE_ORDERS,
+    DAY_FIRST,
+    DAY_S,
+    MAX_CHARACTERS,
+    MAX_PERIOD_CHARACTERS,
+    MONTH_FIRST,
+    NAT,
+    TIME_ONLY,
+    YEAR_FIRST,
+    parse_date_cells,
+    parse_period,
+)
+from .io.number_formats import NUMERIC_MISSING, unwrap_cell
 
 TIME_NAME: Final = re.compile(r"time|date|epoch|stamp|zeit|datum|created|updated|(\b|_)(ts|dt|t|at|utc|unix)(\b|_)", re.IGNORECASE)
 """Column names that suggest a timestamp."""
@@ -54,6 +66,8 @@ class DateFormat:
     """True if a two-digit year comes first. This takes precedence over `day_first`."""
     rival_order: int | None = field(default=None, compare=False)
     """The order that fits too, if the format is unclear."""
+    is_period: bool = False
+    """True if the cells are months, quarters or weeks. Each stands for its first day."""
 
     def __setstate__(self, state: Any) -> None:
         if isinstance(state, list):  # Estimators that 0.3.0 and earlier pickled hold the first fields as a list.
@@ -66,6 +80,12 @@ class DateFormat:
         if self.year_first:
             return YEAR_FIRST
         return DAY_FIRST if self.day_first else MONTH_FIRST
+
+    @property
+    def parts(self) -> tuple[str, ...]:
+        """The groups of features that a column in this format yields."""
+        is_available = {"weekday": self.has_date and not self.is_period, "hour": self.has_time, "season": self.has_date}
+        return tuple(part for part in is_available if is_available[part])
 
     @property
     def alternative(self) -> DateFormat:
@@ -155,6 +175,8 @@ class DateFormatDetector:
         """Number of cells that are valid under each interpretation."""
         self._has_time = False
         self._has_clock = False
+        self.periods = CellExamples()
+        """The cells that are whole months, quarters or weeks."""
         self._chronologies = [_Chronology() for _ in DATE_ORDERS]
         self._ambiguous_cells: dict[frozenset[int], str] = {}
         """For each pair of orders, the first cell that is a different valid date in each."""
@@ -183,6 +205,8 @@ class DateFormatDetector:
             self.earliest_s = min(self.earliest_s, int(times.min()))
             self.latest_s = max(self.latest_s, int(times.max()))
         has_date = is_valid[:TIME_ONLY]
+        if has_date.any():
+            self._count_periods(cells)
         self._has_time = self._has_time or bool((has_date & (parsed[:TIME_ONLY] % DAY_S != 0)).any())
         self._has_clock = self._has_clock or self._has_time or any(":" in cell for cell in cells)
         for order, chronology in enumerate(self._chronologies):
@@ -191,6 +215,20 @@ class DateFormatDetector:
             differs = is_valid[first] & is_valid[second] & (parsed[first] != parsed[second])
             if differs.any():
                 self._ambiguous_cells.setdefault(frozenset((first, second)), cells[int(differs.argmax())])
+
+    def _count_periods(self, cells: Sequence[str]) -> None:
+        if min(map(len, cells)) > MAX_PERIOD_CHARACTERS:
+            return
+        for cell, count in Counter(cells).items():
+            if len(cell) <= MAX_PERIOD_CHARACTERS and parse_period(unwrap_cell(cell)) != NAT:
+                self.periods.add(cell, count)
+
+    def describe_partial_dates(self, name: str) -> list[str]:
+        """Return a note if some cells of the date column `name` lack a day, although others have one."""
+        if not self.periods.count or self.date_form.is_period:
+            return []
+        count = self.periods.format_count("cell")
+        return [f"{name}: {str(self.periods)!r} has no day and counts as the first day of that period ({count})."]
 
     @property
     def n_missing(self) -> int:
@@ -218,7 +256,8 @@ class DateFormatDetector:
         """The most likely format of a column that is known to hold dates."""
         order, rival = self._choose_order()
         form = DateFormat(has_date=True, has_time=self._has_time, has_clock=self._has_clock).with_order(order)
-        return replace(form, is_unclear=rival is not None, rival_order=rival)
+        is_period = 0 < int(self._match_counts[order]) <= self.periods.count
+        return replace(form, is_unclear=rival is not None, rival_order=rival, is_period=is_period)
 
     def _fits(self, reading: int) -> bool:
         """Return True if nearly all cells are valid under an interpretation.

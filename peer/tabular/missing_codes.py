@@ -48,6 +48,9 @@ MIN_RANGE_VALUES: Final = 15
 MIN_SPIKE: Final = 3
 """Minimum count of a code that is worth a question although it is near the other values."""
 
+MAX_CHANCE: Final = 1e-4
+"""Largest probability that a gap above zero arises by chance, for which zero is worth a question. A study reads hundreds of columns."""
+
 
 @dataclass(slots=True)
 class MissingCodeDetector:
@@ -121,5 +124,9 @@ class MissingCodeDetector:
             ) or low > NEAR_DISTANCE * span
         if 0.0 <= code < low:  # Zero is an ordinary value next to small counts.
             is_measured = low >= 5.0 or not float(low).is_integer()
-            return code == 0.0 and is_measured and gap > (NEAR_DISTANCE if count >= MIN_SPIKE else 1.0) * span
+            if code != 0.0 or not is_measured or gap <= (NEAR_DISTANCE if count >= MIN_SPIKE else 1.0) * span:
+                return False
+            # A few values that are spread evenly above zero, such as start times, leave a gap by chance.
+            chance: float = (span / (gap + span)) ** (self.count - count)
+            return chance < MAX_CHANCE
         return gap > 1.0 and gap > (NEAR_DISTANCE if count >= MIN_SPIKE else 1.0) * span

@@ -23,6 +23,7 @@ OUTLIER_DISTANCE: Final = 5.0
 """Distance of an outlier from the other values, as a multiple of their range."""
 
 BUFFER_SIZE: Final = 4096
+SAMPLE_SIZE: Final = 256
 
 
 class ExtremeValues:
@@ -57,6 +58,20 @@ class ExtremeValues:
         n_high = _count_high_outliers(values)
         n_low = _count_high_outliers([-value for value in reversed(values)])
         return values[:n_low] + values[len(values) - n_high :]
+
+
+def find_column_outliers(values: Floats) -> list[float]:
+    """Return the gross outliers among a column's values, which may be missing, in ascending order."""
+    values = values[np.isfinite(values)]
+    if len(values) < MIN_DISTINCT:
+        return []
+    # A sample rules out most columns without sorting them.
+    low, high = np.quantile(values[:: max(len(values) // SAMPLE_SIZE, 1)], [0.25, 0.75])
+    if max(values.max() - high, low - values.min()) <= OUTLIER_DISTANCE * (high - low):
+        return []
+    extremes = ExtremeValues()
+    extremes.add_array(values)
+    return extremes.find_outliers(())
 
 
 def _count_high_outliers(values: Sequence[float]) -> int:

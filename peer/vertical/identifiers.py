@@ -54,8 +54,22 @@ def describe_partial_matches(name: str, identifiers: Collection[str], join: Join
         return []
     return [
         f"{len(unusual):,} values of {name} have leading zeros or decimals, such as {unusual[0]}, and match only identifiers that are "
-        "written the same way. To compare them as numbers, all owners use --id-kind integer."
+        "written the same way. To compare them as numbers, create the task with --id-kind integer."
     ]
+
+
+def are_padded_integers(identifiers: Collection[str]) -> bool:
+    """Return True if all identifiers are distinct integers, of which some have leading zeros or decimals."""
+    numbers = set()
+    is_padded = False
+    for identifier in identifiers:
+        match = INTEGER.fullmatch(identifier)
+        if match is None:
+            return False
+        number = int(match[1])
+        numbers.add(number)
+        is_padded = is_padded or identifier != str(number)
+    return is_padded and len(numbers) == len(identifiers)
 
 
 def _parse_times(texts: Sequence[str], timezone: str | None, locate: Callable[[int], str]) -> list[int | None]:

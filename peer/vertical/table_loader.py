@@ -28,7 +28,7 @@ from ..tabular.io.file_validation import source_label
 from ..tabular.io.table import Table, process_table, quote_cell
 from ..tabular.number_format_inference import infer_column_formats
 from .features import Columns, propose_features
-from .identifiers import describe_partial_matches, normalize_identifiers
+from .identifiers import are_padded_integers, describe_partial_matches, normalize_identifiers
 from .privacy_checks import MIN_MATCHES, MIN_SUPPORT, count_support
 
 MAX_FILE_ROWS: Final = 8 * MAX_ROWS
@@ -93,7 +93,8 @@ def inspect_table(
     )
     unused = [f"{name} ({kind})" for name, kind in types.items() if kind not in usable]
     notes = [f"Only numbers and categories are used, so these columns are left out: {', '.join(unused)}."] if unused else []
-    return TableInspection(settings, len(table.identifiers), width, spline_width, (*table.notes, *notes))
+    is_padded = join.kind == "text" and are_padded_integers(table.identifiers)
+    return TableInspection(settings, len(table.identifiers), width, spline_width, (*table.notes, *notes), is_padded)
 
 
 def load_table(settings: TableSettings, join: JoinRule) -> KeyedTable:

@@ -21,7 +21,9 @@ def test_frames_to_joint_predictions(tmp_path, capsys):
         offer = {"join_on": "id", "to": ONE.peer.hex(), "home": partner.home}
         with pytest.raises(VerticalTaskError, match="has no column"):
             VerticalTask.offer(features.drop(columns="id"), **offer)
+        padded = features.assign(id=features["id"].map("{:07d}".format))  # The lead's identifiers have no leading zeros.
         assert VerticalTask.offer(features.astype(float), **offer) == ["a1", "b1", "c1"]
+        assert VerticalTask.offer(padded, **offer) == ["a1", "b1", "c1"]
         assert OFFER_DISCLOSURE in capsys.readouterr().err
         until(lambda: "vertical" in lead.get("/status"), lambda: "no offer arrived")
 
@@ -41,7 +43,10 @@ def test_frames_to_joint_predictions(tmp_path, capsys):
         with pytest.warns(NetworkWarning, match="has to approve"):
             assert set(task.predict(rows)["used"]) == {"local"}
         joined.answer(joined.status["report"]["request"])
-        assert (task.predict(rows, require_all=True)["prediction"] == rows["churn"]).mean() > 0.9
+        predicted = task.predict(rows, require_all=True, probabilities=True)
+        assert (predicted["prediction"] == rows["churn"]).mean() > 0.9
+        assert list(predicted.filter(like="probability_").sum(axis=1)) == pytest.approx([1.0] * len(rows), abs=1e-5)
+        assert (predicted["probability_True"] > 0.5).equals(predicted["prediction"])
         with pytest.raises(VerticalTaskError, match="0 unused identifiers"):
             task.extend().wait()
 

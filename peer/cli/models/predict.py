@@ -83,7 +83,7 @@ def predict(
     out = get_output()
     vertical = None if exported else find_vertical_task(out, name, must_be_unique=True)
     if vertical is not None:
-        predict_jointly(vertical, file, target, form, sheet, require_all, timezone)
+        predict_jointly(vertical, file, target, form, sheet, require_all, timezone, probabilities=probabilities)
         return
     reject_vertical_options()
     loaded = load_model(out.home, name, exported, resolve_variant(use, personalized))

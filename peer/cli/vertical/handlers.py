@@ -140,15 +140,24 @@ def watch_vertical_task(out: CommandOutput, task: dict[str, Any]) -> None:
 
 
 def predict_jointly(
-    task: Mapping[str, Any], file: str, target: str, form: str, sheet: str | None, require_all: bool, timezone: str | None
+    task: Mapping[str, Any],
+    file: str,
+    target: str,
+    form: str,
+    sheet: str | None,
+    require_all: bool,
+    timezone: str | None,
+    *,
+    probabilities: bool = False,
 ) -> None:
     """Write the rows of `file` to `target` with the predictions of a vertical task, which its partners help to compute."""
     from ..models.loader import open_source
 
-    reject_horizontal_options((*TABLE_PARAMETERS, "name", "target", "form"))
+    reject_horizontal_options((*TABLE_PARAMETERS, "name", "target", "form", "probabilities"))
+    extra = {"probabilities": True} if probabilities else {}  # An older daemon rejects fields that it does not know.
     out = get_output()
     with open_source(file, sheet) as source:
-        result = post_from_cli(f"/tasks/{task['id']}/predict", source=resolve_source(source), timezone=timezone)
+        result = post_from_cli(f"/tasks/{task['id']}/predict", source=resolve_source(source), timezone=timezone, **extra)
         if require_all:
             check_all_joint(result)
         _write_predictions(source, task["join_on"], result, target, form)

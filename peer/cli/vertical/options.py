@@ -38,7 +38,8 @@ def _vertical_option(*names: str, **settings: Any) -> Callable[[Any], Any]:
 id_kind_option: Final = _vertical_option(
     "--id-kind",
     type=click.Choice(["text", "exact", "integer"]),
-    help="How to compare identifiers: text ignores case, and integer ignores leading zeros (default: as offered, or text).",
+    help="How to compare identifiers: text ignores case, and integer ignores leading zeros (default: as offered; an offer uses integer "
+    "for padded numbers, and otherwise text).",
 )
 bucket_option: Final = _vertical_option(
     "--bucket",

@@ -17,7 +17,8 @@ from .stored_state import LocalOffer, TableSettings, VerticalTask
 class TableInspection(Struct, frozen=True):
     """A local table's read settings, row count and feature count, used to plan a vertical learning task.
 
-    `width` counts the encoded features without spline expansion, and `spline_width` with it.
+    `width` counts the encoded features without spline expansion, and `spline_width` with it. `has_padded_identifiers` is true if the
+    identifiers are compared as text, although they are integers and some have leading zeros or decimals.
     """
 
     table: TableSettings
@@ -25,6 +26,7 @@ class TableInspection(Struct, frozen=True):
     width: int
     spline_width: int
     notes: tuple[str, ...]
+    has_padded_identifiers: bool = False
 
 
 def build_offer(inspection: TableInspection, join: JoinRule) -> LocalOffer:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import date
 from functools import lru_cache
 from itertools import islice
@@ -33,6 +33,25 @@ DATES: Final = (
     r"(?P<year>\d{4})[-/\s](?P<name>[^\W\d]+)[-/\s](?P<day>\d\d?)",
 )
 """Patterns for 2026-12-31, 31.12.2026 or 12/31/2026, Dec 31 2026, 31 Dec 2026 and 2026-Dec-31."""
+
+YEAR: Final = r"(?P<year>(?:1[789]|20)\d\d)"
+
+PERIOD_PATTERNS: Final = tuple(
+    re.compile(pattern, re.IGNORECASE)
+    for pattern in (
+        rf"{YEAR}[-/](?P<month>\d\d)",
+        rf"{YEAR}[- ]?[m年년] ?(?P<month>\d\d?)[月월]?",
+        rf"(?P<month>\d\d)[-/]{YEAR}",
+        rf"(?P<name>[^\W\d]{{3,10}})[-/.,\s]{{1,2}}{YEAR}",
+        rf"{YEAR}[-/\s](?P<name>[^\W\d]{{3,10}})",
+        rf"{YEAR}[-/ ]?q(?P<quarter>[1-4])",
+        rf"q(?P<quarter>[1-4])[-/ ]{YEAR}",
+        rf"{YEAR}-?w(?P<week>\d\d)",
+    )
+)
+"""Patterns for months (2026-12, 2026M12, 12/2026, Dec 2026, 2026 Dec), quarters (2026Q4, Q4 2026) and ISO weeks (2026-W53)."""
+
+MAX_PERIOD_CHARACTERS: Final = 16
 
 BEFORE_CLOCK: Final = r"(?:[T\s,_@]+|,? (?:-|at|um|à) )"
 """Pattern for the text between a date and its time."""
@@ -172,8 +191,8 @@ def _parse_prefix(text: str) -> Interpretations:
         if parsed := form.fullmatch(text):
             break
     else:
-        serial = NAT if has_more else _parse_serial(text)
-        return serial, serial, serial, time_only
+        day = NAT if has_more else max(_parse_serial(text), parse_period(text))
+        return day, day, day, time_only
     if has_more and not parsed["hour"]:
         return UNPARSED
     return (*_parse_date(parsed), time_only)
@@ -184,8 +203,7 @@ def _parse_date(parsed: re.Match[str]) -> tuple[int, int, int]:
     fields = parsed.groupdict()
     year = _expand_year(fields["year"])
     day = int(fields["day"])
-    name = fields.get("name", "").lower()
-    month = MONTHS.get(name[:4]) or MONTHS.get(name[:3]) or int(fields.get("month", 0))
+    month = _find_month(fields)
     seconds = _parse_clock(parsed)
     mark = fields.get("mark")
 
@@ -199,6 +217,33 @@ def _parse_date(parsed: re.Match[str]) -> tuple[int, int, int]:
     if len(fields["year"]) == len(fields["day"]) == 2 and (mark or "-" in parsed.string):
         year_first = _to_timestamp(_expand_year(fields["day"]), month, int(fields["year"]), seconds)
     return day_first, month_first, year_first
+
+
+@lru_cache(CACHE_SIZE)
+def parse_period(text: str) -> int:
+    """Convert a month, quarter or week to the start of its first day in seconds since 1970. Return NAT for any other text."""
+    for pattern in PERIOD_PATTERNS:
+        if parsed := pattern.fullmatch(text):
+            break
+    else:
+        return NAT
+    fields = parsed.groupdict()
+    year = int(fields["year"])
+    if "week" in fields:
+        try:
+            monday = date.fromisocalendar(year, int(fields["week"]), 1)
+        except ValueError:
+            return NAT
+        return _to_timestamp(monday.year, monday.month, monday.day, 0)
+    if "quarter" in fields:
+        return _to_timestamp(year, 3 * int(fields["quarter"]) - 2, 1, 0)
+    return _to_timestamp(year, _find_month(fields), 1, 0)
+
+
+def _find_month(fields: Mapping[str, str]) -> int:
+    """Return the number of the month in a match's field "name" or "month", or 0 if the name is unknown."""
+    name = fields.get("name", "").lower()
+    return MONTHS.get(name[:4]) or MONTHS.get(name[:3]) or int(fields.get("month", 0))
 
 
 def _expand_year(digits: str) -> int:

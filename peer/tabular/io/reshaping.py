@@ -120,7 +120,7 @@ def _fill_forward(groups: list[_PivotGroup], key: int) -> bool:
     """
     cells, detector = [group.cells[key] for group in groups], DateFormatDetector(allow_unix=True)
     detector.add(cells)
-    if detector.form is None or not detector.form.has_date or detector.n_missing:
+    if detector.form is None or not detector.form.has_date or detector.form.is_period or detector.n_missing:
         return False
     groups[:] = [groups[k] for k in np.lexsort((np.array(cells), detector.form.parse(cells)))]  # The text orders fractions of a second.
     latest: dict[str, str] = {}

@@ -32,6 +32,14 @@ SHARED_TEXT: Final = re.compile(rb'\bt="s"[^>]*>\s*<(?:\w+:)?v>(\d{1,9})<')
 STRAY_REMEDY: Final = "delete stray cells far from the table"
 
 
+def check_extent(label: str, height: int, width: int, earlier_cells: int = 0) -> None:
+    """Raise DataError if a sheet has too many cells. `earlier_cells` counts those of other sheets that are loaded together with it."""
+    if height * width > MAX_CELLS:
+        raise DataError(f"{label} is too large: it extends to row {height:,} and column {width:,}.", STRAY_REMEDY)
+    if earlier_cells + height * width > MAX_CELLS:
+        raise DataError(f"{label} is too large: its sheets span more than {MAX_CELLS:,} cells.", "save the sheet that you need as CSV")
+
+
 def check_xlsx_sheet(archive: zipfile.ZipFile, part: str, label: str) -> None:
     """Raise DataError if the sheet in the archive member `part` is too large to load. `label` names it in messages."""
     lengths = _measure_shared_texts(archive)
@@ -77,11 +85,12 @@ def _iter_whole_rows(archive: zipfile.ZipFile, part: str) -> Iterator[bytes]:
 
 def check_ods_sheets(archive: zipfile.ZipFile, file_name: str) -> None:
     """Raise DataError if the sheets of an .ods file, which are all loaded at once, are too large after expanding their repeated cells."""
-    size_bytes = row = width = 0
+    size_bytes = earlier_cells = row = height = width = 0
     with archive.open("content.xml") as file:
         for _, element in ElementTree.iterparse(file):
             if element.tag == f"{ODS_TABLE}table":
-                row = width = 0
+                earlier_cells += height * width
+                row = height = width = 0
             if element.tag != f"{ODS_TABLE}table-row":
                 continue
             n_rows = int(element.get(f"{ODS_TABLE}number-rows-repeated", 1))
@@ -92,9 +101,9 @@ def check_ods_sheets(archive: zipfile.ZipFile, file_name: str) -> None:
                 column += n_columns
                 if cell.get(ODS_VALUE_TYPE) is None:
                     continue
+                height = row
                 width = max(width, column)
                 size_bytes += n_rows * n_columns * (1 + sum(map(len, cell.itertext())))
-                if row * width > MAX_CELLS:
-                    raise DataError(f"{file_name} is too large: it extends to row {row:,} and column {width:,}.", STRAY_REMEDY)
+                check_extent(file_name, height, width, earlier_cells)
             check_text_size(file_name, size_bytes)
             element.clear()

@@ -7,6 +7,7 @@ source selects a sheet as in `book.xlsx#Sheet 2`.
 from __future__ import annotations
 
 import re
+import struct
 import zipfile
 import zlib
 from collections.abc import Iterable, Iterator
@@ -15,9 +16,10 @@ from typing import TYPE_CHECKING, Any, Final
 from xml.etree import ElementTree
 
 from ...learning.errors import DataError
+from .binary_sheet_size import XLS_SIGNATURE, check_xls_sheets, check_xlsb_sheet, find_xlsb_sheet_path
 from .conversion_to_csv import ConvertedText, check_column_count, encode_rows, format_value
 from .excel_percent import PercentCells, find_percent_cells, find_sheet_path
-from .sheet_size import check_ods_sheets, check_xlsx_sheet
+from .sheet_size import MAX_EMPTY_ROWS, STRAY_REMEDY, check_ods_sheets, check_xlsx_sheet
 from .source_spec import split_sheet_source as split_sheet_source
 
 if TYPE_CHECKING:
@@ -38,6 +40,7 @@ ARCHIVE_ERRORS: Final = (
     KeyError,
     ValueError,
     OverflowError,
+    struct.error,
 )
 """Exceptions raised for corrupt archives."""
 
@@ -86,7 +89,7 @@ def _select_sheet(book: CalamineWorkbook, path: Path, name: str | None) -> Conve
         sheet = book.get_sheet_by_name(wanted)
         check_column_count(path.name, sheet.width)
         percents = find_percent_cells(path, wanted)
-        text = encode_rows(path.name, _iter_rows(sheet, percents or {}))
+        text = encode_rows(path.name, _iter_rows(sheet, percents or {}, f"The sheet {wanted} of {path.name}"))
         if name is not None or _holds_table(text):
             others = ", ".join(other for other in names if other != wanted and name is None)
             notes = (f"The sheet {wanted} of {path.name} was read; --sheet NAME reads another: {others}.",) if others else ()
@@ -103,27 +106,41 @@ def _check_size(path: Path, sheet: str | None) -> None:
 
     If `sheet` is None, check only the data common to all sheets.
     """
-    if not zipfile.is_zipfile(path):
+    with path.open("rb") as file:
+        is_xls = file.read(len(XLS_SIGNATURE)) == XLS_SIGNATURE
+    if is_xls and sheet is None:
+        check_xls_sheets(path)
+    if is_xls or not zipfile.is_zipfile(path):
         return
     with zipfile.ZipFile(path) as archive:
-        own = None if sheet is None else find_sheet_path(archive, sheet)
+        own = None
+        if sheet is not None:
+            own = find_sheet_path(archive, sheet) or find_xlsb_sheet_path(archive, sheet)
         for part in archive.infolist():
-            if part.filename != own and re.fullmatch(r"xl/worksheets/.*\.xml", part.filename):
+            if part.filename != own and re.fullmatch(r"xl/worksheets/.*\.(xml|bin)", part.filename):
                 continue
             if part.file_size > MAX_PART_BYTES and part.filename.endswith((".xml", ".bin")):
                 sizes = f"{part.file_size / 2**20:,.0f} MiB when unpacked; it may be {MAX_PART_BYTES // 2**20} MiB at most"
                 raise DataError(f"{path.name} holds {sizes}.", AS_CSV)
         if own is not None:
-            check_xlsx_sheet(archive, own, f"The sheet {sheet} of {path.name}")
+            check_sheet = check_xlsb_sheet if own.endswith(".bin") else check_xlsx_sheet
+            check_sheet(archive, own, f"The sheet {sheet} of {path.name}")
         elif sheet is None and "content.xml" in archive.namelist():
             check_ods_sheets(archive, path.name)
 
 
-def _iter_rows(sheet: CalamineSheet, percents: PercentCells) -> Iterator[list[Any]]:
-    """Yield the values of each row, with percentages and long durations as a CSV export would show them."""
+def _iter_rows(sheet: CalamineSheet, percents: PercentCells, label: str) -> Iterator[list[Any]]:
+    """Yield the values of each row, with percentages and long durations as a CSV export would show them.
+
+    Raises DataError if a stray cell lies far below the table. `label` names the sheet in that message.
+    """
     if not sheet.start:
         return
+    n_empty = 0
     for number, row in enumerate(sheet.iter_rows(), 1):
+        n_empty += row.count("") == len(row)
+        if n_empty > MAX_EMPTY_ROWS:
+            raise DataError(f"{label} is too large: it extends to row {sheet.start[0] + sheet.height:,}.", STRAY_REMEDY)
         mask = percents.get(number, 0)
         yield [_convert_cell(value, is_percent=bool(mask >> column & 1)) for column, value in enumerate(row, sheet.start[1] + 1)]
 

@@ -103,6 +103,12 @@ class VerticalSource(RequestModel, frozen=True):
         return replace(table, **{name: getattr(self, name) or getattr(table, name) for name in VerticalSource.__struct_fields__})
 
 
+class PredictionRows(VerticalSource, frozen=True):
+    """A request to predict the rows of a local file. `probabilities` adds a column for each class."""
+
+    probabilities: bool = False
+
+
 class VerticalAcceptance(VerticalSource, frozen=True):
     """A request to join a vertical task, with the owner's permissions, such as how many prediction requests to answer.
 
@@ -159,7 +165,7 @@ def routes(daemon: Daemon) -> list[Route]:
         json_route("POST", f"{task}/answer", api.answer, status, takes=PredictionApproval, command="chinwag task answer"),
         json_route("POST", f"{task}/extend", api.extend, status, takes=VerticalSource, command="chinwag task extend"),
         json_route("POST", f"{task}/leave", api.leave, status, takes=VerticalDeparture, command="chinwag leave"),
-        json_route("POST", f"{task}/predict", api.predict, JointPredictions, takes=VerticalSource, command="chinwag predict"),
+        json_route("POST", f"{task}/predict", api.predict, JointPredictions, takes=PredictionRows, command="chinwag predict"),
         json_route("POST", f"{task}/predict/file", api.predict_file, "text/csv", takes=BINARY, query=FileName, command="chinwag predict"),
     ]
 
@@ -180,6 +186,12 @@ class VerticalApi:
         body = await read_json_body(request, NewTableOffer)
         to, join = resolve_peer(self._daemon, body.to), body.choose_rule(JoinRule("text", 0))
         inspection = await self._inspect(body, join)
+        if inspection.has_padded_identifiers and body.id_kind is None:
+            # As text, 004711 would not match the other table's 4711.
+            join = JoinRule("integer", 0)
+            inspection = await self._inspect(body, join)
+            note = f"{body.join_on} is compared as a number, without leading zeros or decimals. To keep them, use --id-kind text."
+            inspection = replace(inspection, notes=(*inspection.notes, note))
         with _translate_errors():
             offer = build_offer(inspection, join)
         if not body.is_dry_run:
@@ -195,10 +207,20 @@ class VerticalApi:
             raise ControlError("Every model needs a target, except for pca, which has none.", "add or remove --target", Exit.USAGE)
         offers = dict(map(self._get_offer, body.partners))
         rules = {body.choose_rule(offer.join) for offer in offers.values()}
+        if {rule.kind for rule in rules} == {"text", "integer"}:
+            rules = {JoinRule("text", 0)}  # Every table can be compared as text.
         join = rules.pop()
         if rules or any((offer.join.kind == "time") != (join.kind == "time") for offer in offers.values()):
             raise ControlError("The tables are to be joined in different ways.", "use the same --bucket or --id-kind for all", Exit.USAGE)
-        inspection = await self._inspect(body, join, body.target, body.model)
+        try:
+            inspection = await self._inspect(body, join, body.target, body.model)
+        except ControlError:
+            if join.kind != "integer" or body.id_kind is not None:
+                raise
+            join = JoinRule("text", 0)  # This table may have identifiers that are not integers.
+            inspection = await self._inspect(body, join, body.target, body.model)
+            note = f"Not all values of {body.join_on} are integers, so identifiers are compared as text, including any leading zeros."
+            inspection = replace(inspection, notes=(*inspection.notes, note))
         namesakes = [task for task in self._coordinator.tasks.values() if task.card.name == body.name and task.decision != "left"]
         if any(task.report.get("batches") or not task.is_lead for task in namesakes) or body.name in (
             t["name"] for t in self._daemon.tasks()
@@ -256,7 +278,10 @@ class VerticalApi:
 
     async def predict(self, request: Request) -> Mapping[str, Any]:
         """Predict the rows of a local file with a vertical federated model. Rows that another party does not score use the local model."""
-        body, task = await read_json_body(request, VerticalSource), self._resolve(request, as_lead=True)
+        body = await read_json_body(request, PredictionRows)
+        task = self._resolve(request, as_lead=True)
+        if body.probabilities and not task.table.classes:
+            raise ControlError(f"The model of {task.card.name} has no classes.", "leave out --probabilities", Exit.USAGE)
         return await self._predict(task, body)
 
     async def predict_file(self, request: Request) -> Response:
@@ -266,7 +291,7 @@ class VerticalApi:
         """
         task = self._resolve(request, as_lead=True)
         async with receive_file(self._daemon, request) as source:
-            result = await self._predict(task, VerticalSource(source))
+            result = await self._predict(task, PredictionRows(source, probabilities=bool(task.table.classes)))
             settings = {"source": source, "join_on": task.table.join_on, "result": f"{source}.json", "out": f"{source}.csv"}
             with _translate_errors():
                 await asyncio.to_thread(Path(settings["result"]).write_bytes, msgspec.json.encode(result))
@@ -274,7 +299,7 @@ class VerticalApi:
             summary = {"rows": written["rows"], "joint_rows": result["joint_rows"], "notes": result["notes"][-MAX_NOTES:]}
             return await send_file(Path(settings["out"]), "text/csv", summary)
 
-    async def _predict(self, task: VerticalTask, body: VerticalSource) -> dict[str, Any]:
+    async def _predict(self, task: VerticalTask, body: PredictionRows) -> dict[str, Any]:
         if not task.report.get("batches"):
             raise ControlError(f"The task {task.card.name} has no model.", "chinwag status", Exit.FAILED)
         coordinator, run_id = self._coordinator, secrets.token_hex(8)
@@ -288,7 +313,8 @@ class VerticalApi:
             coordinator.predictions.pop(run_id, None)
         if message := result.error or result.facts.get("error"):
             raise ControlError(message, result.facts.get("next"), Exit.SCHEMA)
-        columns, rows = await asyncio.to_thread(_tabulate, task, result.arrays["outputs"].tolist(), result.arrays["is_joint"].tolist())
+        outputs = result.arrays["outputs"].tolist()
+        columns, rows = await asyncio.to_thread(_tabulate, task, outputs, result.arrays["is_joint"].tolist(), body.probabilities)
         joint_rows = int(result.arrays["is_joint"].sum())
         return {"columns": columns, "rows": rows, "joint_rows": joint_rows, "classes": task.table.classes, **result.facts}
 
@@ -351,10 +377,16 @@ def _translate_errors() -> Iterator[None]:
         raise ControlError(f"This cannot be sent: {error}.", "use shorter, printable names", Exit.USAGE) from None
 
 
-def _tabulate(task: VerticalTask, outputs: list[list[float]], is_joint: list[float]) -> tuple[list[str], list[list[object]]]:
+def _tabulate(
+    task: VerticalTask, outputs: list[list[float]], is_joint: list[float], with_probabilities: bool
+) -> tuple[list[str], list[list[object]]]:
     values: list[list[object]]
     if classes := task.table.classes:
         columns, values = ["prediction", "probability"], [[classes[row.index(max(row))], round(max(row), 6)] for row in outputs]
+        if with_probabilities:
+            columns += [f"probability_{label}" for label in classes]
+            for cells, row in zip(values, outputs, strict=True):
+                cells.extend(round(value, 6) for value in row)
     elif task.card.model == "pca":
         columns, values = [f"component_{k + 1}" for k in range(task.card.outputs)], [[round(value, 6) for value in row] for row in outputs]
     else:

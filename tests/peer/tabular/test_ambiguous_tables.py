@@ -7,10 +7,10 @@ import pytest
 
 from peer.tabular.column_types import make_date_columns
 from peer.tabular.dataset_profile import profile_source
-from peer.tabular.dates import DateFormatDetector
+from peer.tabular.dates import DateFormat, DateFormatDetector
 from peer.tabular.loader import read_features, read_rows, read_to_predict
 from peer.tabular.time_zones import add_time_zones
-from peer.vertical.identifiers import describe_partial_matches
+from peer.vertical.identifiers import are_padded_integers, describe_partial_matches
 from protocol.vertical import JoinRule
 
 
@@ -89,3 +89,47 @@ def test_padded_identifiers_are_reported_unless_they_are_compared_as_integers():
     assert "1 values of id have leading zeros" in describe_partial_matches("id", ["004711", "123456"], JoinRule("text", 0))[0]
     assert describe_partial_matches("id", ["4711", "123456"], JoinRule("text", 0)) == []
     assert describe_partial_matches("id", ["004711"], JoinRule("integer", 0)) == []
+
+
+@pytest.mark.parametrize(
+    ("cell", "day"),
+    [
+        *(
+            (cell, "1960-03-01")
+            for cell in ("1960-03", "1960/03", "1960M03", "03/1960", "Mar 1960", "1960-Mar", "March, 1960", "1960年3月")
+        ),
+        *((cell, "1960-07-01") for cell in ("1960Q3", "1960-Q3", "Q3 1960")),
+        ("2021-W01", "2021-01-04"),
+        *((cell, "NaT") for cell in ("1960-13", "4711-03", "Batch 1960", "2021-W53")),
+    ],
+)
+def test_a_period_is_read_as_its_first_day(cell, day):
+    assert DateFormat(has_date=True, has_time=False).format_day(cell) == day
+
+
+def test_months_are_dates_unless_they_repeat_like_categories(make_file):
+    lines = [f"{1960 + k // 12}-{k % 12 + 1:02},2024Q{k % 4 + 1},{k % 7}\n" for k in range(120)]
+    month, quarter, _ = profile_source(make_file("month,quarter,sales\n" + "".join(lines))).columns
+    assert (month.holds, month.parts, quarter.holds) == ("date", ("season",), "category")
+
+
+def test_a_date_without_its_day_is_reported(make_file):
+    lines = [f"2024-03-{day:02},{day % 7}\n" for day in range(1, 29)]
+    report = profile_source(make_file("seen,dose\n" + "".join(lines) + "2024-05,3\n"))
+    assert "seen: '2024-05' has no day and counts as the first day of that period (1 cell)." in list_messages(report)
+
+
+def test_gaps_that_arise_by_chance_or_in_identifiers_are_not_reported(make_file):
+    starts = [0] * 20 + list(range(90, 400, 30))
+    lines = [f"{1 if k < 4 else 100 + k},{start},{0 if k < 4 else 200 + 3 * k}\n" for k, start in enumerate(starts)]
+    messages = list_messages(profile_source(make_file("id,start,cholesterol\n" + "".join(lines))))
+    assert messages.count("stands apart") == 1
+    assert "cholesterol: 0 stands apart" in messages
+
+
+@pytest.mark.parametrize(
+    ("identifiers", "expected"),
+    [(["004711", "123456"], True), (["7.0", "8.0"], True), (["4711", "8"], False), (["007", "7"], False), (["007", "A8"], False)],
+)
+def test_padded_identifiers_are_integers_only_if_nothing_is_lost(identifiers, expected):
+    assert are_padded_integers(identifiers) is expected
