@@ -16,10 +16,12 @@ from .query_text import format_variable
 EVENT_WORDS: Final = {
     *("dead", "death", "deaths", "deceased", "died", "expired", "fatal", "event", "case", "relapse", "relapsed", "recurrence"),
     *("recurred", "progression", "progressed", "readmitted", "diseased", "present", "positive", "yes", "true", "churned", "defaulted"),
+    *("verstorben", "gestorben", "tot", "mort", "décédé", "décès", "muerto", "fallecido", "óbito", "morto", "deceduto", "overleden"),
 }
 NO_EVENT_WORDS: Final = {
     *("alive", "living", "live", "lived", "survived", "survivor", "surviving", "censored", "censor", "censoring", "control"),
     *("healthy", "remission", "absent", "negative", "false"),
+    *("lebend", "lebt", "vivant", "vivo", "levend"),
 }
 NEGATIONS: Final = {"no", "not", "non", "none", "never", "without", "free"}
 

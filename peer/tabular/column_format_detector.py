@@ -105,6 +105,7 @@ class FormatDetector:
     ambiguous_values: MissingCodeDetector = field(default_factory=MissingCodeDetector)
     """Values such as 1.476, which are kept apart until their scale is known."""
     extremes: ExtremeValues = field(default_factory=ExtremeValues)
+    ambiguous_extremes: ExtremeValues = field(default_factory=ExtremeValues)
     distinct_numbers: set[float] = field(default_factory=set)
     distinct_words: set[str] = field(default_factory=set)
     """The first few distinct numbers and invalid cells."""
@@ -194,13 +195,16 @@ class FormatDetector:
             self.annotated.add(cell, count)
         if len(self.footnotes) < 2:
             self.footnotes.add(found.footnote)
-        self.extremes.add(found.value)
         if found.ambiguous:
             self.ambiguous.setdefault(found.ambiguous, cell)
-        elif not found.decimal and not found.groups:
+            self.ambiguous_values.add(found.value, count)
+            self.ambiguous_extremes.add(found.value)
+        else:
+            self.values.add(found.value, count)
+            self.extremes.add(found.value)
+        if not (found.ambiguous or found.decimal or found.groups):
             self.has_hundreds = self.has_hundreds or 100 <= abs(found.value) < 1000
             self.has_thousands = self.has_thousands or abs(found.value) >= 1000
-        (self.ambiguous_values if found.ambiguous else self.values).add(found.value, count)
         if len(self.distinct_numbers) < MIN_MEASUREMENTS:
             self.distinct_numbers.add(found.value)
 
@@ -342,7 +346,7 @@ class FormatDetector:
             if is_thousands != (mark == "," and not self.has_semicolons) and mark not in self.stated_marks:
                 inferred_example = f"{digits}={taken}"
         codes = self._select_codes(file, notes)
-        outliers = () if thousands else self._find_outliers(file)
+        outliers = self._find_outliers(file, 1000.0 if thousands else 1.0)
         notes += self._describe_outliers(outliers)
         notes += self._describe_words()
         has_comma = "," not in thousands and ("," in self.decimals or self.has_semicolons)
@@ -353,12 +357,16 @@ class FormatDetector:
         form = ColumnFormat(has_comma, True, is_code, thousands, self.unit, sentinels, self.overrides)
         return replace(form, missing_words=words, flags=self.flags, outliers=outliers, inferred_example=inferred_example)
 
-    def _find_outliers(self, file: FileConventions) -> tuple[float, ...]:
-        """Return the values that lie far from all others and are neither suspected missing-value codes nor confirmed by the user."""
+    def _find_outliers(self, file: FileConventions, scale: float) -> tuple[float, ...]:
+        """Return the values that lie far from all others and are neither suspected missing-value codes nor confirmed by the user.
+
+        `scale` is the factor that converts values such as 1.476 to what they mean in this column.
+        """
         if self.is_code or IDENTIFIER_NAME.search(self.name):
             return ()
         missing, doubtful = self.classify_codes(file)
-        outliers = self.extremes.find_outliers({*missing, *doubtful, *self._find_declared_codes()})
+        extremes = self.extremes.merge(self.ambiguous_extremes, scale)
+        outliers = extremes.find_outliers({*missing, *doubtful, *self._find_declared_codes()})
         return tuple(value for value in outliers if value not in self.overrides.values())
 
     def _describe_outliers(self, outliers: Sequence[float]) -> Iterator[str]:

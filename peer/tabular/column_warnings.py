@@ -12,7 +12,9 @@ from .column_profile import MAP_COMMAND, MAX_LISTED, ColumnProfiler
 from .column_types import CATEGORICAL_TYPES, DATE, DURATION, IDENTIFIER_NAME, NUMBER
 from .dates import DateFormat
 from .io.date_parsing import SERIALS, UNIX_TIME
+from .io.number_formats import parse_float
 from .missing_codes import CODES, MIN_SPIKE
+from .outliers import MIN_DISTINCT, find_scale_outliers
 from .preview_histogram import BARS
 
 SERIAL_DATES: Final = (40_179, 49_310)
@@ -31,6 +33,7 @@ HALF_DAY_S: Final = 12 * 3600
 def describe_column(column: ColumnProfiler) -> list[str]:
     """Return user-facing notes on how a column's ambiguous values, such as possible dates or missing-value codes, were interpreted."""
     notes = [*_describe_missing_words(column), *_describe_spikes(column), *_describe_timestamps(column), *_describe_interpretation(column)]
+    notes += _describe_scale_outliers(column)
     if column.column_type == DATE:
         notes += column.dates.describe_partial_dates(column.name)
     return notes
@@ -58,13 +61,29 @@ def _describe_spikes(column: ColumnProfiler) -> list[str]:
         return []
     bars = column.histogram.bars(column.low, column.high, BARS + 1, is_integer=False) if 0 < column.high - column.low < MAX_VALUE else ()
     return [
-        f"{column.name}: {value:.12g} stands apart from all other values but was read as a number. "
-        f"If it means missing: {MAP_COMMAND} {quote(f'{column.name}:{value:.12g}=NA')}"
+        _describe_outlier(column, value)
         for value, counts in ((column.low, bars), (column.high, bars[::-1]))
         if value not in CODES
         and value not in column.form.outliers
         and MIN_SPIKE <= column.extreme_counts[value] == sum(counts[: 3 * BARS // 4])
     ]
+
+
+def _describe_scale_outliers(column: ColumnProfiler) -> list[str]:
+    """Return a warning for each rare value that lies far outside a scale of few values, such as 55 among ratings from 1 to 5."""
+    if column.column_type != NUMBER or len(column.distinct) >= MIN_DISTINCT or IDENTIFIER_NAME.search(column.name):
+        return []
+    numbers = {text: parse_float(text) for text in column.distinct}
+    counts = {number: column.distinct[text] for text, number in numbers.items() if number is not None}
+    explained = {*CODES, *column.form.overrides.values()}
+    return [_describe_outlier(column, value) for value in find_scale_outliers(counts) if value not in explained]
+
+
+def _describe_outlier(column: ColumnProfiler, value: float) -> str:
+    return (
+        f"{column.name}: {value:.12g} stands apart from all other values but was read as a number. "
+        f"If it means missing: {MAP_COMMAND} {quote(f'{column.name}:{value:.12g}=NA')}"
+    )
 
 
 def _describe_timestamps(column: ColumnProfiler) -> list[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 import numpy as np
@@ -21,6 +21,12 @@ MIN_DISTINCT: Final = 12
 
 OUTLIER_DISTANCE: Final = 5.0
 """Distance of an outlier from the other values, as a multiple of their range."""
+
+MIN_SCALE_VALUES: Final = 3
+MIN_SCALE_ROWS: Final = 30
+MAX_RARE_ROWS: Final = 2
+SCALE_OUTLIER_DISTANCE: Final = 10.0
+"""Limits for columns with few distinct values. Small counts have long tails, so the distance is larger."""
 
 BUFFER_SIZE: Final = 4096
 SAMPLE_SIZE: Final = 256
@@ -50,6 +56,12 @@ class ExtremeValues:
             self._inner_low = self._values[N_TRACKED - 1]
             self._inner_high = self._values[N_TRACKED]
 
+    def merge(self, other: ExtremeValues, scale: float) -> ExtremeValues:
+        """Return the extremes of both sets of values, with those of `other` multiplied by `scale`."""
+        merged = ExtremeValues()
+        merged.add_array(np.concatenate([self._values, np.round(scale * np.array(other._values), 3)]))
+        return merged
+
     def find_outliers(self, ignored: Collection[float]) -> list[float]:
         """Return the gross outliers in ascending order, disregarding the `ignored` values."""
         values = sorted(set(self._values).difference(ignored))
@@ -58,6 +70,21 @@ class ExtremeValues:
         n_high = _count_high_outliers(values)
         n_low = _count_high_outliers([-value for value in reversed(values)])
         return values[:n_low] + values[len(values) - n_high :]
+
+
+def find_scale_outliers(counts: Mapping[float, int]) -> list[float]:
+    """Return the gross outliers of a column with few distinct values, such as a rating. `counts` holds the rows of each value.
+
+    The range of so few values says little, so an outlier must also be rare.
+    """
+    common = [value for value, count in counts.items() if count > MAX_RARE_ROWS]
+    if not MIN_SCALE_VALUES <= len(common) <= len(counts) < MIN_DISTINCT or sum(counts.values()) < MIN_SCALE_ROWS:
+        return []
+    low = min(common)
+    high = max(common)
+    distances = {value: max(value - high, low - value) for value in counts}
+    outliers = [value for value, distance in distances.items() if distance > SCALE_OUTLIER_DISTANCE * (high - low)]
+    return sorted(outliers) if len(outliers) <= MAX_OUTLIERS else []
 
 
 def find_column_outliers(values: Floats) -> list[float]:
@@ -69,8 +96,11 @@ def find_column_outliers(values: Floats) -> list[float]:
     low, high = np.quantile(values[:: max(len(values) // SAMPLE_SIZE, 1)], [0.25, 0.75])
     if max(values.max() - high, low - values.min()) <= OUTLIER_DISTANCE * (high - low):
         return []
+    distinct, counts = np.unique(values, return_counts=True)
+    if len(distinct) < MIN_DISTINCT:
+        return find_scale_outliers(dict(zip(distinct.tolist(), counts.tolist(), strict=True)))
     extremes = ExtremeValues()
-    extremes.add_array(values)
+    extremes.add_array(distinct)
     return extremes.find_outliers(())
 
 

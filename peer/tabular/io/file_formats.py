@@ -30,7 +30,7 @@ SIGNATURES: Final = {
     "dta": rb"<stata_dta>|[\x68-\x73][\x01\x02]\x01",
     "sas7bdat": rb"\x00{12}\xc2\xea\x81\x60",
     "xport": rb"HEADER RECORD\*{7}LIB",
-    "json": rb'(\xef\xbb\xbf)?\s*(\[\s*)?\{\s*"',
+    "json": rb'(\xef\xbb\xbf)?(\s*(//|```)[^\r\n]*[\r\n])*\s*(\[\s*)?\{\s*"',
     "utf-16-le": rb"([\t-\xff]\x00){6}",
     "utf-16-be": rb"(\x00[\t-\xff]){6}",
 }

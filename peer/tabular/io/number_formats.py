@@ -32,7 +32,7 @@ NUMERIC_MISSING: Final = (
 """Missing-value markers for numeric columns. In a text column, some of these are ordinary categories."""
 
 TO_ASCII: Final = str.maketrans(
-    {"−": "-", "–": "-", "\u00a0": " ", "\u202f": " ", "\u2009": " ", "’": "'", "．": ".", "，": ","}
+    {"−": "-", "–": "-", "－": "-", "＋": "+", "\u00a0": " ", "\u202f": " ", "\u2009": " ", "’": "'", "．": ".", "，": ","}
     | {chr(0xFF10 + digit): str(digit) for digit in range(10)}
 )
 """Translation of typographic and full-width characters in numbers to ASCII."""
@@ -51,11 +51,12 @@ FLAGS: Final = frozenset({"H", "L", "HH", "LL", "p", "e", "b", "ep"})
 """The usual letters with which laboratories mark high and low results, and publishers mark provisional or estimated ones."""
 
 FOOTNOTE: Final = re.compile(
-    r"^[*†‡~≈]{1,3}(?=[-\d])"
-    r"|(?: ?(?:[*#†‡§¶↑↓!?]{1,4}|\[[\w ]{1,16}\]|\([A-Za-z]{1,2}\))){1,4}$"
+    r"^(?:[*†‡~≈]{1,3}|(?:ca?|approx)\. ?)(?=[-\d])"
+    r"| ?\((?i:est|prov|prel|rev|approx)[A-Za-z]{0,8}\.?\)$"
+    r"|(?: ?(?:[*#†‡§¶↑↓!?^]{1,4}|\[[\w ]{1,16}\]|\([A-Za-z]{1,2}\))){1,4}$"
     r"|(?<=\d) ?[⁰¹²³⁴-⁹ᵃᵇᶜᵈᵉᶠᵖʳ⁽⁾]{1,4}$"
 )
-"""Pattern for marks that annotate a number and cannot be its unit, as in 12*, ~12, 12[3], 12 (p) and 12¹."""
+"""Pattern for marks that annotate a number and cannot be its unit, as in 12*, ~12, ca. 12, 12[3], 12 (p), 12 (est.) and 12¹."""
 
 ACCOUNTING: Final = re.compile(r"([$€£¥₹]) *(?:-|\(([\d.,]+)\))")
 """Pattern for Excel's accounting format, which writes zero as $ - and a negative amount as $ (5.00)."""

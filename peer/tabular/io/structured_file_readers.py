@@ -35,12 +35,19 @@ MAX_SQLITE_VALUE_BYTES: Final = 64 * 1024 * 1024
 SIZE_SAMPLE_ROWS: Final = 256
 """Number of values per batch from which the width of a Parquet column of numbers or dates is estimated."""
 
+JSON_REMARK: Final = re.compile(rb"^[ \t]*(?://|```).*", re.MULTILINE)
+"""Pattern for a line with a comment or a Markdown fence. A JSON string cannot span lines, so no value is affected."""
+
 STATA_PERIOD_MONTHS: Final = {"m": 1, "q": 3, "h": 6}
 """The length of Stata's monthly, quarterly and half-yearly periods, which count from January 1960."""
 
 
 def read_json(name: str, content: bytes) -> ConvertedText:
     """Read JSON Lines or an array of objects. Nested keys are joined with dots, and damaged lines are skipped with a note."""
+    if b"\n" not in content:
+        content = content.replace(b"\r", b"\n")
+    if content.lstrip().startswith((b"//", b"```")):
+        content = JSON_REMARK.sub(b"", content)
     names: dict[str, None] = {}
     damaged, number = [], 0
     for number, record in enumerate(_iter_json_records(content), 1):
@@ -61,7 +68,7 @@ def _iter_json_records(content: bytes) -> Iterator[dict[str, Any] | None]:
     items: Iterable[Any] = io.BytesIO(content) if array is None else array
     for item in items:
         try:
-            record = item if is_array else json.loads(item.strip() or b"{}")
+            record = item if is_array else json.loads(item.strip().removesuffix(b",") or b"{}")
             yield dict(_flatten(record)) if isinstance(record, dict) else None
         except (ValueError, RecursionError):
             yield None

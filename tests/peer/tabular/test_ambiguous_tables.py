@@ -8,6 +8,7 @@ import pytest
 from peer.tabular.column_types import make_date_columns
 from peer.tabular.dataset_profile import profile_source
 from peer.tabular.dates import DateFormat, DateFormatDetector
+from peer.tabular.io.number_formats import parse_formatted_number
 from peer.tabular.loader import read_features, read_rows, read_to_predict
 from peer.tabular.time_zones import add_time_zones
 from peer.vertical.identifiers import are_padded_integers, describe_partial_matches
@@ -133,3 +134,23 @@ def test_gaps_that_arise_by_chance_or_in_identifiers_are_not_reported(make_file)
 )
 def test_padded_identifiers_are_integers_only_if_nothing_is_lost(identifiers, expected):
     assert are_padded_integers(identifiers) is expected
+
+
+@pytest.mark.parametrize(
+    ("cells", "outlier"),
+    [([f"{1100 + 997 * k:,}" for k in range(40)] + ["45,000,000"], "45000000"), ([str(1 + k % 5) for k in range(40)] + ["555"], "555")],
+)
+def test_outliers_are_found_among_grouped_digits_and_ratings(make_file, cells, outlier):
+    report = profile_source(make_file("value,dose\n" + "".join(f'"{cell}",{k % 7}\n' for k, cell in enumerate(cells))))
+    assert f"value: {outlier} stands apart" in list_messages(report)
+
+
+@pytest.mark.parametrize("cell", ["-2.5 (est.)", "-2.5^", "ca. -2.5", "-2.5 (provisional)", "－２．５"])
+def test_annotated_or_full_width_number_keeps_its_value(cell):
+    assert parse_formatted_number(cell).value == -2.5
+
+
+@pytest.mark.parametrize("template", ["// export\n{0}\n{0}\n", "```json\n{0}\n{0}\n```\n", "{0}\r{0}\r", "{0},\n{0},\n"])
+def test_json_lines_may_have_remarks_commas_and_carriage_returns(make_file, template):
+    report = profile_source(make_file(template.format('{"temp": 2.5, "rpm": 900}'), "log.jsonl"))
+    assert (report.rows, [column.mean for column in report.columns]) == (2, [2.5, 900.0])
