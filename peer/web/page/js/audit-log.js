@@ -57,11 +57,9 @@ export function renderAuditLog() {
 			),
 			h(
 				"p",
-				{ class: "key" },
-				h("i", { class: "dot" }),
-				"masked, encrypted or mixed with others’ ",
-				h("i", { class: "dot own" }),
-				"some were your own sums or scores of single rows",
+				{ class: "key dots" },
+				h("span", {}, h("i", { class: "dot" }), "encrypted or mixed with others’"),
+				h("span", {}, h("i", { class: "dot own" }), "some were your own sums or scores of single rows"),
 			),
 			log(days.slice(0, 3)),
 			days.length > 3 &&

@@ -12,8 +12,11 @@ export const needsMapping = (result) => result.missing.length > 0 || result.unma
 
 const toOptions = (texts) => texts.map((text) => [text, text]);
 
-/** Render the controls, followed by the rows as the task would read them. The choices are written to `map`. */
-export function renderMapping(result, map, loadPreview, renderPreview, target) {
+/**
+ * Render the controls, followed by the rows as the task would read them. The choices are written to `map`.
+ * `saved` holds the entries that the dataset has kept from earlier requests.
+ */
+export function renderMapping(result, map, loadPreview, renderPreview, target, saved = {}) {
 	const { missing, suggested, absent_targets: absentTargets = [] } = result,
 		values = h("div"),
 		rows = h("div");
@@ -24,7 +27,9 @@ export function renderMapping(result, map, loadPreview, renderPreview, target) {
 			else delete map[key];
 			update([...missing, ...absentTargets].includes(key));
 		};
-		return h("label", { class: "matched" }, label, createSelect(null, [["", fallback], ...options], map[key], onchange));
+		const isSaved = options.some(([value]) => value === saved[key]);
+		const select = createSelect(null, isSaved ? options : [["", fallback], ...options], map[key] ?? saved[key], onchange);
+		return h("label", { class: "matched" }, label, select);
 	};
 	const chooseValue = ({ column, value, rows: count, choices }) =>
 		choose(`${column}:${value}`, `${column} “${value}” (${pluralize(count, "row")}) is`, "none of these", toOptions(choices));

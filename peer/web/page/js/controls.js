@@ -55,3 +55,11 @@ export const VARIANTS = [
 	["personalized", "The shared model, personalized"],
 	["local", "A model of its own rows only"],
 ];
+
+/** The update policies, each labelled with the most that it lets the others work out. */
+export const UPDATE_POLICIES = [
+	["batched", "Only totals over several devices (batched)"],
+	["per-site", "Each site’s totals (per-site)"],
+	["immediate", "Every change to a site’s rows (immediate)"],
+];
+export const UPDATE_POLICY_LABEL = "What the others may work out";

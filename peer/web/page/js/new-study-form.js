@@ -2,20 +2,15 @@
 
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
-import { createCheckbox, createInput, createSelect, renderCheckbox, renderField, renderParagraphs } from "./controls.js";
+import { createCheckbox, createInput, createSelect, renderCheckbox, renderField, renderParagraphs, UPDATE_POLICIES, UPDATE_POLICY_LABEL } from "./controls.js";
 import { getDefaultDataset, renderDefaultDatasetChoice } from "./dataset-choice.js";
 import { h } from "./dom.js";
 import { removeCommands } from "./next-steps.js";
-import { state } from "./state.js";
+import { refresh, state } from "./state.js";
 import { acceptanceNotes } from "./study-acceptance.js";
 import { getCellOverrides, renderTerms } from "./study-terms.js";
 
 const MODES = Object.entries({ exact: "Exact, for a trusted analyst", noisy: "With noise (differential privacy)" });
-const POLICIES = Object.entries({
-	batched: "Only totals over three or more devices (batched)",
-	"per-site": "Each site’s totals (per-site)",
-	immediate: "Every change to a site’s rows (immediate)",
-});
 const POLICY_ADVICE = "Per-site suits organisations. It allows results by site, and lets sites join or leave without the others’ approval.";
 
 /** The label and example of each kind of declaration in a private study, and whether it is required. */
@@ -76,11 +71,11 @@ function createNoisySettings(columns, getSelectedNames) {
 }
 
 function createExactSettings() {
-	const policy = createSelect("study-updates", POLICIES, state.defaultUpdates.updates ?? "batched");
+	const policy = createSelect("study-updates", UPDATE_POLICIES, state.defaultUpdates.updates ?? "batched");
 	const minCell = createInput("min-cell", { type: "number", value: 5, min: 3, max: 30 });
 	const times = createCheckbox();
 	const nodes = [
-		renderField("What the others may work out", policy),
+		renderField(UPDATE_POLICY_LABEL, policy),
 		h("p", { class: "soft small" }, POLICY_ADVICE),
 		renderField("Hide groups with fewer rows than", minCell),
 		renderCheckbox(times, "Allow survival curves with exact event times"),
@@ -101,6 +96,7 @@ async function renderProposal(terms) {
 		id ??= (await post("/studies", { terms, source })).id;
 		const { notes } = await post(`/studies/${id}/accept`, { source, map: getCellOverrides(plan.columns) });
 		acceptanceNotes.set(id, notes);
+		await refresh();
 		location.hash = `#/studies/${id}`;
 	}
 	return h(

@@ -2,7 +2,7 @@
 
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
-import { createCheckbox, createSelect, readEndOfDay, renderCheckbox, renderField, renderFold, renderSection } from "./controls.js";
+import { createCheckbox, createSelect, readEndOfDay, renderCheckbox, renderField, renderFold, renderSection, UPDATE_POLICIES } from "./controls.js";
 import { h } from "./dom.js";
 import { formatList } from "./format.js";
 import { renderAnswerButtons, renderRequestCard, renderShortForm } from "./request-card.js";
@@ -10,12 +10,7 @@ import { state } from "./state.js";
 
 const PLAIN = { class: "button plain" };
 const TREES_LABEL = "Boosted trees, whose totals can reveal single rows";
-const POLICIES = [
-	["batched", "Only totals over several devices (batched)"],
-	["per-site", "This site’s totals (per-site)"],
-	["immediate", "Every change to its rows (immediate)"],
-	["", "Only results with noise"],
-];
+const POLICIES = [...UPDATE_POLICIES, ["", "Only results with noise"]];
 
 let offer = null; // The card that follows a first acceptance, until the owner answers it.
 let form = null; // An open form is kept so that input survives re-rendering.

@@ -5,7 +5,7 @@ import { accept, createTask, post } from "./api.js";
 import { createSelect, renderField, renderFold, VARIANTS } from "./controls.js";
 import { h } from "./dom.js";
 import { getFamilies } from "./model-api.js";
-import { state } from "./state.js";
+import { refresh, state } from "./state.js";
 import { checkCluster, renderClusterChoice } from "./submodels.js";
 import { createModelSettings, createNoiseOptions, createRequirements, createSiteOptions } from "./task-options.js";
 import { createTaskPlan } from "./task-plan.js";
@@ -62,6 +62,7 @@ function createForm(profile) {
 		const id = await publish(await plan.getCard());
 		isRetry = true;
 		await accept(id, { ...local.read(), source: state.file.source });
+		await refresh(); // Otherwise Home would first show the new task as a request.
 		cached = null;
 		location.hash = "#/";
 	}

@@ -142,7 +142,7 @@ function renderOfferBody(card, result) {
 /** Preview the rows, or explain why they do not fit and offer a fix. Mapping choices are written to `map`. */
 function renderRows(card, result, map) {
 	if (!result.source) return h("p", {}, "This device has no table yet.");
-	if (needsMapping(result)) return renderMapping(result, map, (params) => loadPreview(card, params), renderPreview, card.target);
+	if (needsMapping(result)) return renderMapping(result, map, (params) => loadPreview(card, params), renderPreview, card.target, getDataset(card)?.map);
 	if (result.error) return h("p", { class: "trouble" }, removeCommands(result.error));
 	return renderPreview(result);
 }

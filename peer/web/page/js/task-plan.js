@@ -2,7 +2,7 @@
 
 import { post } from "./api.js";
 import { renderForecast } from "./budgets.js";
-import { renderField, renderFold, renderParagraphs } from "./controls.js";
+import { renderField, renderFold, renderParagraphs, UPDATE_POLICIES, UPDATE_POLICY_LABEL } from "./controls.js";
 import { h } from "./dom.js";
 import { removeCommands } from "./next-steps.js";
 import { renderShortForm } from "./request-card.js";
@@ -10,8 +10,8 @@ import { capitalize } from "./task-summary.js";
 
 const MAX_EXPECTED = 63; // A card names at most 64 devices, including its author.
 const PRIVACY_LABELS = {
-	sums: "Masked (secure aggregation): the others see only totals over several devices.",
-	open: "Unmasked: the others can see the sums of a single device.",
+	sums: "Encrypted sums (secure aggregation)",
+	open: "Readable sums (open): the others can read the sums of a single device.",
 };
 
 /**
@@ -44,7 +44,7 @@ export function createTaskPlan(getRequest, dataset, onPlan) {
 		controls.querySelector("details")?.toggleAttribute("open", Boolean(isOpen));
 		preview.replaceChildren(
 			renderCardPreview(plan, dataset),
-			plan.card.privacy === "open" ? renderOption(confirm, "I understand that this task is unmasked.") : "",
+			plan.card.privacy === "open" ? renderOption(confirm, "I understand that the others can read this device’s sums.") : "",
 		);
 		if (focused) document.getElementById(focused)?.focus();
 	}
@@ -60,7 +60,7 @@ export function createTaskPlan(getRequest, dataset, onPlan) {
 			else show(plan);
 		} catch (error) {
 			if (request !== requests) return;
-			errorBox.replaceChildren(h("p", {}, error.message));
+			errorBox.replaceChildren(h("p", {}, removeCommands(error.message)));
 			preview.hidden = true; // It describes the last valid choices.
 		}
 		if (request === requests) element.ariaBusy = "false";
@@ -73,7 +73,7 @@ export function createTaskPlan(getRequest, dataset, onPlan) {
 			isUnchanged = ["published", "disclosure"].every((key) => String(plan[key]) === String(shown?.[key]));
 		show(plan);
 		if (!isUnchanged) throw new Error("The task has changed. Check what the others will see, and send it again.");
-		if (plan.card.privacy === "open" && !isConfirmed) throw new Error("Confirm that this task is unmasked, or choose a masked task under “More options”.");
+		if (plan.card.privacy === "open" && !isConfirmed) throw new Error("Confirm that the others may read this device’s sums, or choose encrypted sums under “More options”.");
 		return plan.card;
 	}
 	return { element, controls, update, getCard };
@@ -106,7 +106,7 @@ function renderChoices(plan, choose) {
 		{},
 		renderGroup("Privacy", radios("privacy", PRIVACY_LABELS)),
 		card.privacy === "sums" && [
-			!card.epsilon && renderGroup("When rows change", radios("updates", plan.update_policies)),
+			!card.epsilon && renderGroup(UPDATE_POLICY_LABEL, radios("updates", Object.fromEntries(UPDATE_POLICIES))),
 			renderFold(
 				"When to start",
 				card.expected && plan.members.length > 0 && renderGroup("Wait up to 24 hours for an answer from", listCandidates(plan).map(expect)),
@@ -124,7 +124,7 @@ function renderCardPreview(plan, dataset) {
 		h("h2", {}, "What you and the others agree to"),
 		renderShortForm(plan.form, dataset, ...published),
 		h("p", { class: "soft" }, "Everyone in the network sees the names of the columns, classes and categories."),
-		plan.open_reason && h("p", {}, `${capitalize(plan.open_reason)}.`),
+		plan.open_reason && h("p", {}, `${capitalize(removeCommands(plan.open_reason))}.`),
 		renderParagraphs(plan.warnings.map(removeCommands), "trouble"),
 		plan.forecast && renderForecast(plan.forecast),
 	);

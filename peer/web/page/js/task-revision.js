@@ -2,18 +2,16 @@
 
 import { actionButton } from "./action-button.js";
 import { accept, post } from "./api.js";
-import { createNumberFields, createSelect, readEndOfDay, renderField, renderFold, renderParagraphs, splitLines } from "./controls.js";
+import { createNumberFields, createSelect, readEndOfDay, renderField, renderFold, renderParagraphs, splitLines, UPDATE_POLICIES, UPDATE_POLICY_LABEL } from "./controls.js";
 import { h } from "./dom.js";
 import { formatTitle } from "./format.js";
 import { getFamilies } from "./model-api.js";
-import { state } from "./state.js";
+import { removeCommands } from "./next-steps.js";
+import { renderShortForm } from "./request-card.js";
+import { findDatasetOf, refresh, state } from "./state.js";
 import { capitalize } from "./task-summary.js";
 
 const NUMBER_LABELS = { min_rows: "Minimum rows on a device", min_peers: "Fewest devices in a model", alpha: "Regularization strength" };
-const UPDATE_POLICIES = [
-	["batched", "Batched updates"],
-	["immediate", "Immediate updates"],
-];
 
 export const canRevise = (card) => card.author === state.status.peer && !card.is_closed && !card.custom && !card.obstacle;
 
@@ -56,12 +54,12 @@ function createFields(card) {
 		return { ...changed, classes, categories, ends: readEndOfDay(ends.value), drop: boxes.filter((b) => !b.checked).map((b) => b.value) };
 	}
 	const elements = [
-		renderField("Question for the other owners", about),
+		renderField("Purpose, for the other owners", about),
 		h("fieldset", { class: "ticks" }, h("legend", {}, "Columns to learn from"), boxes.map((box) => h("label", { class: "tick" }, box, box.value))),
 		renderField("Model", model),
 		renderFold(
 			"More options",
-			card.privacy === "sums" && renderField("When rows change", updates),
+			card.privacy === "sums" && renderField(UPDATE_POLICY_LABEL, updates),
 			numbers.element,
 			lists.map(([name, input]) => renderField(`Further values of ${name}, one per line`, input)),
 		),
@@ -85,14 +83,15 @@ function renderReview(card, changes, { task, keeps_consent: keepsConsent, warnin
 	async function publish() {
 		revised ??= await post(`/tasks/${card.id}/revise`, changes);
 		if (card.decision === "accepted") await accept(revised.id, {});
+		await refresh();
 		location.hash = "#/";
 	}
 	const consent = keepsConsent ? "It discloses nothing more, so the other owners’ consent carries over." : "The other owners must accept it again.";
 	return [
-		h("h2", {}, "What leaves this device"),
-		...renderParagraphs(task.disclosure),
+		h("h2", {}, "What you and the others agree to"),
+		...renderShortForm(task.form, findDatasetOf(card.id)?.name),
 		h("p", {}, h("strong", {}, consent)),
-		...renderParagraphs(warnings, "trouble"),
+		...renderParagraphs(warnings.map(removeCommands), "trouble"),
 		h("div", {}, actionButton("Replace the task", "The task was revised.", publish)),
 	];
 }
