@@ -25,6 +25,7 @@ def test_owner_accepts_a_custom_task_and_follows_its_rounds(windows):
         page.get_by_role("link", name="See request").click()
         window.wait_for_text("can read them")
         assert audit_page(page, "custom-request") == []
+        page.locator("summary", has_text="More options").click()
         page.get_by_label("Cluster").fill("north")
         page.get_by_role("button", name="Accept").click()
         window.wait_for_text("Learns from your script’s data")

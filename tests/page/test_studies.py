@@ -1,6 +1,7 @@
 """A study among three real daemons, from its creation in the page to answers in the page, the terminal and Python."""
 
 import json
+import re
 
 import numpy as np
 import pytest
@@ -17,6 +18,10 @@ def test_study_from_creation_to_export(windows, tmp_path, capsys):
 
     with start_sites(3, 200) as (network, controls, sources):
         pooled = np.vstack([np.loadtxt(source, delimiter=",", skiprows=1) for source in sources])
+        for source, labels in zip(sources, [("Y", "N"), ("smokes", "never"), ("smokes", "never")], strict=True):
+            header, *rows = source.read_text().splitlines()
+            lines = [f"{header},smoker", *(f"{row},{labels[number % 4 > 0]}" for number, row in enumerate(rows))]
+            source.write_text("\n".join(lines) + "\n")
         window = windows()
         page = window.page
 
@@ -34,12 +39,17 @@ def test_study_from_creation_to_export(windows, tmp_path, capsys):
         page.get_by_label("Name", exact=True).fill("<i>wards")
         page.get_by_label("Answers", exact=True).select_option("noisy")
         page.get_by_label("Protect", exact=True).select_option("ward")
+        page.get_by_label("Categories of smoker").fill("smokes, never")
         page.get_by_label("Range or values of age").fill("18:100")
         page.get_by_role("button", name="Review the terms").click()
         window.wait_for_text("The noise hides each ward")
         page.locator("summary", has_text="Details").click()
         window.wait_for_text("age (18 to 100)")
         page.get_by_label("Answers", exact=True).select_option("exact")
+        page.get_by_label("What the others may work out").select_option("per-site")
+        page.get_by_role("button", name="Review the terms").click()
+        window.wait_for_text("can work out your site's totals")
+        page.get_by_label("What the others may work out").select_option("batched")
         page.get_by_role("button", name="Review the terms").click()
         window.wait_for_text("Accept only if you trust them.")
         page.get_by_role("button", name="Create and contribute").click()
@@ -50,7 +60,10 @@ def test_study_from_creation_to_export(windows, tmp_path, capsys):
         assert run(1, "study", "start", "--timeout", "0")[0] == 4  # A queued start would leave out all but the first three sites.
 
         open_studies(0)
-        page.get_by_role("link", name="<i>wards").click()
+        page.get_by_role("link", name="Home", exact=True).click()
+        page.get_by_role("link", name="See request").click()
+        page.get_by_label("smoker “Y” (50 rows) is").select_option("smokes")
+        page.get_by_label("smoker “N” (150 rows) is").select_option("never")
         page.get_by_label("Hold each question").check()
         page.get_by_role("button", name="Accept", exact=True).click()
         window.wait_for_text("Accept similar requests from")
@@ -65,6 +78,8 @@ def test_study_from_creation_to_export(windows, tmp_path, capsys):
         sources[2].unlink()
         study, expected = Study(home=network.peers[1].home), [pooled[pooled[:, 1] == sex, 0].mean() for sex in (0, 1)]
         assert study.mean("age", by="sex").to_frame()["mean"].tolist() == pytest.approx(expected)
+        columns = {column["name"]: column for column in controls[1].get("/studies")["studies"][0]["columns"]}
+        assert columns["smoker"]["levels"] == ["never", "smokes"]
         with pytest.raises(StudyError, match="Did you mean 'age'"):
             study.mean("agee")
 
@@ -72,13 +87,18 @@ def test_study_from_creation_to_export(windows, tmp_path, capsys):
         window.wait_for_text("also used without noise")
         page.get_by_role("link", name="<i>wards").click()
         page.get_by_label("Analysis").select_option("km")
-        for label, text in [("Time", "lab"), ("Event", "death"), ("Group by (optional)", "sex")]:
+        for label, text in [("Time", "lab"), ("Event", "smoker"), ("Group by (optional)", "sex")]:
             page.get_by_label(label, exact=True).fill(text)
+        page.get_by_label("Value that counts as the event").fill("never")
         page.locator("#ask").click()
         window.wait_for_text("Waiting for the owner of ada")
         assert run(0, "study", "review", "--yes")[0] == 0
         window.wait_for_text("log-rank test")
+        window.wait_for_text(re.compile(r"event: smoker =+ '?never"))
         assert find_violations(page) == []
+        with page.expect_download() as download:
+            page.get_by_role("link", name="Download the report").click()
+        assert "log-rank test" in download.value.path().read_text()
         with page.expect_download() as download:
             page.get_by_role("link", name="Download CSV").first.click()
         assert run(1, "study", "log", "<i>wards", "3", "-o", str(tmp_path / "km.csv"))[0] == 0

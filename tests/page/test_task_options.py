@@ -181,6 +181,8 @@ def test_owners_declare_a_cluster_and_the_author_revises_the_task(clinics):
     clinics.open(0, "/sharing").get_by_role("link", name="Revise Fever").click()
     page.get_by_label("pulse").uncheck()
     page.locator("summary", has_text="More options").click()
+    # A policy that the list lacked would be replaced by its first entry.
+    assert page.locator("#updates option").evaluate_all("options => options.map(option => option.value)") == list(UPDATE_POLICIES)
     page.get_by_role("button", name="Review the changes").click()
     window.wait_for_text("consent carries over")
     clinics.audit("revision")

@@ -1,6 +1,7 @@
 """Browser test of a vertical task from the offer to joint predictions, with the files of the tutorial."""
 
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -65,6 +66,8 @@ def test_uploads_to_joint_predictions(devices, windows, tmp_path):
     partner.wait_for_text("<b>Retention</b>")
     partner.wait_for_text("has had no review")
     assert audit_page(partner.page, "vertical-consent") == []
+    partner.page.get_by_label("Use another file").set_input_files(shutil.copy(tmp_path / "usage.csv", tmp_path / "recent.csv"))
+    partner.wait_for_text("From your dataset recent")
     partner.page.get_by_role("button", name="Accept").click()
     lead.wait_for_text("1,800 rows matched")
     lead.wait_for_text(re.compile(r"AUC 0\.\d\d\. Alone, this device scores 0\.\d\d"))
@@ -72,6 +75,7 @@ def test_uploads_to_joint_predictions(devices, windows, tmp_path):
     assert "joint" not in predict(lead.page, tmp_path / "new.csv")
     lead.wait_for_text("has to approve")
     partner.wait_for_text("c2001, c2002")
+    assert "recent" in partner.page.locator(".request").inner_text()
     partner.page.get_by_role("button", name="Decline").click()
     partner.wait_for_text("There are no new requests")
     assert "joint" not in predict(lead.page, tmp_path / "new.csv")

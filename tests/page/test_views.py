@@ -107,6 +107,20 @@ def test_new_task_fits_one_screen(window: MonitoredWindow) -> None:
     assert button["y"] + button["height"] <= 800
 
 
+def test_advice_names_controls_instead_of_commands(window: MonitoredWindow) -> None:
+    steps = {
+        "on east and south: chinwag task accept death": "Next step on east and south: answer the request under Sharing.",
+        "on south, run: chinwag task answer churn": "Next step on south: answer the request under Sharing.",
+        "chinwag study refresh cohort": "Next step: choose “Include new rows and devices” under Studies.",
+        "chinwag doctor": "Next step, in a terminal:chinwag doctorCopy",
+    }
+    render = "async step => (await import('/js/next-steps.js')).renderNextStep(step).textContent"
+    assert {step: window.page.evaluate(render, step) for step in steps} == steps
+    note = "That needs a study with --updates per-site. Run chinwag data map first."
+    rewrite = "async note => (await import('/js/next-steps.js')).removeCommands(note)"
+    assert window.page.evaluate(rewrite, note) == "That needs a study with per-site updates."
+
+
 def test_owner_gives_and_revokes_standing_consent(window: MonitoredWindow) -> None:
     page = window.page
     navigate(window, "#/sharing")

@@ -3,11 +3,14 @@
 import { actionButton } from "./action-button.js";
 import { accept, decline } from "./api.js";
 import { renderPlot, withTableToggle } from "./charts.js";
+import { renderFold } from "./controls.js";
 import { h } from "./dom.js";
 import { formatBytes, formatNumber, formatTitle, pluralize } from "./format.js";
-import { renderNextStep } from "./next-steps.js";
+import { nameControls, renderNextStep } from "./next-steps.js";
 import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { capitalize } from "./task-summary.js";
+
+const CLUSTER_ADVICE = "Devices that name the same cluster train a model of their own.";
 
 const clusters = new Map(); // The cluster typed for each offer, preserved across renders.
 
@@ -22,8 +25,8 @@ export function renderCustomOffer(card) {
 	return renderRequestCard(
 		renderRequestTitle(card.form, author),
 		renderShortForm(card.form, null, renderTerms(card)),
-		h("label", { class: "matched" }, "Cluster (optional)", cluster),
-		h("p", { class: "soft" }, "Devices that name the same cluster train a model of their own. After accepting, start your training script."),
+		renderFold("More options", h("label", { class: "matched" }, "Cluster (optional)", cluster), h("p", { class: "soft" }, CLUSTER_ADVICE)),
+		h("p", { class: "soft" }, "After accepting, start your training script."),
 		renderAnswerButtons(() => accept(card.id, { cluster: cluster.value.trim() }), () => decline(card.id, false), block),
 	);
 }
@@ -33,7 +36,7 @@ function renderProgress(task) {
 		place = task.custom.cluster ? ` in cluster ${task.custom.cluster}` : "",
 		traffic = task.bytes_sent ? ` ${formatBytes(task.bytes_sent)} sent.` : "";
 	return [
-		...[task.why, task.notice].map((text) => text && h("p", {}, `${capitalize(text)}.`)),
+		...[task.why, task.notice].map((text) => text && h("p", {}, `${capitalize(nameControls(text))}.`)),
 		task.custom.epsilon != null && h("p", {}, `Privacy spent so far: ε ${task.custom.epsilon.toFixed(2)}.`),
 		latest && h("p", { class: "soft" }, `Last round: ${pluralize(latest.devices, "device")}${place}, ${pluralize(latest.examples, "example")}.${traffic}`),
 	];

@@ -25,7 +25,13 @@ const METRIC_NAMES = {
 };
 
 const digits = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
-const format = (n) => (n == null ? "–" : (Math.abs(n) < 10 && Math.abs(n) >= 0.01 ? n.toFixed(3) : (formatTiny(n, 1e-4) ?? digits.format(n))).replaceAll("-", "−"));
+function format(n) {
+	if (n == null) return "–";
+	if (n === 0) return "0"; // This includes negative zero.
+	const isModerate = Math.abs(n) < 10 && Math.abs(n) >= 0.01;
+	const text = isModerate ? n.toFixed(3) : (formatTiny(n, 1e-4) ?? digits.format(n));
+	return text.replaceAll("-", "−");
+}
 
 let servingFields = {}; // The fields outlive re-rendering, so that a model update does not undo a choice that was not applied yet.
 

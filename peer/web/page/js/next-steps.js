@@ -28,8 +28,11 @@ const COMMANDS = [
 	[/^(status|watch|task (list|show))/, "see the task on Home"],
 ];
 
-/** The page's wording for options that appear in the middle of a sentence. */
+/** The page's wording for commands and options that appear in the middle of a sentence. */
 const OPTIONS = [
+	[/yet to run `chinwag task accept`/g, "yet to accept"],
+	[/run `chinwag task close`/g, "choose “Close for everyone” under Sharing"],
+	[/with `chinwag leave TASK --erase`/g, "with “Stop” under Sharing"],
 	[/--updates (batched|per-site|immediate)/g, "$1 updates"],
 	[/With --partial, it goes/g, "With “Go on without absent devices”, it goes"],
 	[/(with|under) --epsilon\b(?! \d)/g, "$1 differential privacy"],

@@ -8,8 +8,8 @@ import { h } from "./dom.js";
 const STOP_CONTROLS = {
 	task: "“Stop” under Sharing",
 	custom: "“Stop” under Sharing",
-	vertical: "“Leave this task” under Sharing",
-	scores: "“Leave this task” under Sharing",
+	vertical: "“Stop” under Sharing",
+	scores: "“Stop” under Sharing",
 	study: "“Leave the study” under Studies",
 	question: "“Leave the study” under Studies",
 	standing: "“Revoke” under Sharing",

@@ -63,7 +63,7 @@ function renderGrant(grant) {
 	const description = h(
 		"div",
 		{},
-		h("h3", {}, `${grant.terms.device_name}, for ${grant.terms.dataset_name}${isActive ? "" : ` (${grant.state})`}`),
+		h("h3", {}, `Requests from ${grant.terms.device_name}${isActive ? "" : ` (${grant.state})`}`),
 		grant.running.length > 0 && h("p", {}, h("mark", {}, `Accepted without asking: ${formatList(grant.running)}.`)),
 		renderTerms(grant),
 	);
@@ -100,7 +100,9 @@ function renderForm(peers) {
 		if (!body.columns.length) throw new Error("Tick at least one column.");
 		const close = () => (form = null);
 		const accept = () => post("/standing-grants", body).then(close);
-		review.replaceChildren(renderRequestCard(renderTerms(await preview(body)), renderAnswerButtons(accept, close)));
+		const draft = await preview(body);
+		const title = h("h3", {}, `You are about to ${draft.form.request}.`);
+		review.replaceChildren(renderRequestCard(title, renderTerms(draft), renderAnswerButtons(accept, close)));
 	}
 	showColumns();
 	const element = renderFold(

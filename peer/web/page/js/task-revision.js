@@ -17,7 +17,7 @@ export const canRevise = (card) => card.author === state.status.peer && !card.is
 
 export function revisionView(card) {
 	const fields = createFields(card),
-		review = h("div", { tabindex: -1 });
+		review = h("div", { class: "stack", tabindex: -1 });
 	async function preview() {
 		const changes = fields.read();
 		review.replaceChildren(...renderReview(card, changes, await post(`/tasks/${card.id}/revise`, { ...changes, is_preview: true })));

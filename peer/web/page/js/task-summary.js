@@ -2,6 +2,7 @@
 
 import { spellCount, formatList, formatDate, formatNumber, toPercent, pluralize } from "./format.js";
 import { getReport } from "./model-api.js";
+import { nameControls } from "./next-steps.js";
 import { listTargets } from "./submodels.js";
 
 const digits = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
@@ -156,7 +157,7 @@ export function describeBlocker(task, card) {
 				return `${spellCount(task.rows, "row")} to learn from on this device, but the task needs ${formatNumber(min_rows)}. Until then this device adds nothing, and uses what the others know.`;
 			return `${min_peers > 2 ? `Waiting until ${min_peers} devices take part.` : "Waiting for a second device to accept."} Until then this device sends nothing.`;
 		case "running":
-			if (card.privacy === "sums") return task.why && `${capitalize(task.why)}.`;
+			if (card.privacy === "sums") return task.why && `${capitalize(nameControls(task.why))}.`;
 			return isShared(task) || task.why == null ? null : "No other device takes part at the moment.";
 		default: // Paused. Give only the reason, since a banner explains the consequences.
 			return task.why && `${capitalize(task.why.split(":")[0])}.`;

@@ -7,7 +7,7 @@ import { renderDefaultDatasetChoice } from "./dataset-choice.js";
 import { h } from "./dom.js";
 import { formatList } from "./format.js";
 import { removeCommands } from "./next-steps.js";
-import { state } from "./state.js";
+import { refresh, state } from "./state.js";
 import { canBeTarget } from "./task-options.js";
 import { renderCard } from "./vertical-tasks.js";
 
@@ -86,6 +86,7 @@ function renderTaskForm(offers, names) {
 		const plan = await post("/vertical/tasks", { ...body, is_dry_run: true });
 		const create = async () => {
 			await post("/vertical/tasks", body);
+			await refresh();
 			cached = {};
 			location.hash = "#/";
 		};

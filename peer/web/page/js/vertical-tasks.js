@@ -3,6 +3,7 @@
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
 import { renderScoreBar } from "./charts.js";
+import { renderFold } from "./controls.js";
 import { renderDatasetChoice } from "./dataset-choice.js";
 import { h } from "./dom.js";
 import { formatBytes, formatList, formatNumber, formatTitle, pluralize } from "./format.js";
@@ -41,39 +42,49 @@ function fitsDataFile(task) {
 	return state.file.source !== task.source && has(task.join_on) && candidates.some(({ columns }) => columns.every(has));
 }
 
-function renderTask(task) {
+export function describeParties(task) {
 	const [lead, ...partners] = task.parties.map((party) => party.name);
 	const purpose = task.target ? `to predict ${task.target}` : "to find principal components";
-	const heading = [
-		h("h2", {}, formatTitle(task.name)),
-		h("p", {}, `${lead} joins its table with columns from ${formatList(partners)} ${purpose}. ${task.about}`),
-	];
+	return `${lead} joins its table with columns from ${formatList(partners)} ${purpose}. ${task.about}`;
+}
+
+function renderTask(task) {
+	const lead = task.parties[0].name;
 	return h(
 		"article",
 		{},
-		heading,
+		h("h2", {}, formatTitle(task.name)),
+		h("p", {}, describeParties(task)),
 		task.stage && h("p", {}, h("label", {}, h("progress", { value: task.progress }), ` Training: ${task.stage}.`)),
 		task.state === "waiting" && !task.why && h("p", {}, `${lead} trains the model once all devices have accepted.`),
 		renderResults(task.report),
 		task.why && h("p", { class: task.next ? "trouble" : "soft" }, removeCommands(task.why)),
 		task.next && renderRemedy(task),
-		h("details", {}, h("summary", {}, "What is shared"), renderCard(task), renderTerms(task)),
+		h("p", { class: "links" }, h("a", { href: "#/sharing" }, "What is shared")),
 		["ready", "failed"].includes(task.state) && renderActions(task),
 	);
 }
 
 function renderRemedy(task) {
-	if (task.next.endsWith(" --disclose-values")) return h("p", {}, "You can allow such scores under “What is shared”.");
+	if (task.next.endsWith(" --disclose-values")) return h("p", {}, "You can allow such scores with “Set limits” under Sharing.");
 	if (!task.next.endsWith(" --reuse-identifiers")) return renderNextStep(task.next);
 	const reuse = actionButton("Reuse the identifiers", "Training is tried again.", () => send(task, "accept", { reuse_identifiers: true }), PLAIN);
 	return [h("p", {}, task.reuse_warning), h("div", { class: "acts" }, reuse)];
 }
 
+/** Return the label of the button that reads the task's rows again, or null if there is nothing new to read. */
+function labelUpdate(task, hasModel) {
+	if (!fitsDataFile(task)) return hasModel ? "Add new rows" : null;
+	const file = state.data.source;
+	if (hasModel) return `Add new rows from ${file}`;
+	return file === getFileName(task) ? `Use the latest ${file}` : `Use ${file} instead`;
+}
+
 function renderActions(task) {
-	const hasModel = task.is_lead && task.state === "ready",
-		source = fitsDataFile(task) ? state.file.source : null,
-		label = hasModel ? `Add new rows${source ? ` from ${state.data.source}` : ""}` : source && `Use the latest ${state.data.source}`,
-		update = () => send(task, hasModel ? "extend" : "accept", { source });
+	const hasModel = task.is_lead && task.state === "ready";
+	const source = fitsDataFile(task) ? state.file.source : null;
+	const label = labelUpdate(task, hasModel);
+	const update = () => send(task, hasModel ? "extend" : "accept", { source });
 	return h(
 		"div",
 		{ class: "acts" },
@@ -92,11 +103,9 @@ export function renderCard(task, dataset = getFileName(task)) {
 
 const getFileName = (task) => task.source.split(/[\\/]/).at(-1);
 
-/** Render the owner's permissions and answer. `source` replaces the file that was offered. */
+/** Render a partner's permissions, with the buttons that answer the invitation or save a change. `source` replaces the file that was offered. */
 function renderTerms(task, source) {
 	const isNew = task.state === "offered";
-	const leave = actionButton("Leave this task", "This device does not take part.", () => send(task, "leave"), PLAIN);
-	if (task.is_lead) return h("div", { class: "acts" }, leave);
 	const current = isNew ? "ask" : task.predictions;
 	const describe = (value) => ({ never: "Never", ask: "Ask me each time" })[value] ?? `Up to ${pluralize(parseInt(value), "row")} a day`;
 	const choices = [...new Set(["never", "ask", "100/day", "1000/day", current])];
@@ -112,8 +121,22 @@ function renderTerms(task, source) {
 		{ class: "terms" },
 		h("label", {}, h("span", {}, "Predictions"), policy),
 		task.reveals_values && h("label", { class: "tick" }, disclose, "Allow scores that reveal the approximate values of my columns"),
-		isNew ? renderAnswerButtons(accept, () => send(task, "leave")) : h("div", { class: "acts" }, actionButton("Save", "Saved.", accept), leave),
+		isNew ? renderAnswerButtons(accept, () => send(task, "leave")) : h("div", { class: "acts" }, actionButton("Save limits", "The limits were saved.", accept)),
 	);
+}
+
+const renderControl = (task, label, ...parts) =>
+	h("details", { name: task.id }, h("summary", {}, label, h("span", { class: "hidden" }, ` ${formatTitle(task.name)}`)), parts);
+
+/** Render a vertical task as an entry of the list of what this device allows. */
+export function renderVerticalGrant(task) {
+	const stop = actionButton("Leave this task", "This device does not take part.", () => send(task, "leave"));
+	const terms = renderFold("What is shared", ...renderCard(task));
+	const controls = [
+		!task.is_lead && renderControl(task, "Set limits", renderTerms(task)),
+		renderControl(task, "Stop", h("p", {}, task.form.stop), h("div", { class: "acts" }, stop)),
+	];
+	return h("li", {}, h("div", {}, h("h3", {}, formatTitle(task.name)), h("p", {}, describeParties(task)), terms), h("div", {}, controls));
 }
 
 export function renderResults(report) {

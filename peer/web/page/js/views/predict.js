@@ -189,8 +189,10 @@ function createSlider(column, values, requestPrediction, id, label) {
 const renderTitle = (schema) => h("span", { class: "asked" }, schema.about || formatTitle(schema.name));
 const toConfidence = (chance) => Math.min(Math.max(Math.round(100 * (chance ?? 0)), 1), 99); // Never show 0 or 100.
 
-const renderProbability = (label, chance) =>
-	h("label", { class: "probability" }, `${label}: `, h("b", {}, `${toConfidence(chance)} %`), h("meter", { value: chance ?? 0 }));
+function renderProbability(label, chance) {
+	const bar = h("i", { class: label === "Alone" && "alone", style: { "--share": chance ?? 0 } });
+	return h("div", { class: "probability" }, `${label}: `, h("b", {}, `${toConfidence(chance)} %`), bar);
+}
 
 /** Render one row of predictions for each target of a task that has several. */
 function renderTargets(schema, { targets }) {
