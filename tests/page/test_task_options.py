@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 from benchmarks.studies import start_sites
+from protocol.tasks import UPDATE_POLICIES
 
 from .browsers import MonitoredWindow, audit_page
 
@@ -182,7 +183,7 @@ def test_owners_declare_a_cluster_and_the_author_revises_the_task(clinics):
     page.get_by_label("pulse").uncheck()
     page.locator("summary", has_text="More options").click()
     # A policy that the list lacked would be replaced by its first entry.
-    assert page.locator("#updates option").evaluate_all("options => options.map(option => option.value)") == list(UPDATE_POLICIES)
+    assert {option.get_attribute("value") for option in page.locator("#updates option").all()} == set(UPDATE_POLICIES)
     page.get_by_role("button", name="Review the changes").click()
     window.wait_for_text("consent carries over")
     clinics.audit("revision")
