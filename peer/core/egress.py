@@ -2,6 +2,9 @@
 
 Parts expose arrays (`model_state/base.py`), and only this module serializes them for other peers. It first checks the owner's grant
 (`peer/consent/grants.py`). Every disclosure gets an audit log entry (`peer/consent/audit_log.py`) that names the grant.
+
+The gate sees an activity of any kind as a `Consent`. The grant, the pause and the audit log are applied to that record in one place each,
+`_build_request` and `_log`, so they cannot differ between tasks, custom models, vertical tasks and studies.
 """
 
 from __future__ import annotations
@@ -10,7 +13,7 @@ import json
 from collections.abc import Callable, Container, Iterable, Mapping
 from dataclasses import replace
 from hashlib import sha256
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -21,7 +24,6 @@ from protocol.tensors import Arrays, digest, encode
 from ..consent.audit_log import CARD, AuditEntry
 from ..consent.grants import DenialReason, DeviceConditions, DisclosureRequest, Grant, compute_retry_delay, find_denial_reason
 from ..consent.signed_grant import SignedGrant
-from .custom_models.training_run import CustomRun
 from .events import Action, Persist, Seconds, TaskId
 from .model_state import Part, Snapshot
 from .persisted_records import KeepGrant, Saved
@@ -38,6 +40,29 @@ class Consent(NamedTuple):
     name: str
     grant: Grant | None
     grant_name: str = ""
+
+
+class _Named(Protocol):
+    @property
+    def name(self) -> str: ...
+
+
+class GrantedTask(Protocol):
+    """A task whose grant the gate signs and stores. Studies and vertical tasks store theirs, and present a `Consent` directly."""
+
+    @property
+    def task_id(self) -> TaskId: ...
+
+    @property
+    def task(self) -> _Named: ...
+
+    @property
+    def decision(self) -> str: ...
+
+    @property
+    def denial(self) -> DenialReason | None: ...
+
+    def describe(self) -> dict[str, Any]: ...
 
 
 class EgressGate:
@@ -74,7 +99,7 @@ class EgressGate:
 
     # Grants
 
-    def grant(self, participation: Participation | CustomRun) -> Grant | None:
+    def grant(self, participation: GrantedTask) -> Grant | None:
         """Return the terms under which the owner consented to share data for a task, or None if the task is not accepted."""
         return self._terms.get(participation.task_id, NO_TERMS) if participation.decision == "accepted" else None
 
@@ -83,7 +108,7 @@ class EgressGate:
         terms = self._terms.get(task, NO_TERMS)
         return terms if terms != NO_TERMS else None
 
-    def allow(self, participation: Participation | CustomRun, grant: Grant | None, now: Seconds) -> KeepGrant:
+    def allow(self, participation: GrantedTask, grant: Grant | None, now: Seconds) -> KeepGrant:
         """Sign and activate the owner's consent terms for a task, and return the record to persist.
 
         If `grant` is None, the previous valid terms are reused, if there are any.
@@ -96,12 +121,12 @@ class EgressGate:
         self._records[task] = SignedGrant.signed(task, participation.describe(), grant, now, self._key, self._name_of)
         return KeepGrant(task, self._records[task])
 
-    def sign_unsigned_grants(self, participations: Iterable[Participation | CustomRun], now: Seconds) -> list[KeepGrant]:
+    def sign_unsigned_grants(self, participations: Iterable[GrantedTask], now: Seconds) -> list[KeepGrant]:
         """Sign stored consent terms that lack a signature by this device's current key, and return the records to persist."""
         unsigned = [(p, grant) for p in participations if p.task_id not in self._records and (grant := self.grant(p)) is not None]
         return [self.allow(participation, grant, now) for participation, grant in unsigned if grant.is_whole]
 
-    def describe_grant(self, participation: Participation | CustomRun) -> dict[str, Any] | None:
+    def describe_grant(self, participation: GrantedTask) -> dict[str, Any] | None:
         """Describe the owner's consent to a task as JSON values, or return None if the task is not accepted.
 
         The result has the terms, whether their stored copy is intact, their name in the audit log, and the reason why sharing is
@@ -113,21 +138,20 @@ class EgressGate:
         shut = participation.denial.value if participation.denial is not None else None
         return grant.to_dict() | {"is_whole": grant.is_whole, "record": record.name if record is not None else None, "shut": shut}
 
-    def find_task_denial(self, participation: Participation | CustomRun, now: Seconds) -> DenialReason | None:
+    def find_task_denial(self, participation: GrantedTask, now: Seconds) -> DenialReason | None:
         """Return the reason why all disclosures for this task are denied now, or None if some are allowed."""
         if self.paused_since is None and self._terms.get(participation.task_id, NO_TERMS) == NO_TERMS:
             return None
-        request = DisclosureRequest(now, self._minute_of(now), is_paused=self.paused_since is not None, around=self.conditions)
-        return find_denial_reason(self.grant(participation), request)
+        return find_denial_reason(self.grant(participation), self._build_request(None, now))
 
     def release(self, participation: Participation, part: Part, snapshot: Snapshot, to: PeerId, now: Seconds) -> Offer | Refusal:
         """Serialize a task's statistics or weights for a neighbour, or return a refusal if the owner's consent terms forbid it."""
         subject = Subject(participation.task_id, part.name)
-        grant, last = self.grant(participation), self._last.get(subject, self.started_at)
-        request = DisclosureRequest(now, self._minute_of(now), to, last, self.paused_since is not None, to in self.waiting, self.conditions)
-        if (reason := find_denial_reason(grant, request)) is not None:
-            return Refusal("policy", int(1000 * compute_retry_delay(grant, request, reason)))
-        self._grant_names[to, subject] = self._records[participation.task_id].name
+        consent = self.get_consent(participation)
+        refusal = self._find_refusal(consent, to, now, self._last.get(subject, self.started_at))
+        if refusal is not None:
+            return refusal
+        self._grant_names[to, subject] = consent.grant_name  # The exchange is logged when its payload is sent.
         self._mark_exact(participation)
         payload = encode(part.manifest, snapshot.arrays, snapshot.encoding, snapshot.seed)
         return Offer(snapshot.epoch, part.manifest, part.schema, snapshot.encoding, snapshot.weight, payload, digest(payload))
@@ -149,10 +173,8 @@ class EgressGate:
         consent = self.get_consent(participation)
         if consent.grant is None or consent.grant.only is not None or self.find_denial(consent, to, now) is not None:
             return False
-        self._grant_names[to, Subject(consent.id, "statistics")] = consent.grant_name
         self._mark_exact(participation)
-        fields = (consent.id, consent.name, "statistics", to, self._name_of(to), len(payload), digest(payload), number)
-        self.log_disclosure(AuditEntry(now, *fields, is_own=True))
+        self._log(consent, replace(self._build_entry(consent, "statistics", to, payload, now), epoch=number, is_own=True))
         return True
 
     def release_masked_input(
@@ -162,31 +184,41 @@ class EgressGate:
 
         Return a refusal if it is forbidden. Otherwise add it to the audit log and return None.
         """
-        subject, task = Subject(participation.task_id, part), participation.task
-        grant = self.grant(participation)
+        subject = Subject(participation.task_id, part)
+        consent = self.get_consent(participation)
         if self._sums.get(subject, (-1, None))[0] != number:
             self._sums[subject] = number, self._last.get(subject, self.started_at)
         last = self._sums[subject][1]  # All members receive the same input, so the rate limit applies between sessions.
-        request = DisclosureRequest(now, self._minute_of(now), to, last, self.paused_since is not None, to in self.waiting, self.conditions)
-        if (reason := find_denial_reason(grant, request)) is not None:
-            return Refusal("policy", int(1000 * compute_retry_delay(grant, request, reason)))
-        self._grant_names[to, subject] = self._records[participation.task_id].name
-        fields = (participation.task_id, task.name, part, to, self._name_of(to), len(masked_input), digest(masked_input), number)
+        refusal = self._find_refusal(consent, to, now, last)
+        if refusal is not None:
+            return refusal
         self._mark_exact(participation)
-        self.log_disclosure(AuditEntry(now, *fields, is_masked=True))
+        self._log(consent, replace(self._build_entry(consent, part, to, masked_input, now), epoch=number, is_masked=True))
         return None
 
-    def get_consent(self, participation: Participation | CustomRun) -> Consent:
+    def get_consent(self, participation: GrantedTask) -> Consent:
         """Return the owner's data sharing terms for a task, with the task name and consent record id to cite in the audit log."""
         record = self._records.get(participation.task_id)
         return Consent(participation.task_id, participation.task.name, self.grant(participation), record.name if record else "")
 
     def find_denial(self, consent: Consent, to: PeerId | None, now: Seconds, last: float | None = None) -> DenialReason | None:
         """Return the reason why nothing may be sent to a peer now, or None. `last` is the time of the previous disclosure."""
-        is_paused, is_unconfirmed = self.paused_since is not None, to in self.waiting
-        return find_denial_reason(
-            consent.grant, DisclosureRequest(now, self._minute_of(now), to, last, is_paused, is_unconfirmed, self.conditions)
-        )
+        return find_denial_reason(consent.grant, self._build_request(to, now, last))
+
+    def _find_refusal(self, consent: Consent, to: PeerId, now: Seconds, last: float | None) -> Refusal | None:
+        """Return the refusal that tells a peer when to ask again, or None if the disclosure is allowed."""
+        request = self._build_request(to, now, last)
+        reason = find_denial_reason(consent.grant, request)
+        if reason is None:
+            return None
+        delay_s = compute_retry_delay(consent.grant, request, reason)
+        return Refusal("policy", int(1000 * delay_s))
+
+    def _build_request(self, to: PeerId | None, now: Seconds, last: float | None = None) -> DisclosureRequest:
+        """Describe a disclosure together with the state of this device, which includes the pause."""
+        is_paused = self.paused_since is not None
+        is_unconfirmed = to in self.waiting
+        return DisclosureRequest(now, self._minute_of(now), to, last, is_paused, is_unconfirmed, self.conditions)
 
     def release_payload(
         self,
@@ -206,30 +238,25 @@ class EgressGate:
         subject = Subject(consent.id, part)
         denial = self.find_denial(consent, to, now, None if is_continuation else self._last.get(subject, self.started_at))
         if denial is None:
-            self._grant_names[to, subject] = consent.grant_name
-            self.log_disclosure(
-                AuditEntry(now, consent.id, consent.name, part, to, self._name_of(to), len(payload), digest(payload), is_masked=is_masked)
-            )
+            self._log(consent, replace(self._build_entry(consent, part, to, payload, now), is_masked=is_masked))
         return denial
 
     def publish(
         self, participation: Participation, part: str, facts: Mapping[str, Mapping[str, Any]], now: Seconds
     ) -> dict[str, bytes] | DenialReason:
         """Encode and log predictions for the MQTT broker, keyed by topic, or return the reason why publishing is denied."""
-        subject, grant = Subject(participation.task_id, part), self.grant(participation)
-        is_paused, last = self.paused_since is not None, self._last.get(subject)
-        request = DisclosureRequest(now, self._minute_of(now), None, last, is_paused, around=self.conditions, is_public=True)
-        if (reason := find_denial_reason(grant, request)) is not None:
+        consent = self.get_consent(participation)
+        grant = consent.grant
+        request = self._build_request(None, now, self._last.get(Subject(consent.id, part)))
+        reason = find_denial_reason(grant, request._replace(is_public=True))
+        if reason is not None:
             return reason
         assert grant is not None
         assert grant.publish is not None
-        self._grant_names[None, subject] = self._records[participation.task_id].name
         messages = {topic: json.dumps(values, ensure_ascii=False).encode() for topic, values in facts.items()}
         payload = b"".join(messages.values())
         destination = f"{grant.publish.topic} at {grant.publish.broker}"
-        self.log_disclosure(
-            AuditEntry(now, participation.task_id, participation.task.name, part, None, destination, len(payload), sha256(payload).digest())
-        )
+        self._log(consent, AuditEntry(now, consent.id, consent.name, part, None, destination, len(payload), sha256(payload).digest()))
         return messages
 
     def release_ledger_offer(self, consent: Consent, offer: bytes, now: Seconds) -> bool:
@@ -255,8 +282,7 @@ class EgressGate:
         return True
 
     def _log_broadcast(self, consent: Consent, part: str, payload: bytes, now: Seconds) -> None:
-        self._grant_names[None, Subject(consent.id, part)] = consent.grant_name
-        self.log_disclosure(AuditEntry(now, consent.id, consent.name, part, None, "", len(payload), sha256(payload).digest()))
+        self._log(consent, AuditEntry(now, consent.id, consent.name, part, None, "", len(payload), sha256(payload).digest()))
 
     def release_proposal(self, participation: Participation, notice: bytes, now: Seconds) -> bool:
         """Return True, and write an audit entry, if local class and category names may be announced to all members.
@@ -264,15 +290,21 @@ class EgressGate:
         The task need not be accepted yet.
         """
         grant = self._terms.get(participation.task_id, NO_TERMS)
-        request = DisclosureRequest(now, self._minute_of(now), is_paused=self.paused_since is not None, around=self.conditions)
-        if grant.only is not None or find_denial_reason(grant, request) is not None:
+        consent = Consent(participation.task_id, participation.task.name, grant)
+        if grant.only is not None or self.find_denial(consent, None, now) is not None:
             return False
-        self.log_disclosure(
-            AuditEntry(now, participation.task_id, participation.task.name, CARD, None, "", len(notice), sha256(notice).digest())
-        )
+        self._log_broadcast(consent, CARD, notice, now)
         return True
 
     # Audit log
+
+    def _build_entry(self, consent: Consent, part: str, to: PeerId, payload: bytes, now: Seconds) -> AuditEntry:
+        return AuditEntry(now, consent.id, consent.name, part, to, self._name_of(to), len(payload), digest(payload))
+
+    def _log(self, consent: Consent, entry: AuditEntry) -> None:
+        """Queue an audit log entry that cites the grant of `consent`."""
+        self._grant_names[entry.to, Subject(entry.task, entry.part)] = consent.grant_name
+        self.log_disclosure(entry)
 
     def log_disclosure(self, sent: AuditEntry) -> None:
         """Queue an audit log entry for data sent off this device. It is saved with the next database write, to avoid a separate flush."""

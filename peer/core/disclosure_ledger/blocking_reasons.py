@@ -11,6 +11,7 @@ from protocol.identity import PeerId
 from protocol.secagg.participation_records import Offer, get_owner
 
 from ..events import TaskId
+from ..tasks.activity import Blocker
 from ..tasks.references import format_reference
 from .dataset_history import Dataset
 from .exposure_text import PER_SITE_EXPOSURE, WAIVER_EXPOSURE, count_exposed_rows, describe_change, describe_correction
@@ -103,7 +104,7 @@ class LedgerReporter:
         if earlier:
             why += f" (the same rows were used in {join_names(earlier)})"
         command = approval["next"] if approval is not None else command
-        return {"cause": cause, "devices": self._list_names(peers), "tasks": earlier, "why": why, "next": command}
+        return Blocker(cause, why, command, self._list_names(peers), earlier).to_json()
 
     def _find_cause(self, state: ScopeState, now: float) -> tuple[str, tuple[PeerId, ...]] | None:
         """Return why a task cannot aggregate and the devices concerned, or None if its model is current or about to be."""

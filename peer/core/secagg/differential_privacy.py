@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from dataclasses import replace
 from typing import Any
 
@@ -13,7 +12,9 @@ from ...privacy.sampler import RandomBytes
 from ..events import TaskId
 from ..persisted_records import StoreValue
 from ..privacy_budgets import BudgetExceeded, PrivacyBudgets
+from ..tasks.activity import Blocker
 from ..tasks.participation import Participation
+from ..tasks.references import format_reference
 from .trainer_jobs import Failed
 from .training_run import TaskRun
 
@@ -31,14 +32,15 @@ class NoisyTasks:
         task, dataset = participation.task, participation.facts.get("origin")
         if task.epsilon is None or dataset is None or participation.decision != "accepted":
             return None
-        block: dict[str, Any] = {"cause": "budget", "devices": [], "tasks": []}
+
         if (reason := self.failures.get(participation.task_id)) is not None:
-            return block | {"why": f"training failed: {reason}", "next": shlex.join(["chinwag", "task", "close", task.name])}
+            command = f"chinwag task close {format_reference(task.name, participation.task_id)}"
+            return Blocker("budget", f"training failed: {reason}", command).to_json()
         try:
             if (remaining := self._get_remaining(participation)) > 1e-9:
                 self._budgets.check(dataset, participation.task_id, remaining)
         except BudgetExceeded as error:
-            return block | {"why": str(error), "next": error.next}
+            return Blocker("budget", str(error), error.next).to_json()
         return None
 
     def add_noise(self, participation: Participation, run: TaskRun, step: Step) -> tuple[Step | Failed, tuple[StoreValue, ...]]:

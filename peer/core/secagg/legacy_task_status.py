@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from protocol.identity import PeerId
 
+from ..tasks.activity import Blocker
 from ..tasks.participation import Participation
+from ..tasks.references import format_reference
 from .statistics import SecureStatistics
 
 if TYPE_CHECKING:
@@ -70,10 +71,9 @@ def _describe_offline_peers(context: NodeContext, awaited: list[PeerId], why: st
 
 
 def _format_accept(participation: Participation) -> str:
-    name = participation.task.name
-    return shlex.join(["chinwag", "task", "accept", participation.task_id.hex()[:16] if name.startswith("-") else name])
+    return f"chinwag task accept {format_reference(participation.task.name, participation.task_id)}"
 
 
 def _format_block(context: NodeContext, cause: str, peers: Iterable[PeerId], why: str, command: str | None) -> dict[str, Any]:
     devices = sorted(map(context.view.name, peers))
-    return {"why": why, "blocked": {"cause": cause, "devices": devices, "tasks": [], "why": why, "next": command}}
+    return {"why": why, "blocked": Blocker(cause, why, command, devices).to_json()}

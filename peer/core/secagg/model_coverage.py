@@ -12,6 +12,7 @@ from protocol.secagg.differencing_protection import ACTIVE
 from protocol.secagg.groups import are_in_group
 
 from ..disclosure_ledger.blocking_reasons import join_names
+from ..tasks.activity import Blocker
 from ..tasks.participation import Participation
 from ..tasks.references import format_reference
 from .statistics import SecureStatistics
@@ -140,7 +141,7 @@ class CoverageReporter:
         task = self._participation.task
         command = f"chinwag task start {format_reference(task.name, self._participation.task_id)}"
         why += f", so it waits for up to {format_duration(remaining_s)} more"
-        return _replace_block(status, {"cause": ABSENT, "devices": devices, "tasks": [], "why": why, "next": command})
+        return _replace_block(status, Blocker(ABSENT, why, command, devices).to_json())
 
     def _list_names(self, peers: Iterable[PeerId]) -> list[str]:
         return sorted(self._ledger.context.view.name(peer) for peer in peers)
