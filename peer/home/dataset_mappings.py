@@ -86,12 +86,18 @@ def complete_mapping(
 
 def list_entries(saved: SavedMapping) -> dict[str, str]:
     """Return a saved mapping in the notation of `--map`, with local column names in the keys of recodes and units."""
-    entries = dict(saved.aliases)
+    entries = saved.aliases | list_recodes(saved)
+    for local, unit in saved.units.items():
+        entries[f"{local}:{UNIT}"] = unit
+    return entries
+
+
+def list_recodes(saved: SavedMapping) -> dict[str, str]:
+    """Return the saved value recodes in the notation of `--map`, keyed by the local column name and the cell."""
+    entries = {}
     for local, meanings in saved.recodes.items():
         for cell, meaning in meanings.items():
             entries[f"{local}:{cell}"] = meaning
-    for local, unit in saved.units.items():
-        entries[f"{local}:{UNIT}"] = unit
     return entries
 
 

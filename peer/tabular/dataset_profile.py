@@ -30,6 +30,7 @@ from .io.number_formats import ColumnFormat
 from .io.table import Table, process_table, quote_cell
 from .io.tokenizer import Block
 from .number_format_inference import infer_column_formats
+from .profile_recodes import recode_classes, recode_column
 from .reshape_suggestions import propose_reshaping
 from .train_test_split_keys import may_identify_subjects
 from .unit_conversion import written_unit
@@ -87,8 +88,8 @@ def profile_source(
 ) -> DataReport:
     """Scan a whole source and return its profile.
 
-    `kinds` overrides column types with values from COLUMN_TYPES. `overrides` maps "column:cell" to a number or "NA". `on_progress`
-    receives the fraction read. Raises DataError if the source is not a table, lacks the target, or contradicts `kinds`.
+    `kinds` overrides column types with values from COLUMN_TYPES. `overrides` maps "column:cell" to a number, a category or "NA".
+    `on_progress` receives the fraction read. Raises DataError if the source is no table, lacks the target, or contradicts `kinds`.
     """
     return process_table(source, lambda table: _profile_table(table, target, kinds or {}, on_progress, overrides or {}))
 
@@ -112,9 +113,9 @@ def _profile_table(
     if not any(t.report().is_usable and not t.is_target for t in profilers):
         for profiler in profilers:
             profiler.index_starts = ()
-    columns = tuple(t.report() for t in profilers)
+    columns = tuple(recode_column(t.report(), overrides) for t in profilers)
     target_column = next((t for t in profilers if t.name == target), None)
-    classes = target_column.classes(rows) if target_column is not None else {}
+    classes = recode_classes(target_column.classes(rows), target_column.name, overrides) if target_column is not None else {}
     suggested = None if target_column is None else "lda" if classes else "ridge" if target_column.kind == "number" else None
     problems = (
         *propose_reshaping(profilers, first_block),
@@ -215,7 +216,7 @@ def derive_card_fields(
     if not columns:
         of = "text" if KINDS[chosen].has_texts else "numbers" if not accepts_encoded_features(KINDS[chosen]) else USABLE_TYPES_TEXT
         purpose = f"predict {report.target} from" if KINDS[chosen].has_target else f"learn {chosen} from"
-        raise DataError(f"{name} has no column of {of} to {purpose}.")
+        raise DataError(f"{name} has no column of {of} to {purpose}.", "check --model, --target and --drop against: chinwag data check")
     if len(columns) > MAX_COLUMNS:
         remedy = "drop the least useful ones: chinwag task new NAME --drop COLUMN --drop COLUMN …"
         raise DataError(f"{name} makes {len(columns):,} columns; a task has {MAX_COLUMNS:,} at most.", remedy)

@@ -26,7 +26,7 @@ from protocol.tensors import Arrays
 
 from ..api_client import ControlError
 from ..home.config import Home, load_config, save_config
-from ..home.dataset_mappings import SavedMapping, remember_mapping
+from ..home.dataset_mappings import SavedMapping, list_recodes, remember_mapping
 from ..home.datasets import Dataset, DatasetRegistry, find_by_reference, find_by_source, identify_location, merge_budgets, split_source
 from ..learning.errors import DataError
 from ..tabular.io.file_validation import source_id, source_label
@@ -113,6 +113,25 @@ def predict_budget(home: str | None, source: str) -> str:
     datasets = DatasetRegistry(Path(home)).load()
     dataset = find_by_source(datasets, source) or _find_or_create(datasets, inspect_file(source))
     return dataset.budget
+
+
+def load_saved_mapping(home: Path, source: str) -> SavedMapping:
+    """Return the recodes and units that a source's dataset has saved for the columns that the source has now. Raises DataError."""
+    dataset = DatasetRegistry(home).find(source)
+    if dataset is None or not (dataset.mapping.recodes or dataset.mapping.units):
+        return SavedMapping()
+    columns = inspect_file(source, with_sketch=False).columns
+    recodes = {name: meanings for name, meanings in dataset.mapping.recodes.items() if name in columns}
+    units = {name: unit for name, unit in dataset.mapping.units.items() if name in columns}
+    return SavedMapping(recodes=recodes, units=units)
+
+
+def add_saved_recodes(home: str | None, source: str, overrides: Mapping[str, Mapping[str, str]]) -> Mapping[str, Mapping[str, str]]:
+    """Return the owner's corrections to a profile, with the saved recodes of the source's dataset added under "map"."""
+    if home is None:
+        return overrides
+    recodes = list_recodes(load_saved_mapping(Path(home), source))
+    return {**overrides, "map": {**recodes, **overrides["map"]}}
 
 
 def add_dataset(home: Path, source: str, name: str | None, *, replace: bool, mapping: Mapping[str, str]) -> dict[str, Any]:

@@ -56,7 +56,7 @@ from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.table import process_table
 from ..tabular.preview import inspect_source, preview
 from ..tabular.unmatched_values import list_unmatched_values
-from .dataset_registration import identify_budget, predict_budget
+from .dataset_registration import add_saved_recodes, identify_budget, predict_budget
 from .dataset_split import DatasetSplit
 from .multi_model_status import evaluate_submodels, score_submodels
 from .multi_target_prediction import MultiTargetPredictor
@@ -189,7 +189,8 @@ class JobRunner:
         if job == "look":
             tasks = {key: (_parse_task(entry), entry["map"]) for key, entry in settings.get("tasks", {}).items()}
             source, target, is_meant = settings["source"], settings["target"], bool(settings.get("is_target_meant"))
-            profile = inspect_source(source, target, settings["said"], tasks, self._on_progress, require_target=is_meant)
+            overrides = add_saved_recodes(settings.get("home"), source, settings["said"])
+            profile = inspect_source(source, target, overrides, tasks, self._on_progress, require_target=is_meant)
             return {}, profile | {"dataset": predict_budget(settings.get("home"), source)}
         if job == "preview":
             card = _parse_task(settings)

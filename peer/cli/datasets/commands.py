@@ -74,6 +74,8 @@ def check(
     """
     from ...api_client import ControlError, Exit
     from ...home.config import Home, load_config
+    from ...home.dataset_mappings import describe_saved_mapping, list_recodes
+    from ...worker.dataset_registration import load_saved_mapping
 
     out = get_output()
     if file is None:
@@ -82,8 +84,9 @@ def check(
         if file is None:
             raise ControlError("Specify the file to check.", "chinwag data check FILE", Exit.USAGE)
     source = resolve_source(select_sheet(out, file, sheet) or file)
-    profile = load_profile(out, source, target, dict(kinds), dict(meanings))
-    lines = format_profile(out, profile)
+    recodes = list_recodes(load_saved_mapping(out.home, source)) | dict(meanings)
+    profile = load_profile(out, source, target, dict(kinds), recodes)
+    lines = format_profile(out, profile) + describe_saved_mapping(recodes, dict(meanings))
     row_count = _count_usable_rows(out.home, name, source) if name is not None else None
     if row_count is not None:
         lines.append(f"It fits the task {name}: {plural(row_count, 'row')}.")

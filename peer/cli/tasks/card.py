@@ -32,7 +32,7 @@ from ...learning.trees.privacy_limits import suggest_tree_model
 from ...tabular.new_task_request import propose_card, with_secure_aggregation
 from ..output import CommandOutput
 from .evaluation_options import get_evaluation_fields
-from .schema import TableSchema, group_values, infer_extra_target, infer_schema, list_targets, parse_ranges, split_values
+from .schema import TableSchema, add_saved_choices, group_values, infer_extra_target, infer_schema, list_targets, parse_ranges, split_values
 from .tree_options import check_own_tree_limits, recommend_trees
 
 PRIVACY_OF_PROTOCOL: Final = {"gossip": "open", "synchronous": "sums"}
@@ -58,6 +58,7 @@ def draft_card(out: CommandOutput, control: Control, name: str, source: str, cho
     with _convert_draft_errors(out):
         options = replace(_read_options(chosen), is_interactive=out.is_terminal and not chosen["is_sure"])
         apply_rules(options, FLAGS)  # Report contradictions before a large file is read.
+    chosen = add_saved_choices(out, source, chosen)
     table = infer_schema(out, source, chosen)
     if options.model is None:
         out.print_info(*table.profile.notes)
@@ -245,8 +246,7 @@ def _describe_privacy(draft: Draft, network: NetworkView) -> list[str]:
         return [f"The task is open, so others see a single device's statistics: {draft.open_reason}."]
     if not task.has_private_sums:
         return []
-    visible = "totals over groups of devices" if task.has_submodels else "the total of all devices"
-    sentences = [f"The task uses secure aggregation: the others see only {visible}."]
+    sentences = ["The task uses secure aggregation."]
     if task.updates is not None and task.epsilon is None:
         sentences.append(f"Its update policy is {task.updates} (change this with --updates).")
     expected = [member.name for member in network.members if member.id in (draft.request.expected or ())]

@@ -14,11 +14,13 @@ from protocol.model_registry import KINDS
 from ...api_client import ControlError, Exit
 from ...drafting.task_request import NewTarget
 from ...home.config import Home, load_config
+from ...home.dataset_mappings import describe_saved_mapping, list_recodes
 from ...learning.measurement_units import needs_unit_conversion
 from ...tabular.column_profile import MAX_INTEGER_CLASSES
 from ...tabular.column_types import CATEGORY, DATE, PARTS
 from ...tabular.dataset_profile import CardFields, DataReport, derive_card_fields
 from ...tabular.unit_conversion import UNIT_KEY_SUFFIX
+from ...worker.dataset_registration import load_saved_mapping
 from ..datasets.profile_cache import load_profile
 from ..output import CommandOutput
 from .evaluation_options import get_evaluation_fields
@@ -35,6 +37,20 @@ class TableSchema:
     fields: CardFields
     dropped: frozenset[str]
     mapping: dict[str, str]
+
+
+def add_saved_choices(out: CommandOutput, source: str, chosen: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the options of `task new`, completed with the recodes and units that the source's dataset has saved.
+
+    The options take precedence. A note names the saved entries that apply.
+    """
+    saved = load_saved_mapping(out.home, source)
+    meanings = list_recodes(saved) | dict(chosen["meanings"])
+    units = saved.units | dict(chosen["units"])
+    entries = meanings | {name + UNIT_KEY_SUFFIX: unit for name, unit in units.items()}
+    given = {*dict(chosen["meanings"]), *(name + UNIT_KEY_SUFFIX for name, _ in chosen["units"])}
+    out.print_info(*describe_saved_mapping(entries, given))
+    return {**chosen, "meanings": tuple(meanings.items()), "units": tuple(units.items())}
 
 
 def infer_schema(out: CommandOutput, source: str, chosen: Mapping[str, Any], *, min_classes: int = 1) -> TableSchema:
