@@ -8,14 +8,16 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from protocol.vertical import VERTICAL
+
 from ..api_client import ControlError, Exit
-from ..core.events import Event, MergeBudgets, TaskId
+from ..core.events import Event, ExtensionCommand, MergeBudgets, TaskId
 from ..core.node import Node
 from ..core.studies.coordinator import Studies
 from ..core.vertical.coordinator import VerticalCoordinator
 from ..home.config import Home, TaskTable
 from ..home.dataset_mappings import SavedMapping, WantedColumn, complete_mapping, list_entries, remember_mapping
-from ..home.datasets import Dataset, DatasetRegistry, find_by_reference, find_by_source, merge_budgets
+from ..home.datasets import Dataset, DatasetRegistry, find_by_reference, find_by_source, find_successor, merge_budgets
 from ..home.uploads import FOLDER
 from ..tabular.io.file_validation import source_label
 from ..tabular.io.source_spec import split_sheet_source
@@ -69,8 +71,12 @@ class DatasetCatalog:
                 source = self.registry.follow(enrolment.dataset_id, enrolment.source)
                 uses.append(DatasetUse(member.log.id.hex(), card.name, "study", source, enrolment.mapping, [c.name for c in card.columns]))
         for vertical in node.extensions.get(VerticalCoordinator).tasks.values():
-            if vertical.decision == "accepted":
-                uses.append(DatasetUse(vertical.id.hex(), vertical.card.name, "vertical", vertical.table.source))
+            if vertical.decision != "accepted":
+                continue
+            source = vertical.table.source
+            if vertical.table.original and self.registry.find(vertical.table.original) is not None:
+                source = vertical.table.original
+            uses.append(DatasetUse(vertical.id.hex(), vertical.card.name, "vertical", source))
         return uses
 
     def describe(self) -> list[dict[str, Any]]:
@@ -86,7 +92,8 @@ class DatasetCatalog:
 
     def list_needed_files(self) -> set[Path]:
         """Return the files that must be kept although config.toml may not name them: those of studies and of added datasets."""
-        sources = [use.source for use in self.list_uses() if use.kind != "task"]
+        sources = [use.source for use in self.list_uses() if use.kind == "study"]
+        sources += [table.source for table in self._get_node().extensions.get(VerticalCoordinator).list_tables()]
         sources += [dataset.source for dataset in self.registry.list_current() if dataset.is_kept]
         return {split_sheet_source(source)[0] for source in sources}
 
@@ -187,6 +194,7 @@ class DatasetCatalog:
         This also migrates the home folder of an earlier release. It only adds to the registry, and the budgets are merged in one
         transaction, so it can be repeated after an interruption at any point.
         """
+        await self.move_vertical_tables()
         default = self._sources.load_defaults().source
         sources = [*([default] if default else []), *(use.source for use in self.list_uses())]
         current = self.registry.list_current()
@@ -203,6 +211,17 @@ class DatasetCatalog:
                     aliases[key] = dataset.budget
         if aliases:
             await self._submit(MergeBudgets(aliases))
+
+    async def move_vertical_tables(self) -> None:
+        """Point vertical offers and tasks at the current file of their dataset, which may have changed while the daemon was stopped."""
+        current = self.registry.list_current()
+        sources = {}
+        for table in self._get_node().extensions.get(VerticalCoordinator).list_tables():
+            dataset = find_successor(current, table.original or table.source)
+            if dataset is not None:
+                sources[table.source] = dataset.source
+        if sources:
+            await self._submit(ExtensionCommand(VERTICAL, "move", {"sources": sources}))
 
     def _adopt_earlier_settings(self) -> None:
         """Give each dataset, once, the mappings and budgets of the tasks and studies that used its file before it was registered."""

@@ -347,6 +347,7 @@ class Daemon:
     async def _migrate_datasets(self) -> None:
         """Register the files that earlier releases or edits of config.toml put to use. An idle device does not start its trainer."""
         try:
+            await self.datasets.move_vertical_tables()
             if self.datasets.list_uses() or self.node.budgets.describe():
                 await self.datasets.synchronize()
         except ControlError as error:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import sqlite3
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
@@ -151,6 +151,17 @@ def find_by_source(datasets: Iterable[Dataset], source: str) -> Dataset | None:
         for dataset in candidates:
             if normalize(split_source(dataset.source)[0]) == normalize(path):
                 return dataset
+    return None
+
+
+def find_successor(datasets: Sequence[Dataset], source: str) -> Dataset | None:
+    """Return the dataset that was pointed away from `source`, unless that file has since been registered as a dataset of its own."""
+    if find_by_source(datasets, source) is not None:
+        return None
+    location = identify_location(source)
+    for dataset in datasets:
+        if location in dataset.former_locations:
+            return dataset
     return None
 
 

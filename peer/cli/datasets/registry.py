@@ -49,6 +49,9 @@ def add(file: str, name: str | None, replace: bool, entries: tuple[str, ...], sh
     studies = [use["name"] for use in dataset["used_by"] if use["kind"] == "study"]
     if replace and studies:
         out.print_info(f"These studies use the new rows after their next refresh: {', '.join(studies)}.")
+    vertical = [use["name"] for use in dataset["used_by"] if use["kind"] == "vertical"]
+    if replace and vertical:
+        out.print_info(f"These vertical tasks train on the new rows when their creator runs chinwag task extend: {', '.join(vertical)}.")
     out.next(shlex.join(["chinwag", "data", "check", dataset["name"]]), "to see how it is read")
 
 

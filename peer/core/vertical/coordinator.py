@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from hashlib import sha256
 from typing import Any, Final
 
@@ -128,6 +128,7 @@ class VerticalCoordinator(Extension):
             "approve": self._approve,
             "extend": self._extend,
             "leave": self._leave,
+            "move": self._move_tables,
             "predict": self._predict,
         }
         return handlers[command.verb](now, **command.arguments)
@@ -167,6 +168,19 @@ class VerticalCoordinator(Extension):
         if erase:
             task.report = {"is_erased": True}
         return self._save(task) + self._runs.start(task, "close", now, erase=erase)
+
+    def _move_tables(self, now: Seconds, sources: Mapping[str, str]) -> list[Action]:
+        """Point the offers and tasks that read a key of `sources` at the corresponding file. This trains nothing and sends nothing."""
+        actions: list[Action] = []
+        for peer, offer in list(self._local_offers.items()):
+            if offer.table.source in sources:
+                table = msgspec.structs.replace(offer.table, source=sources[offer.table.source], original="")
+                actions += self._offer(now, peer, LocalOffer(offer.message, table))
+        for task in list(self.tasks.values()):
+            if task.table.source in sources:
+                task.table = msgspec.structs.replace(task.table, source=sources[task.table.source], original="")
+                actions += self._save(task)
+        return actions
 
     def _predict(self, now: Seconds, task: VerticalTask, run_id: str, table: TableSettings) -> list[Action]:
         self.predictions[run_id] = None
@@ -227,10 +241,10 @@ class VerticalCoordinator(Extension):
         assert link.peer is not None
         sent, gate = self._sent.setdefault(link.id, {}), self.context.gate
         messages: list[Message] = []
-        if (offer := self._local_offers.get(link.peer)) is not None and sent.get(TableOffer) is not offer:
+        if (offer := self._local_offers.get(link.peer)) is not None and sent.get(TableOffer) is not offer.message:
             consent = Consent(sha256(offer.message).digest(), "data offer", Grant(only=(link.peer,)))
             if gate.release_payload(consent, CARD, link.peer, offer.message, now) is None:
-                sent[TableOffer] = offer
+                sent[TableOffer] = offer.message
                 messages.append(decode(TableOffer, offer.message))
         for task in (task for task in self.tasks.values() if link.peer in task.counterparties):
             is_card_due = task.is_lead and sent.get((VerticalCard, task.id)) != task.revisions[0]
@@ -258,10 +272,10 @@ class VerticalCoordinator(Extension):
         offered_to = [self.context.view.name(peer) for peer in self._local_offers]
         return {"vertical": {"tasks": [self.describe(task) for task in self.tasks.values()], "offers": offers, "offered_to": offered_to}}
 
-    def list_sources(self) -> list[str]:
+    def list_tables(self) -> list[TableSettings]:
         """Return the local tables of all offers, and of all tasks that have not been erased."""
-        sources = [task.table.source for task in self.tasks.values() if not task.report.get("is_erased")]
-        return sources + [offer.table.source for offer in self._local_offers.values()]
+        tables = [task.table for task in self.tasks.values() if not task.report.get("is_erased")]
+        return tables + [offer.table for offer in self._local_offers.values()]
 
     def _get_own_state(self, task: VerticalTask) -> str:
         return "paused" if task.decision == "accepted" and self.context.gate.paused_since is not None else task.decision

@@ -44,6 +44,9 @@ AUDIT_PARTS: Final = {
     "weights": "weights",
 }
 
+SCORE_REQUEST_PART: Final = "which rows it asks scores for"
+"""The audit log's name for the lead's half of a scoring step, which holds no scores."""
+
 
 @dataclass(slots=True)
 class Run:
@@ -216,6 +219,9 @@ class RunTable:
         gate, consent, link.used_at = self._context.gate, get_consent(task, step), now
         if not payload:
             return [] if gate.find_denial(consent, link.peer, now) else [self._extension.send(link, message)]
-        if gate.release_payload(consent, AUDIT_PARTS[step], link.peer, payload, now) is not None:
+        part = AUDIT_PARTS[step]
+        if step in SCORE_STEPS and isinstance(message, VerticalRequest):
+            part = SCORE_REQUEST_PART
+        if gate.release_payload(consent, part, link.peer, payload, now) is not None:
             return []
         return [Persist(()), self._extension.send(link, message), *self._extension.send_chunks(link, message.xid, payload)]

@@ -31,6 +31,8 @@ class TableSettings(Struct, frozen=True):
     """The id of the source in the privacy budget."""
     label: str = ""
     """The name of the source in the privacy budget."""
+    original: str = ""
+    """The upload of which `source` is a lasting copy, if it is one."""
 
 
 class LocalOffer(Struct, frozen=True):

@@ -5,12 +5,12 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from itertools import combinations
-from shlex import quote
 from typing import Any, Final
 
 from protocol.vertical import MAX_EVALUATION_ROWS, VerticalCard, count_blocks
 
 from ...consent.short_forms import build_scores_form, build_vertical_form
+from ..tasks.references import format_reference
 from .stored_state import VerticalTask
 
 WARNING: Final = (
@@ -85,7 +85,9 @@ def describe_task(
     waiting = " ".join(WAITING_REASONS[state].format(names[position]) for position, state in states.items() if state != "accepted")
     why, remedy = task.error or (waiting or None, None)
     if task.decision != "accepted":
-        state, why, remedy = task.decision, None, f"chinwag task accept {quote(card.name)}" if task.decision == "offered" else None
+        state = task.decision
+        why = None
+        remedy = f"chinwag task accept {format_reference(card.name, task.id)}" if task.decision == "offered" else None
     elif progress is not None:
         state = "training"
     elif task.report.get("batches") and not task.is_training_due:

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from shlex import quote
-from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
 from msgspec import Meta
@@ -50,7 +50,8 @@ class JoinedTable(RequestModel, frozen=True, kw_only=True):
     """Request fields that select a local table for vertical federated learning, and the column (`join_on`) that matches rows across
     devices.
 
-    With `bucket_s`, rows are matched by time intervals of that many seconds. With `is_dry_run`, the table is only validated.
+    `source` is a file, or the name or id of a dataset. With `bucket_s`, rows are matched by time intervals of that many seconds. With
+    `is_dry_run`, the table is only validated.
     """
 
     source: str
@@ -93,14 +94,16 @@ class NewVerticalTask(JoinedTable, frozen=True, kw_only=True):
 
 
 class VerticalSource(RequestModel, frozen=True):
-    """A request that selects the local data file for an existing vertical task. Omitted fields keep the task's current settings."""
+    """A request that selects the file or dataset of an existing vertical task. Omitted fields keep the task's current settings."""
 
     source: str | None = None
     timezone: str | None = None
     duplicates: Literal["first", "last", "mean"] | None = None
 
     def apply_to(self, table: TableSettings) -> TableSettings:
-        return replace(table, **{name: getattr(self, name) or getattr(table, name) for name in VerticalSource.__struct_fields__})
+        if self.source and self.source != table.source:
+            table = replace(table, source=self.source, original="")
+        return replace(table, timezone=self.timezone or table.timezone, duplicates=self.duplicates or table.duplicates)
 
 
 class PredictionRows(VerticalSource, frozen=True):
@@ -156,6 +159,9 @@ class JointPredictions(ResponseModel, frozen=True):
     next: str | None
 
 
+TableRequest = TypeVar("TableRequest", bound=JoinedTable | VerticalSource)
+
+
 def routes(daemon: Daemon) -> list[Route]:
     api, task, status = VerticalApi(daemon), "/vertical/tasks/{id}", VerticalTaskStatus
     return [
@@ -183,7 +189,7 @@ class VerticalApi:
 
     async def offer(self, request: Request) -> Mapping[str, Any]:
         """Offer a local table to another device for vertical learning. That device learns only the column names and the feature count."""
-        body = await read_json_body(request, NewTableOffer)
+        body = await self._read_body(request, NewTableOffer)
         to, join = resolve_peer(self._daemon, body.to), body.choose_rule(JoinRule("text", 0))
         inspection = await self._inspect(body, join)
         if inspection.has_padded_identifiers and body.id_kind is None:
@@ -202,7 +208,7 @@ class VerticalApi:
 
     async def create(self, request: Request) -> Mapping[str, Any]:
         """Create a vertical learning task that this device coordinates. It replaces an untrained task of the same name."""
-        body = await read_json_body(request, NewVerticalTask)
+        body = await self._read_body(request, NewVerticalTask)
         if (body.model == "pca") == (body.target is not None):
             raise ControlError("Every model needs a target, except for pca, which has none.", "add or remove --target", Exit.USAGE)
         offers = dict(map(self._get_offer, body.partners))
@@ -238,7 +244,8 @@ class VerticalApi:
 
     async def accept(self, request: Request) -> Mapping[str, Any]:
         """Join a vertical learning task, or change the owner's permissions for it. Training that has failed is tried again."""
-        body, task = await read_json_body(request, VerticalAcceptance), self._resolve(request)
+        body = await self._read_body(request, VerticalAcceptance)
+        task = self._resolve(request)
         changes = {name: value for name in VerticalTerms.__struct_fields__ if (value := getattr(body, name)) is not None}
         terms = replace(task.terms, **changes)
         if task.report.get("is_erased"):
@@ -261,7 +268,8 @@ class VerticalApi:
 
     async def extend(self, request: Request) -> Mapping[str, Any]:
         """Continue training a vertical task on the records that all parties hold and that have not been used yet."""
-        body, task = await read_json_body(request, VerticalSource), self._resolve(request, as_lead=True)
+        body = await self._read_body(request, VerticalSource)
+        task = self._resolve(request, as_lead=True)
         if task.decision != "accepted":
             raise ControlError("This device has left the task.", f"chinwag task accept {quote(task.card.name)}", Exit.REFUSED)
         async with self._retain(await self._replace_source(task, body)) as table:
@@ -278,7 +286,7 @@ class VerticalApi:
 
     async def predict(self, request: Request) -> Mapping[str, Any]:
         """Predict the rows of a local file with a vertical federated model. Rows that another party does not score use the local model."""
-        body = await read_json_body(request, PredictionRows)
+        body = await self._read_body(request, PredictionRows)
         task = self._resolve(request, as_lead=True)
         if body.probabilities and not task.table.classes:
             raise ControlError(f"The model of {task.card.name} has no classes.", "leave out --probabilities", Exit.USAGE)
@@ -325,9 +333,21 @@ class VerticalApi:
         async with self._copies_lock:  # A new copy looks unused until its offer or task is stored.
             if table is not None:
                 with _translate_errors():
-                    table = replace(table, source=await asyncio.to_thread(copy_if_uploaded, home, table.source))
+                    copy = await asyncio.to_thread(copy_if_uploaded, home, table.source)
+                if copy != table.source:
+                    table = replace(table, source=copy, original=table.source)
+                elif not table.original and self._daemon.datasets.registry.find(table.source) is None:
+                    # If a dataset used to read this file, the table would otherwise follow that dataset to its new one.
+                    await self._daemon.datasets.register([table.source])
             yield table
-            await asyncio.to_thread(delete_unused_copies, home, self._coordinator.list_sources())
+            await asyncio.to_thread(delete_unused_copies, home, [each.source for each in self._coordinator.list_tables()])
+
+    async def _read_body(self, request: Request, body_type: type[TableRequest]) -> TableRequest:
+        """Read a request body, and replace the name or id of a dataset in its `source` with the dataset's file."""
+        body = await read_json_body(request, body_type)
+        if not body.source:
+            return body
+        return replace(body, source=self._daemon.datasets.registry.resolve(body.source))
 
     def _resolve(self, request: Request, *, as_lead: bool = False) -> VerticalTask:
         task = next((task for task in self._coordinator.tasks.values() if task.id.hex() == request.path_params["id"]), None)
@@ -355,10 +375,8 @@ class VerticalApi:
         """
         if body.apply_to(task.table) == task.table:
             return None
-        table = msgspec.to_builtins(body.apply_to(task.table))
-        return msgspec.convert(
-            await self._daemon.read_file("vertical.check", {"table": table, "join": task.card.join.encode()}), TableSettings
-        )
+        settings = {"table": msgspec.to_builtins(body.apply_to(task.table)), "join": task.card.join.encode()}
+        return msgspec.convert(await self._daemon.read_file("vertical.check", settings), TableSettings)
 
     async def _submit(self, verb: str, task: VerticalTask, **arguments: Any) -> dict[str, Any]:
         await submit_command(self._daemon, ExtensionCommand(VERTICAL, verb, {"task": task, **arguments}))

@@ -7,6 +7,7 @@ import pytest
 
 from peer.core.persisted_records import Saved
 from peer.core.privacy_budgets import PrivacyBudgets
+from peer.core.vertical.coordinator import VerticalCoordinator
 from peer.daemon.data_sources import DataSources
 from peer.daemon.dataset_catalog import DatasetCatalog, DatasetUse
 from peer.home import datasets
@@ -51,8 +52,9 @@ def test_budgets_of_a_moved_link_are_merged_despite_a_kill(tmp_path, monkeypatch
 
     monkeypatch.setattr(datasets, "write_atomic", write_registry)
     monkeypatch.setattr(DatasetCatalog, "list_uses", lambda catalog: uses)
+    node = SimpleNamespace(budgets=budgets, extensions={VerticalCoordinator: SimpleNamespace(list_tables=list)})
     sources = DataSources(Home(tmp_path), Config(peer=PeerTable(name="pi")))
-    catalog = DatasetCatalog(Home(tmp_path), sources, lambda: SimpleNamespace(budgets=budgets), run_in_trainer, submit)
+    catalog = DatasetCatalog(Home(tmp_path), sources, lambda: node, run_in_trainer, submit)
     if writes_before_kill < 3:
         with pytest.raises(KilledError):
             asyncio.run(catalog.synchronize())
