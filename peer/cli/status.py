@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import Any, assert_never
+from typing import TYPE_CHECKING, Any, assert_never
 
 import click
 
@@ -18,8 +18,12 @@ from .status_blocks import StatusBlock, format_block, format_commands
 from .studies.display import format_budget
 from .tasks.custom_models import format_custom_status
 from .tasks.resolve import fetch_studies
+from .tasks.served_scores import fetch_served_scores
 from .tasks.status import build_task_block
 from .vertical.display import build_offer_blocks, build_vertical_block
+
+if TYPE_CHECKING:
+    from ..api_client import Control
 
 
 @click.command(cls=Command)
@@ -35,7 +39,7 @@ def status() -> None:
         return
     now = time.time()
     activities = list_activities(response, response["tasks"], fetch_studies(control))
-    blocks = [format_activity(out, activity) for activity in activities if _is_shown(activity)]
+    blocks = [format_activity(out, control, activity) for activity in activities if _is_shown(activity)]
     blocks += [format_block(out, block) for block in build_offer_blocks(response)]
     problems = find_membership_problems(response, now)
     lines = _format_status(out, response, now)
@@ -128,12 +132,12 @@ def describe_connectivity(response: dict[str, Any], now: float) -> str:
     return f"peers {response['live_peers']} of {response['known_peers']} live"
 
 
-def format_activity(out: CommandOutput, activity: Activity) -> list[str]:
+def format_activity(out: CommandOutput, control: Control, activity: Activity) -> list[str]:
     """Format the status block of a task or study."""
     entry = activity.description
     match activity.kind:
         case "task":
-            return format_block(out, build_task_block(out, entry))
+            return format_block(out, build_task_block(out, entry, fetch_served_scores(control, entry)))
         case "custom":
             return format_custom_status(entry) + format_commands(out, [entry["next"]])
         case "vertical":

@@ -46,24 +46,6 @@ def list_validation_rows(validation: Mapping[str, Any]) -> list[list[str]]:
     return rows + [[label, format_estimate(validation[name])] for name, label in VALIDATION_NAMES.items()]
 
 
-def format_assessment(task: Mapping[str, Any]) -> list[str]:
-    """Return status lines with a task's main test metric, the model variant used for predictions, and advice on improving them."""
-    serving, assessment = task.get("serving"), task.get("assessment")
-    lines: list[str] = list(task["submodels"]["summary"]) if task.get("submodels") else []
-    if assessment:
-        metric, scores = assessment["metric"], assessment["scores"]
-        caveat = "" if assessment["versus_baseline"] == "better" else "; not clearly better than the baseline"
-        targets = task["submodels"]["targets"] if task.get("submodels") else []
-        label = f"{targets[0]['name']}: " if len(targets) > 1 else ""
-        lines.append(
-            f"{label}{METRIC_NAMES[metric]} {format_estimate(scores['shared'][metric])} on {assessment['test_rows']:,} test rows, "
-            f"baseline {format_number(scores['baseline'][metric]['value'])}{caveat}"
-        )
-    if serving and (description := describe_serving(serving)) != "the shared model":
-        lines.append(f"serves {description}; for its scores, run chinwag compare")
-    return lines + (list_advice(task["name"], assessment, serving) if assessment and serving else [])
-
-
 def describe_serving(serving: Mapping[str, Any]) -> str:
     """Describe which model variant and decision rule make predictions, such as "the best model, with balanced class weights"."""
     weighting = ", with balanced class weights" if serving["class_weight"] == "balanced" else ""

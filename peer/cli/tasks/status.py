@@ -6,26 +6,41 @@ from collections.abc import Mapping
 from typing import Any
 
 from ...formatting import format_bytes
-from ..models.metric_display import format_assessment
+from ..models.metric_display import describe_serving, list_advice
 from ..output import CommandOutput, format_score, plural
 from ..status_blocks import StatusBlock
+from .served_scores import describe_served_model, format_served_score, serves_shared_model
 
 
-def build_task_block(out: CommandOutput, task: Mapping[str, Any]) -> StatusBlock:
-    """Describe a task's entry in `GET /status`."""
+def build_task_block(out: CommandOutput, task: Mapping[str, Any], served: Mapping[str, Any] | None) -> StatusBlock:
+    """Describe a task's entry in `GET /status`. `served` is the result of `fetch_served_scores`."""
     qualifier = task["model"]
     if "cluster" in task:
         qualifier += f", cluster {task['cluster']}"
-    details = [task.get("why"), *format_assessment(task), *_list_notices(out, task), _describe_rows(task)]
+    details = [task.get("why")]
+    if task.get("submodels"):
+        details += task["submodels"]["summary"]
+    result, score_details = _describe_scores(task, served)
+    details += [*score_details, *_list_notices(out, task), _describe_rows(task)]
     if task.get("coverage"):
         details.append(task["coverage"]["summary"])
     if task.get("evaluation"):
         details.append(f"all devices together: {format_evaluation(task, task['evaluation'])}")
     details.append(_describe_traffic(task))
-    scores = format_task_scores(task)
-    if task["now"] is not None and (task.get("serving") or {}).get("use", "shared") != "shared":
-        scores = f"shared model: {scores}"  # This device serves another one, which `chinwag compare` scores.
-    return StatusBlock("task", task["name"], qualifier, task["state"], scores, details, [task.get("next")])
+    return StatusBlock("task", task["name"], qualifier, task["state"], result, details, [task.get("next")])
+
+
+def _describe_scores(task: Mapping[str, Any], served: Mapping[str, Any] | None) -> tuple[str, list[str]]:
+    """Return a task's headline score, and the lines that qualify it."""
+    if served is not None:
+        details = describe_served_model(task, served)
+        if task.get("serving"):
+            details += list_advice(task["name"], task["assessment"], task["serving"])
+        return format_served_score(served), details
+    result = format_task_scores(task)
+    if task["now"] is None or serves_shared_model(task):
+        return result, []
+    return f"shared model: {result}", [f"serves {describe_serving(task['serving'])}, whose score is not ready; see chinwag compare"]
 
 
 def format_task_scores(task: Mapping[str, Any]) -> str:

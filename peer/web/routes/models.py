@@ -18,6 +18,7 @@ from protocol.model_registry import KINDS
 
 from ...api_client import ControlError, Exit, check_task_supported
 from ...home.uploads import PendingUpload
+from ..model_reports import ModelReports
 from ..requests import RequestModel, ServingChoice
 from ..responses import Assessment, Number, ResponseModel, Serving
 from ..routing import json_route, parse_query, read_json_body, resolve_task
@@ -90,6 +91,8 @@ class ModelReport(Assessment, frozen=True):
 
 
 def routes(daemon: Daemon) -> list[Route]:
+    reports = ModelReports(daemon)
+
     async def list_families(request: Request) -> Mapping[str, Any]:
         """List the predictive model families."""
         kinds = {name: kind for name, kind in KINDS.items() if kind.has_target}
@@ -97,7 +100,7 @@ def routes(daemon: Daemon) -> list[Route]:
 
     async def report(request: Request) -> Mapping[str, Any]:
         """Score the baseline and the local, shared and personalized models on this device's test rows."""
-        return (await run_model_job(daemon, request, "report", target=parse_query(request, TargetChoice).target))[1]
+        return await reports.get(request, parse_query(request, TargetChoice).target)
 
     async def use(request: Request) -> Mapping[str, Any]:
         """Set the model variant, class weights and decision threshold with which this device makes predictions for a task."""
