@@ -12,7 +12,8 @@ import click
 
 from ..api_client import ControlError, Exit
 
-RETRY_HINT: Final = "correct the file, then run the command again"
+RETRY_HINT: Final = "check the command's arguments and the file, then run the command again"
+"""The suggestion for a DataError that has none. The readers cannot know whether an argument or the file is at fault."""
 
 EXITS: Final[dict[str, tuple[Exit, str | None]]] = {
     "DataError": (Exit.SCHEMA, RETRY_HINT),

@@ -258,7 +258,7 @@ def read_manual_row(
     """
     names = tuple(dict.fromkeys(column.origin for column in task.columns))
     if unknown := [name for name in values if name not in names]:
-        raise DataError(f"The task {task.name} has no column {quote_cell(unknown[0])}.")
+        raise DataError(f"The task {task.name} has no column {quote_cell(unknown[0])}.", "check the column's name")
     cells = [("" if (value := values.get(name)) is None else str(value).strip(),) for name in names]
     table = Table("the entered values", names, (), False, None)
     dates: dict[ColumnLocation, DateFormat | None] = {}

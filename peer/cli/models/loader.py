@@ -160,7 +160,7 @@ def open_model_servers(home: Path, stored: StoredModel, serving: Mapping[str, An
         if (labelled := split.select_target(stored.task, index)).train:
             servers.append((model, ModelServer(labelled, partial(fit_local_model, model.task)), get_target_serving(serving, index)))
     if not servers:
-        raise DataError(f"This device has no labels for {stored.task.target.name}, so it has only the shared model.")
+        raise DataError(f"This device has no labels for {stored.task.target.name}, so it has only the shared model.", "choose shared")
     return servers
 
 
@@ -174,7 +174,7 @@ def load_own_split(home: Path, task_id: TaskId, task: Task, table: TaskTable) ->
     from ...worker.dataset_split import load_split
 
     if not task.has_target:
-        raise DataError(f"{task.name} has no target, so it has only a shared model.")
+        raise DataError(f"{task.name} has no target, so it has only a shared model.", "choose shared")
     remedy = shlex.join(["chinwag", "task", "accept", task.name, "--data", "FILE"])
     if not table.source:
         raise DataError(f"This device has no rows of its own for {task.name}.", remedy)

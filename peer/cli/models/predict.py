@@ -16,6 +16,7 @@ from ..tasks.evaluation_options import add_variant_options, resolve_variant
 from ..vertical.handlers import predict_jointly
 from ..vertical.options import reject_vertical_options, require_all_option, timezone_option
 from ..vertical.selection import find_vertical_task
+from .input_errors import explain_missing_inputs
 from .metric_display import METRIC_NAMES, format_estimate, format_number, list_advice, list_validation_rows
 
 if TYPE_CHECKING:
@@ -90,7 +91,7 @@ def predict(
     per_target = getattr(loaded, "per_target", ())
     if probabilities and not any(model.task.is_classification for model in (loaded.model, *per_target)):
         raise ControlError(f"A {loaded.task.model} model has no classes.", "leave out --probabilities", Exit.USAGE)
-    with open_source(file, sheet) as source:
+    with open_source(file, sheet) as source, explain_missing_inputs(loaded, file):
         is_default = click.get_current_context().get_parameter_source("form") is click.core.ParameterSource.DEFAULT
         mapping = build_input_mapping(loaded, source)
         header, rows, style, notes = predict_table(
@@ -141,7 +142,7 @@ def evaluate(
         raise ControlError(
             f"A {loaded.task.model} model predicts nothing, so there is nothing to score.", "chinwag predict FILE", Exit.USAGE
         )
-    with open_source(file, sheet) as source:
+    with open_source(file, sheet) as source, explain_missing_inputs(loaded, file):
         rows = read_rows(loaded.task, source, build_input_mapping(loaded, source), allow_missing=True)
         n_trained = count_training_rows(out.home, loaded, rows, source) if loaded.task.has_target else 0
     for note in rows.notes:

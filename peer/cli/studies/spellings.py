@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import click
@@ -27,12 +28,27 @@ def ask_for_meanings(out: CommandOutput, unmatched: Unmatched) -> dict[str, str]
     mapping = {}
     for entry in unmatched:
         choices = entry["choices"]
-        numbered = "   ".join(f"{number} {choice}" for number, choice in enumerate(choices, start=1))
-        out.note(f"What does {entry['value']} mean in {entry['column']}?   {numbered}   0 a category of its own")
-        number = click.prompt("Choose", type=click.IntRange(0, len(choices)), default=0, err=True)
-        if number:
-            mapping[f"{entry['column']}:{entry['value']}"] = choices[number - 1]
+        numbered = "   ".join(f"{number}) {choice}" for number, choice in enumerate(choices, start=1))
+        out.note(f"What does {entry['value']!r} mean in {entry['column']}?   {numbered}   0) a category of its own")
+        meaning = click.prompt("Choose", default="0", value_proc=partial(_parse_choice, choices), err=True)
+        if meaning:
+            mapping[f"{entry['column']}:{entry['value']}"] = meaning
     return mapping
+
+
+def _parse_choice(choices: Sequence[str], answer: str) -> str:
+    """Return the choice that `answer` gives by its number or its name, or "" for the number 0. Raises BadParameter.
+
+    The numbers take precedence, because the choices may be numbers themselves.
+    """
+    answer = answer.strip()
+    for number, choice in enumerate(["", *choices]):
+        if answer == str(number):
+            return choice
+    for choice in choices:
+        if answer.casefold() == choice.casefold():
+            return choice
+    raise click.BadParameter(f"enter a number from 0 to {len(choices)}, or one of the study's values")
 
 
 def suggest_mapping(out: CommandOutput, unmatched: Unmatched) -> str:

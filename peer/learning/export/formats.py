@@ -98,7 +98,7 @@ def load(path: Path) -> Model:
         arrays, text = READERS.get(path.suffix, _read_safetensors)(path)
         return _build_model(json.loads(text[:MAX_CARD_BYTES]), arrays)
     except OSError as error:
-        raise DataError(f"{path} cannot be read: {error.strerror or error}.") from None
+        raise DataError(f"{path} cannot be read: {error.strerror or error}.", "check the name and folder of the model file") from None
     except (KeyError, TypeError, ValueError, IndexError, AttributeError, EOFError, zipfile.BadZipFile, WireError):
         remedy = "chinwag model export TASK -o FILE.safetensors"
         raise DataError(f"{path} is not a model that Chinwag has written.", remedy) from None

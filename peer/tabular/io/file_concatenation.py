@@ -53,7 +53,7 @@ def concatenate_files(source: str, files: Sequence[Path], read: Callable[[str, b
     """
     tables = list(_open_files(source, files, read, is_growing=is_growing))
     if not tables:
-        raise DataError(f"There is no file with rows in the folder or pattern {source}.")
+        raise DataError(f"There is no file with rows in the folder or pattern {source}.", "check the folder or pattern")
     first = tables[0]
     for table in tables[1:]:
         pair = f"{source_label(first.source)} and {source_label(table.source)}"

@@ -51,7 +51,7 @@ def load_converted(source: str | Path) -> ConvertedText | None:
     with path.open("rb") as file:
         kind = _detect_format(file.read(SIGNATURE_BYTES))
     if part is not None and kind not in ("zip", "workbook", "gzip", "sqlite"):
-        raise DataError(f"{path.name} is not a workbook, so it has no sheet {part!r}.")
+        raise DataError(f"{path.name} is not a workbook, so it has no sheet {part!r}.", "leave out the sheet")
     if kind == "json" and path.suffix.lower() == ".csv":  # A failed download often leaves a JSON message under the table's name.
         raise DataError(
             f"{path.name} holds JSON, although it is named as a CSV file.", f"if it holds your rows, rename it to {path.stem}.jsonl"

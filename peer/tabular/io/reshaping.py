@@ -189,5 +189,7 @@ def _check_cell_count(table: Table, count: int) -> None:
 
 def _find_column(table: Table, name: str) -> int:
     if name not in table.names:
-        raise DataError(f"{source_label(table.source)} has no column {name}; it has {', '.join(table.names[:12])}.")
+        raise DataError(
+            f"{source_label(table.source)} has no column {name}; it has {', '.join(table.names[:12])}.", "check the column's name"
+        )
     return table.names.index(name)

@@ -35,7 +35,7 @@ def iter_rows(source: str) -> Iterator[list[str]]:
 def _load(source: str) -> tuple[tuple[str, ...], Any, tuple[str, ...] | None]:
     name = source.removeprefix("sklearn:")
     if name not in DATASETS:
-        raise DataError(f"There is no bundled set {name!r}; there are {', '.join(DATASETS)}.")
+        raise DataError(f"There is no bundled set {name!r}; there are {', '.join(DATASETS)}.", "choose one of these")
     import numpy as np
 
     try:

@@ -82,7 +82,7 @@ def _select_sheet(book: CalamineWorkbook, path: Path, name: str | None) -> Conve
     sheets = [info for info in book.sheets_metadata if info.typ == SheetTypeEnum.WorkSheet]
     names = [info.name for info in sheets if info.visible == SheetVisibleEnum.Visible or info.name == name]
     if name is not None and name not in names:
-        raise DataError(f"{path.name} has no sheet {name!r}; it has {', '.join(names)}.")
+        raise DataError(f"{path.name} has no sheet {name!r}; it has {', '.join(names)}.", "choose one of these with --sheet")
     one_column = None
     for wanted in names if name is None else [name]:
         _check_size(path, wanted)

@@ -201,11 +201,13 @@ def test_write_failure_preserves_existing_output(tmp_path: Path) -> None:
     assert [(path.name, path.read_text()) for path in tmp_path.iterdir()] == [("out.csv", "before")]
 
 
-def test_column_mismatch_suggests_mapping(chinwag: Run, held: Path, tmp_path: Path) -> None:
+def test_column_mismatch_suggests_a_change_to_the_input(chinwag: Run, held: Path, tmp_path: Path) -> None:
     (tmp_path / "other.csv").write_text("temperature,rpm\n20,1500\n")
     ran = chinwag("predict", str(tmp_path / "other.csv"))
     assert ran.code == 6
-    assert "next: chinwag data map pump-faults temp=temperature" in ran.err
+    assert "next: in the file, rename temperature to Temp if" in ran.err
+    (tmp_path / "unrelated.csv").write_text("city,price\nOslo,3\nBern,4\n")
+    assert "next: check that this is the right file" in chinwag("predict", str(tmp_path / "unrelated.csv")).err
 
 
 def test_evaluate_reports_per_class_counts(chinwag: Run, held: Path, file: Path) -> None:
