@@ -84,7 +84,7 @@ def render_cli() -> Iterator[str]:
     """Yield the Markdown blocks of the command-line reference."""
     context = click.Context(chinwag, info_name="chinwag", obj=GlobalOptions(more=_COMMANDS))
     sections = chinwag.list_sections(context)
-    links = [(title, ", ".join(f"[{name}](#chinwag-{name})" for name in names)) for title, names in sections.items()]
+    links = [(title, ", ".join(f"[{name}](#chinwag-{name.replace(' ', '-')})" for name in names)) for title, names in sections.items()]
     yield from ("# Command-line reference", NOTICE, render_table(("Purpose", "Commands"), links))
     yield from ("## Global options", "These options may appear before or after the command name. Every command also accepts `--help`.")
     yield from render_options(context)

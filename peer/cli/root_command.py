@@ -43,23 +43,19 @@ SECTIONS: Final[dict[str, dict[str, str]]] = {
     "Studies": {"study": "studies.commands:study", "ask": "studies.queries:ask"},
     "Models": {
         "predict": "models.predict:predict",
-        "evaluate": "models.predict:evaluate",
-        "compare": "models.compare:compare",
-        "scores": "models.scores:scores",
         "validate": "models.validate:validate",
         "model": "models.commands:model",
         "publish": "models.mqtt_publishing:publish",
     },
     "Consent and auditing": {
         "approve": "consent.approve:approve",
-        "grants": "consent.grants:grants",
+        "grant list": "consent.grants:grants",
         "grant": "consent.grants:grant",
         "allow": "consent.standing_consent:allow",
         "disallow": "consent.standing_consent:disallow",
         "pause": "consent.pause:pause",
         "resume": "consent.pause:resume",
         "budget": "datasets.budget:budget",
-        "sent": "consent.audit_log_viewer:sent",
         "audit": "consent.audit:audit",
     },
     "Monitoring": {"status": "status:status", "peers": "status:peers", "watch": "training_dashboard:watch", "doctor": "doctor"},
@@ -67,9 +63,24 @@ SECTIONS: Final[dict[str, dict[str, str]]] = {
 }
 """The built-in commands by help section. Each maps to "module:object" relative to this package, or to "module" if the names are equal."""
 
-COMMANDS: Final = {name: location for commands in SECTIONS.values() for name, location in commands.items()}
+SHORT_FORMS: Final = {
+    "evaluate": "models.predict:evaluate",
+    "compare": "models.compare:compare",
+    "scores": "models.scores:scores",
+    "sent": "consent.audit_log_viewer:sent",
+    "grants": "consent.grants:grants",
+}
+"""The top-level names of commands that --help lists under `model`, `audit` and `grant`."""
+
+COMMANDS: Final = {name: location for commands in (*SECTIONS.values(), SHORT_FORMS) for name, location in commands.items()}
+
+GRANT_TERM_OPTIONS: Final = ("--only", "--hours", "--every", "--until", "--not-on-battery", "--not-metered", "--no-terms")
+"""`chinwag grant TASK` needs one of these. With one of them, `grant list` therefore refers to a task that is called "list"."""
 
 EXAMPLES: Final = """\
+Short forms: evaluate, compare and scores need no "model" before them, sent
+needs no "audit", and grants stands for "grant list".
+
 Examples:
   chinwag demo                               run three peers on this computer
   chinwag open                               open this device's web page
@@ -159,6 +170,8 @@ class Root(Group):
         return command
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
+        if args[:2] == ["grant", "list"] and not any(word.startswith(GRANT_TERM_OPTIONS) for word in args):
+            args = ["grant list", *args[2:]]
         known = self.list_commands(ctx)
         if args and args[0] not in known and not args[0].startswith("-"):
             near = difflib.get_close_matches(args[0], known, n=1)

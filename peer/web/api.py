@@ -32,7 +32,7 @@ from .browser_sessions import LOGIN_TOKEN_TTL_S, Sessions
 from .openapi import build_openapi_document
 from .remote_access import TooManyGuesses
 from .requests import Acceptance, Departure, Entry, Newest, NewTask
-from .responses import Accepted, Entered, Grants, Link, Paused, Reloaded, SentTold, Status, Stopping, TaskNamed, Tasks
+from .responses import Accepted, Entered, Link, Paused, Reloaded, SentTold, Status, Stopping, TaskNamed, Tasks
 from .routes import (
     activities,
     app_steps,
@@ -85,7 +85,7 @@ class Api:
             json_route("POST", "/tasks/{id}/accept", self.accept_task, Accepted, takes=Acceptance, command="chinwag task accept"),
             json_route("POST", "/tasks/{id}/leave", self.leave_task, TaskNamed, takes=Departure, command="chinwag leave"),
             json_route("POST", "/tasks/{id}/grant", self.set_grant, TaskNamed, takes=Terms, command="chinwag grant"),
-            json_route("GET", "/grants", self.grants, Grants, command="chinwag grants"),
+            json_route("GET", "/grants", self.grants, activities.AllGrants, command="chinwag grants"),
             json_route("GET", "/sent", self.sent, SentTold, query=Newest, command="chinwag sent"),
             *activities.routes(self._daemon),
             *devices.routes(self._daemon),
@@ -245,9 +245,10 @@ class Api:
         return {"id": task.hex()}
 
     async def grants(self, request: Request) -> Mapping[str, Any]:
-        """List the owner's consent terms for each accepted task."""
+        """List the owner's consent terms for each accepted task, and the activities of every kind for which this device shares."""
         names = {peer["id"]: peer["name"] for peer in self._daemon.peers()}
-        return {"grants": [describe_grant(task, names) for task in self._daemon.tasks() if task.get("grant")]}
+        grants = [describe_grant(task, names) for task in self._daemon.tasks() if task.get("grant")]
+        return {"grants": grants, "activities": activities.describe_sharing(self._daemon)}
 
     async def set_grant(self, request: Request) -> Mapping[str, Any]:
         """Set the owner's restrictions on when, how often and with whom this device shares data for a task."""

@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from ..activity_lists import describe_other_request, list_other_requests, review_other_request
 from ..output import CommandOutput, get_output
 from ..root_command import Command
 from .short_form import format_request
@@ -24,6 +25,8 @@ KIND_LABELS = {
 def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
     """Approve the update of TASK that waits for this device. Without TASK, list the requests.
 
+    This also approves a study's held questions, like `study review`, and a vertical task's request for scores, like `task answer`.
+
     A change that others could isolate by comparing two totals waits for more new rows, or for the approval of the owners whom it would
     expose. Rows that were only added wait without a request, and this command releases them early. An approval is signed and logged,
     and cannot be undone.
@@ -39,11 +42,20 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
         if is_per_site:
             raise click.UsageError("--per-site needs the name of a task or study.")
         lines = [line for request in requests for line in _summarize_request(out, request)]
+        others = list_other_requests(out.home)
+        lines += [describe_other_request(*other) for other in others]
         out.print_result(response, *(lines or ["Nothing is waiting for your approval."]))
         for request in requests:
             out.next(request["next"])
+        for _, other in others:
+            out.next(other.command)
         return
     candidates = match_tasks(requests, task) or match_tasks(response.get("optional", []), task)
+    if not candidates and not is_per_site:
+        others = list_other_requests(out.home, task)
+        if len(others) == 1:
+            review_other_request(*others[0], is_sure=is_sure)
+            return
     if not candidates:
         raise ControlError(f"No update of {task} is waiting for this device's approval.", "chinwag status", Exit.REFUSED)
     request = find_task(candidates, task)

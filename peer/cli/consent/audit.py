@@ -8,14 +8,18 @@ import click
 
 from ..output import format_time, get_output, plural
 from ..root_command import Group
+from .audit_log_viewer import sent
 
 if TYPE_CHECKING:
     from ...consent.audit_log import WitnessReport
 
 
-@click.group(cls=Group, short_help="Verify the audit log.")
+@click.group(cls=Group, short_help="Show what this device has sent, or verify that log.")
 def audit() -> None:
-    """Verify the audit log that `chinwag sent` shows."""
+    """Show or verify the audit log, which records everything that this device has sent."""
+
+
+audit.add_command(sent)
 
 
 @audit.command()

@@ -9,6 +9,7 @@ import click
 
 from ...consent.disclosure_kinds import describe_part
 from ...formatting import format_bytes
+from ..activity_lists import describe_unlogged, find_activities, label_activities
 from ..output import CommandOutput, format_time, get_output, plural, truncate_text
 from ..root_command import Command
 from .grants import describe_terms
@@ -33,10 +34,13 @@ def sent(last: int, days: bool) -> None:
         _print_daily_totals(out)
         return
     log = read_audit_log(out.home, last)
+    activities = find_activities(out.home)
+    unlogged = describe_unlogged(activities, {total["task"] for total in log["sums"]})
     if not log["sums"]:
-        out.print_result(log, "Nothing derived from this device's rows has been sent.")
+        out.print_result(log, "Nothing derived from this device's rows has been sent.", *unlogged)
         return
-    lines = _format_totals(out, _label_recipients(log["sums"], log["sums"]))
+    lines = _format_totals(out, _label_recipients(log["sums"], log["sums"]), label_activities(activities))
+    lines += unlogged
     lines += _format_contents(out, _read_daily_totals(out))
     if log["lines"]:
         lines += [
@@ -95,13 +99,16 @@ def _format_contents(out: CommandOutput, daily_totals: list[dict[str, Any]]) -> 
     return lines
 
 
-def _format_totals(out: CommandOutput, totals: list[dict[str, Any]]) -> list[str]:
+def _format_totals(out: CommandOutput, totals: list[dict[str, Any]], kinds: dict[str, str]) -> list[str]:
     rows = [["task", "to", "times", "size", "first", "last"]]
     for entry in totals:
         recipient = entry["who"] if entry["to"] else "everybody"
+        name = entry["name"]
+        if entry["task"] in kinds:
+            name += f" ({kinds[entry['task']]})"
         rows.append(
             [
-                entry["name"],
+                name,
                 recipient,
                 f"{entry['times']:,}",
                 format_bytes(entry["bytes"]),

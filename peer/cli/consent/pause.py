@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from ..activity_lists import describe_sharing
 from ..output import format_time, get_output
 from ..root_command import Command
 
@@ -23,6 +24,7 @@ def pause() -> None:
     out.print_result(
         {"paused_since": since}, f"Sharing is paused since {format_time(since or 0.0)}: nothing derived from this device's rows leaves it."
     )
+    out.print_info(*describe_sharing(out.home, "Paused"))
     out.next("chinwag resume", "to continue sharing")
 
 
@@ -32,6 +34,7 @@ def resume() -> None:
     out = get_output()
     _update_pause(out.home, "/resume", lambda since: None)
     out.print_result({"paused_since": None}, "Sharing has resumed.")
+    out.print_info(*describe_sharing(out.home, "Sharing again"))
 
 
 def _update_pause(home: Path, route: str, change: Callable[[float | None], float | None]) -> float | None:

@@ -16,7 +16,10 @@ from ...formatting import format_bytes
 from ..output import get_output, plural
 from ..root_command import Command, Group
 from ..tasks.evaluation_options import OPTIONS, VARIANTS, add_variant_options, resolve_variant
+from .compare import compare
 from .metric_display import describe_serving
+from .predict import evaluate
+from .scores import scores
 
 if TYPE_CHECKING:
     from .loader import StoredModel
@@ -26,7 +29,12 @@ FORMATS = ("safetensors", "npz", "onnx", "skops", "lightgbm")
 
 @click.group(cls=Group)
 def model() -> None:
-    """Choose or export a trained model."""
+    """Evaluate, compare, choose or export a trained model."""
+
+
+model.add_command(evaluate)
+model.add_command(compare)
+model.add_command(scores)
 
 
 @model.command("use", cls=Command, short_help="Choose the model that this device serves.")

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import click
 
-from ...core.tasks.activity import Activity, describe_activity
+from ...core.tasks.activity import Activity, describe_activity, is_paused
 from ...core.tasks.references import format_reference
 from ..output import CommandOutput, align_columns, get_output
 from ..root_command import Command, Group, UnknownCommand
@@ -90,6 +90,8 @@ def _describe_state(activity: Activity) -> str:
         return "awaiting your approval"
     if activity.decision == "left":
         return "left"
+    if is_paused(activity):
+        return "paused"
     return DECLINED.get(activity.description.get("declined", ""), activity.state)
 
 

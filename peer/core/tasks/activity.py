@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Literal, Protocol
+from typing import Any, Final, Literal, Protocol
 
 from .references import format_reference
 
@@ -44,6 +44,10 @@ class Blocker:
         return cls(blocked["cause"], blocked["why"], blocked["next"], blocked["devices"], blocked["tasks"])
 
 
+PAUSE: Final = Blocker("paused", "sharing is paused on this device", "chinwag resume")
+"""The blocker of every accepted activity while the owner has paused sharing."""
+
+
 @dataclass(frozen=True, slots=True)
 class OpenRequest:
     """A decision that an activity awaits from this device's owner, and the command that makes it."""
@@ -77,6 +81,10 @@ class Activity(Protocol):
         """True if the author has ended the activity on all devices."""
 
     @property
+    def is_device_paused(self) -> bool:
+        """True if the owner has paused all sharing."""
+
+    @property
     def state(self) -> str:
         """A word for the activity's progress, such as "running". Each kind has its own."""
 
@@ -101,6 +109,11 @@ class Activity(Protocol):
 def list_sharing(activities: Iterable[Activity]) -> list[Activity]:
     """Return the activities for which this device may disclose something derived from its data, unless sharing is paused."""
     return [activity for activity in activities if activity.decision == "accepted" and not activity.is_closed]
+
+
+def is_paused(activity: Activity) -> bool:
+    """Return True if the activity would share, but the owner has paused all sharing."""
+    return activity.is_device_paused and bool(list_sharing([activity]))
 
 
 def describe_activity(activity: Activity) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from .activity import Activity, ActivityKind, Blocker, Decision, OpenRequest
+from .activity import PAUSE, Activity, ActivityKind, Blocker, Decision, OpenRequest, is_paused
 from .references import SHORT_ID_DIGITS, format_reference
 
 Json = Mapping[str, Any]
@@ -25,6 +25,7 @@ DECISIONS: Final[Mapping[str, Decision]] = {"offered": "offered", "left": "left"
 @dataclass(frozen=True, slots=True)
 class _Described:
     description: Json
+    is_device_paused: bool = field(default=False, kw_only=True)
 
     @property
     def id(self) -> str:
@@ -80,6 +81,8 @@ class TaskActivity(_Described):
         return requests
 
     def find_blocker(self) -> Blocker | None:
+        if is_paused(self):
+            return PAUSE
         if self.status.get("blocked"):
             return Blocker.from_json(self.status["blocked"])
         return _explain_stall(self.status)
@@ -133,6 +136,8 @@ class VerticalActivity(_Described):
         return []
 
     def find_blocker(self) -> Blocker | None:
+        if is_paused(self):
+            return PAUSE
         return _explain_stall(self.description)
 
 
@@ -176,6 +181,8 @@ class StudyActivity(_Described):
         return requests + [OpenRequest("question", f"chinwag study review {self.reference}") for _ in self.description["held"]]
 
     def find_blocker(self) -> Blocker | None:
+        if is_paused(self):
+            return PAUSE
         if self.description["why"] is None:
             return None
         return Blocker("waiting", self.description["why"], self.description["next"])
@@ -187,12 +194,13 @@ def list_activities(status: Json, cards: Iterable[Json], studies: Iterable[Json]
     A caller that needs only the tasks' names, states and blockers can pass their entries in `status` as `cards`.
     """
     statuses = {task["id"]: task for task in status.get("tasks", ())}
+    is_device_paused = status.get("paused_since") is not None
     activities: list[Activity] = []
     for card in cards:
         activity_class = CustomActivity if "custom" in card else TaskActivity
-        activities.append(activity_class(card, statuses.get(card["id"], {})))
-    activities += [VerticalActivity(task) for task in status.get("vertical", {}).get("tasks", ())]
-    activities += [StudyActivity(study) for study in studies]
+        activities.append(activity_class(card, statuses.get(card["id"], {}), is_device_paused=is_device_paused))
+    activities += [VerticalActivity(task, is_device_paused=is_device_paused) for task in status.get("vertical", {}).get("tasks", ())]
+    activities += [StudyActivity(study, is_device_paused=is_device_paused) for study in studies]
     return activities
 
 

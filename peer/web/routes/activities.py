@@ -10,9 +10,9 @@ from starlette.routing import Route
 
 from ...core.events import Seconds
 from ...core.studies.coordinator import Studies
-from ...core.tasks.activity import Activity, ActivityKind, Decision, RequestKind, describe_activity
+from ...core.tasks.activity import Activity, ActivityKind, Decision, RequestKind, describe_activity, list_sharing
 from ...core.tasks.activity_kinds import list_activities
-from ..responses import ResponseModel
+from ..responses import Grants, ResponseModel
 from ..routing import json_route
 from ..study_reports import StudyReporter
 
@@ -65,12 +65,23 @@ class Activities(ResponseModel, frozen=True):
     activities: list[ActivitySummary]
 
 
+class AllGrants(Grants, frozen=True):
+    """The terms of each accepted task, and the activities of every kind for which this device shares, including studies."""
+
+    activities: list[ActivitySummary]
+
+
 def routes(daemon: Daemon) -> list[Route]:
     async def get_activities(request: Request) -> Mapping[str, Any]:
         """List the tasks and studies of every kind, with the decisions that they await and the reason for any delay."""
         return {"activities": [describe_activity(activity) for activity in list_daemon_activities(daemon)]}
 
     return [json_route("GET", "/activities", get_activities, Activities, command="chinwag task list")]
+
+
+def describe_sharing(daemon: Daemon) -> list[dict[str, Any]]:
+    """Describe the activities of every kind that the owner has accepted and that are still open."""
+    return [describe_activity(activity) for activity in list_sharing(list_daemon_activities(daemon))]
 
 
 def list_daemon_activities(daemon: Daemon) -> list[Activity]:

@@ -1,12 +1,16 @@
 """Tests that every kind of activity appears in every listing. A new kind fails here until it has an example."""
 
+from contextlib import closing
 from typing import get_args
 
 import msgspec
 import pytest
 
-from peer.core.tasks.activity import ActivityKind, describe_activity, list_sharing
+from peer.cli.activity_lists import KIND_NAMES
+from peer.consent.audit_log import AuditEntry
+from peer.core.tasks.activity import PAUSE, ActivityKind, describe_activity, list_sharing
 from peer.core.tasks.activity_kinds import list_activities
+from peer.home.store import Store
 from peer.web.routes.activities import ActivitySummary
 
 KINDS = get_args(ActivityKind)
@@ -29,10 +33,14 @@ def build_responses(kind, sample, decision):
         parties = [{"name": "laptop", "columns": ["age"]}, {"name": "kitchen-pi", "columns": ["spend"]}]
         vertical = common | {"state": "offered" if is_offered else "ready", "model": "ridge", "target": "days", "parties": parties}
         vertical |= {"is_lead": False, "report": {}, "stage": None, "predictions": "never", "disclosures": ["Shared identifiers."]}
+        vertical |= {"source": "spend.csv", "join_on": "id", "warning": "Experimental.", "disclose_values": False}
+        vertical |= {"bucket_s": 0, "id_kind": "text", "splines": False}
+        vertical |= {"estimated_s": 2, "estimated_bytes": 10**6, "reveals_values": False}
         return sample.status(vertical={"tasks": [vertical], "offers": []}), [], []
     assert kind == "study"
     study = common | {"state": "running", "decision": decision, "analyst": "laptop", "is_analyst": False, "held": []}
     study |= {"asked": 1, "questions": 100, "epsilon": None, "disclosure": ["Masked sums."]}
+    study |= {"columns": [{"name": "age"}], "is_reviewed": False}
     return sample.status(), [], [study]
 
 
@@ -43,16 +51,20 @@ def serve(daemon, sample):
         daemon.respond("GET /status", status)
         daemon.respond("GET /tasks", {"tasks": cards})
         daemon.respond("GET /studies", {"studies": studies})
+        terms = {"only": None, "hours": None, "every_s": 0, "until": None, "ends": None, "columns": ["temp"]}
+        daemon.respond("GET /grants", {"grants": [card | terms for card in cards]})
+        daemon.respond("POST /pause", {"paused_since": 1_790_000_000.0})
+        daemon.respond("POST /resume", {"paused_since": None})
         (daemon.home / "vertical").mkdir()
 
     return respond
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("command", [("status",), ("task", "list")])
+@pytest.mark.parametrize("command", ["status", "task list", "grants", "grant list", "pause", "resume", "sent", "audit sent"])
 def test_command_lists_the_activity(chinwag, serve, kind, command):
     serve(kind, "accepted")
-    assert NAME in chinwag(*command).out
+    assert NAME in chinwag(*command.split()).out
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -78,3 +90,37 @@ def test_leave_reaches_the_activity(chinwag, daemon, serve, kind):
     daemon.respond(f"POST {path}/leave", {"id": ID})
     assert chinwag("leave", NAME).code == 0
     assert daemon.body_of(f"POST {path}/leave") is not None
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_audit_log_names_the_kind(chinwag, daemon, serve, kind):
+    serve(kind, "accepted")
+    assert "Nothing is logged yet" in chinwag("sent").out
+    with closing(Store(daemon.home)) as store:
+        store.commit((AuditEntry(1_800_000_000.0, bytes.fromhex(ID), NAME, "statistics", b"n" * 32, "nas", 400, b"d" * 32),))
+    output = chinwag("sent").out
+    assert f"{NAME} ({KIND_NAMES[kind]})" in output
+    assert "Nothing is logged yet" not in output
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("decision", ["accepted", "offered"])
+def test_pause_blocks_only_an_accepted_activity(sample, kind, decision):
+    status, cards, studies = build_responses(kind, sample, decision)
+    [activity] = list_activities(status | {"paused_since": 1.0}, cards, studies)
+    assert (activity.find_blocker() == PAUSE) == (decision == "accepted")
+
+
+def test_approve_reaches_a_held_question(chinwag, daemon, sample):
+    status, _, [study] = build_responses("study", sample, "accepted")
+    study["held"] = [7]
+    daemon.respond("GET /status", status)
+    daemon.respond("GET /tasks", {"tasks": []})
+    daemon.respond("GET /studies", {"studies": [study]})
+    daemon.respond(f"GET /studies/{ID}", study)
+    daemon.respond(f"GET /studies/{ID}/questions/7", {"text": "mean age"})
+    daemon.respond(f"POST /studies/{ID}/questions/7/review", {})
+    daemon.respond("GET /approvals", {"approvals": []})
+    assert "asks you to approve held questions" in chinwag("approve").out
+    assert chinwag("approve", NAME, "--yes").code == 0
+    assert daemon.body_of(f"POST /studies/{ID}/questions/7/review") == {"approve": True}

@@ -24,7 +24,13 @@ from peer.web.api import Api
 from peer.web.routing import ApiRoute
 from tests.peer.daemon.test_process_lifecycle import ONE, TASK, get, make_home, make_member, make_rows, post, running, until
 from tests.peer.relay.mosquitto import Mosquitto
-from tests.peer.web.routes.feature_tours import tour_custom_model_routes, tour_model_routes, tour_study_routes, tour_vertical_routes
+from tests.peer.web.routes.feature_tours import (
+    check_listings,
+    tour_custom_model_routes,
+    tour_model_routes,
+    tour_study_routes,
+    tour_vertical_routes,
+)
 from tests.peer.web.routes.lifecycle_tour import tour_lifecycle_routes
 from tests.peer.web.routes.test_datasets import upload_file
 
@@ -75,6 +81,7 @@ def test_every_route_is_documented_and_matches_its_schema(tmp_path: Path, called
                 assert (await get(pi, f"/predict/{task}"))["columns"]
                 await post(pi, f"/predict/{task}", {"values": {"temp": 20}})
                 await tour_model_routes(pi, task, rows[1])
+                await check_listings(pi, "task")
                 await post(pi, f"/tasks/{task}/grant", {"hours": ["22:00", "6:00"], "only": ["laptop"]})
                 for path in ("/peers", "/tasks", "/activities", "/grants", "/sent?last=50", "/sent/days"):
                     assert all((await get(pi, path)).values())

@@ -20,7 +20,7 @@ def test_pause_and_resume_call_the_daemon(chinwag: Run, daemon: Any) -> None:
     daemon.respond("POST /resume", {"paused_since": None})
     assert "nothing derived from this device's rows leaves it" in chinwag("pause").out
     assert chinwag("resume", "--json").json == {"paused_since": None}
-    assert [path for _, path, _ in daemon.asked] == ["/pause", "/resume"]
+    assert [path for method, path, _ in daemon.asked if method == "POST"] == ["/pause", "/resume"]
 
 
 def test_pause_is_persisted_without_a_daemon(chinwag: Run, home: Path) -> None:

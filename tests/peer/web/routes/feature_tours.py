@@ -39,10 +39,23 @@ async def run_network(folder, founder, *members):
         yield daemons
 
 
+async def check_listings(daemon, kind):
+    """Check that the daemon's accepted activity of this kind is among the grants, is logged, and is held by a pause."""
+    activity = next(each for each in (await get(daemon, "/grants"))["activities"] if each["kind"] == kind)
+    assert activity["disclosures"]
+    await until(daemon, lambda log: activity["id"] in [total["task"] for total in log["sums"]], "/sent")
+    await post(daemon, "/pause")
+    paused = next(each for each in (await get(daemon, "/activities"))["activities"] if each["id"] == activity["id"])
+    assert paused["blocked"]["next"] == "chinwag resume"
+    await post(daemon, "/resume")
+
+
 async def tour_model_routes(daemon, task, source):
     assert (await get(daemon, "/models"))["models"]
     assert json.loads(await read_first_line(daemon, f"/models/{task}/report"))["scores"]
-    assert (await post(daemon, f"/models/{task}/use", {"threshold": 0.4}))["threshold"] == 0.4
+    assert (await post(daemon, f"/models/{task}/use", {"threshold": 0.4, "use": "local"}))["threshold"] == 0.4
+    assert (await get(daemon, f"/models/{task}/report"))["served"] == "local"  # The cached report is not reused.
+    await post(daemon, f"/models/{task}/use", {"use": "shared"})
     assert await read_first_line(daemon, f"/models/{task}/export")
     assert "per-site" in (await get(daemon, f"/models/{task}/validation"))["why"]
     assert b"No site has scores" in await read_first_line(daemon, f"/models/{task}/validation/plot")
@@ -69,6 +82,7 @@ async def tour_custom_model_routes(folder):
         await read_first_line(daemon, f"{path}/step?step=1", json.dumps({"base": digest, "request": digest}).encode() + b"\n")
         await post(daemon, f"{path}/app-rounds", {"rounds": []})
         assert (await get(daemon, "/grants"))["grants"]
+        await check_listings(daemon, "custom")
 
 
 async def tour_dataset_routes(daemon, source):
@@ -112,6 +126,7 @@ async def tour_study_routes(folder):
         await post(analyst, "/budgets", {"dataset": "0" * 16, "cap": 2.0, "label": "ages"})
         assert (await get(analyst, "/budgets"))["budgets"]
         assert (await get(reviewer, "/sent?last=50"))["lines"]
+        await check_listings(reviewer, "study")
         assert (await post(reviewer, f"{study}/leave"))["decision"] == "left"
         assert (await post(analyst, f"{study}/close"))["state"] == "closed"
 
@@ -119,7 +134,8 @@ async def tour_study_routes(folder):
 async def tour_vertical_routes(folder):
     tables = [{"source": source, "join_on": "id", "id_kind": "integer"} for source in write_tables(folder, 2, rows=300)]
     async with run_network(folder, "lead", "partner") as (lead, partner):
-        await post(partner, "/vertical/offers", tables[1] | {"to": ONE.peer.hex()})
+        await post(partner, "/datasets", {"source": tables[1]["source"], "name": "usage"})
+        await post(partner, "/vertical/offers", tables[1] | {"source": "usage", "to": ONE.peer.hex()})
         await until(lead, lambda status: bool(status.get("vertical", {}).get("offers")))
         task = await post(lead, "/vertical/tasks", tables[0] | {"name": "churn", "target": "churn", "partners": ["partner"]})
         path = f"/vertical/tasks/{task['id']}"
@@ -127,9 +143,14 @@ async def tour_vertical_routes(folder):
         await post(partner, f"{path}/accept", {"predictions": "ask"})
         for daemon in (partner, lead):
             await until(daemon, lambda status: status["vertical"]["tasks"][0]["state"] == "ready")
+        export = Path(tables[1]["source"]).rename(folder / "export.csv")
+        replaced = await post(partner, "/datasets", {"source": str(export), "name": "usage", "replace": True})
+        assert [use["name"] for use in replaced["dataset"]["used_by"]] == ["churn"]
+        assert (await get(partner))["vertical"]["tasks"][0]["source"] == str(export)
         assert len((await post(lead, f"{path}/predict"))["rows"]) == 300
         status = await until(partner, lambda status: "request" in status["vertical"]["tasks"][0]["report"])
         await post(partner, f"{path}/answer", {"digest": status["vertical"]["tasks"][0]["report"]["request"]["digest"]})
         assert b"used" in await read_first_line(lead, f"{path}/predict/file?name=new.csv", b"id,a0,b0,c0\n1,0.5,0.5,0.5\n")
         await post(lead, f"{path}/extend")
+        await check_listings(partner, "vertical")
         assert (await post(partner, f"{path}/leave", {"erase": True}))["state"] == "left"
