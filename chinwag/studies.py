@@ -26,6 +26,7 @@ from peer.analytics.titles import format_title
 from peer.api_client import Control, ControlError, Exit
 from peer.formatting import escape_unprintable
 from peer.home.config import Home
+from protocol.studies.study_definition import MAX_DEVICES, MAX_SITES
 
 from .study_frames import infer_site_columns, read_site
 from .study_results import RegressionResult, StudyResult
@@ -71,13 +72,13 @@ class Study:
         Parameters
         ----------
         frames : iterable of data frames or paths
-            The rows of each of at least three devices, or of two with `updates="per-site"`. The keys of a mapping, or the stems of the
+            The rows of each of 3 to 128 devices, or of two with `updates="per-site"`. The keys of a mapping, or the stems of the
             files, name the sites.
         random_state : int, optional
             The seed of the noise. Seeded noise protects nothing.
         **terms
-            `columns`, `min_cell`, `questions`, `colluders`, `exact_times`, `epsilon`, `categories`, `ranges`, `unit` and `updates`, as in
-            `chinwag study new`.
+            `columns`, `min_cell`, `questions`, `colluders`, `exact_times`, `epsilon`, `categories`, `ranges`, `unit`, `updates` and
+            `max_sites`, as in `chinwag study new`. With more than 32 frames, `max_sites` defaults to 128.
         """
         if isinstance(frames, Mapping):
             sites = list(frames.values())
@@ -88,6 +89,8 @@ class Study:
         if not sites or not all(isinstance(site, str | Path) or hasattr(site, "columns") for site in sites):
             raise StudyError('Pass one data frame or file per device, such as [rows for _, rows in frame.groupby("site")].')
         terms["categories"] = {name: list(map(str, levels)) for name, levels in terms.get("categories", {}).items()}
+        if len(sites) > MAX_DEVICES:
+            terms.setdefault("max_sites", MAX_SITES)
         options = _convert({"name": "local", **terms}, StudyOptions)
         card = build_card(options, infer_site_columns(sites, options.columns, options.unit), bytes(32), bytes(32), bytes(16))
         random_bytes = os.urandom if random_state is None else np.random.default_rng(random_state).bytes

@@ -28,6 +28,13 @@ def list_disclosures(card: StudyCard, analyst: str) -> list[str]:
         f"Only masked sums leave this device. They are added up over at least {card.quorum} devices.",
         "This device keeps a frozen copy of the rows. The file is read again when the analyst starts or refreshes the study.",
     ]
+    if card.is_large:
+        sentences.append(
+            f"Up to {card.max_sites} sites take part. The masked sums travel encrypted, possibly through another member, to {analyst}, "
+            "who adds them up. A sum does not show the total of any group of its sites, unless all its other devices collude."
+        )
+    if card.has_release_groups:
+        sentences.append("New rows enter by groups of sites. A refresh that changes or omits just one group shows that difference.")
     if card.epsilon:
         unit = f"the rows of one {card.person} on this device" if card.person else "one row"
         return [

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from protocol.studies.queries import Query
-from protocol.studies.study_definition import MAX_DEVICES, Question, Site, StudyCard
+from protocol.studies.study_definition import Question, Site, StudyCard
 
 from ..learning.secagg.multi_step_algorithm import Algorithm, run_locally
 from ..privacy.mechanism import GaussianMechanism
@@ -28,9 +28,9 @@ class LocalStudy:
 
     def __init__(self, card: StudyCard, frames: Sequence[Frame], random_bytes: Callable[[int], bytes] = os.urandom) -> None:
         if len(frames) == 2 and card.colluders == 1 and card.update_policy == "batched" and card.epsilon is None:
-            raise StudyError(f'A study needs 3 to {MAX_DEVICES} devices, not 2. Two sites can work together with updates="per-site".')
-        if not card.quorum <= len(frames) <= MAX_DEVICES:
-            raise StudyError(f"A study needs {card.quorum} to {MAX_DEVICES} devices, not {len(frames)}.")
+            raise StudyError('A study needs at least 3 devices, not 2. Two sites can work together with updates="per-site".')
+        if not card.quorum <= len(frames) <= card.site_limit:
+            raise StudyError(f"This study needs {card.quorum} to {card.site_limit} devices, not {len(frames)}.")
         self.card, self.frames, self.spent = card, frames, 0.0
         self.sites = [Site(bytes([role]) * 32, f"site {role + 1}") for role in range(len(frames))]
         self._random_bytes = random_bytes

@@ -10,7 +10,7 @@ from typing import Final
 import numpy as np
 
 from protocol.studies.queries import MAX_COMPARISONS, MAX_LEVELS, Query, StudyColumn
-from protocol.studies.study_definition import MAX_EARLIER_FILTERS, Filter, Question, Site, StudyCard
+from protocol.studies.study_definition import MAX_DEVICES, MAX_EARLIER_FILTERS, MAX_SITES, Filter, Question, Site, StudyCard
 
 from ..privacy.mechanism import GaussianMechanism
 from .date_columns import find_derivations
@@ -50,10 +50,12 @@ def build_card(options: StudyOptions, columns: Sequence[StudyColumn], network: b
     updates = None if options.updates == "batched" else options.updates
     if updates is not None and options.epsilon is not None:
         raise StudyError(f"--updates {updates} does not apply with --epsilon, whose noise already lets sites join, leave and sit out.")
+    if options.max_sites is not None and not MAX_DEVICES < options.max_sites <= MAX_SITES:
+        raise StudyError(f"--max-sites must be from {MAX_DEVICES + 1} to {MAX_SITES}. Without it, a study takes up to {MAX_DEVICES} sites.")
     with convert_wire_errors("study"):
         declared = tuple(_declare_column(column, options) for column in columns)
         terms = options.min_cell, options.questions, options.colluders, options.exact_times, options.epsilon, options.unit
-        return StudyCard(network, analyst, nonce, options.name, options.about, declared, *terms, updates=updates)
+        return StudyCard(network, analyst, nonce, options.name, options.about, declared, *terms, updates, options.max_sites)
 
 
 def _declare_column(column: StudyColumn, options: StudyOptions) -> StudyColumn:

@@ -11,7 +11,7 @@ from typing import Final
 import numpy as np
 
 from protocol.studies.queries import BASES, MAX_CELLS, MAX_COEFFICIENTS, MAX_COLUMNS, MAX_CRITERIA, Comparison, Query, StudyColumn, Variable
-from protocol.studies.study_definition import MAX_DEVICES, Question, Site, StudyCard
+from protocol.studies.study_definition import Question, Site, StudyCard
 from protocol.wire import WireError, decode
 
 from ..tabular.class_label_mapping import category_key
@@ -196,7 +196,7 @@ def _check_query(card: StudyCard, frame: Frame, query: Query) -> int:
     _check_columns(frame, query, ())
     frame = frame.filter(query.where)
     _check_types(frame, query)
-    return _check_size(frame, query)
+    return _check_size(frame, query, card.site_limit)
 
 
 def _check_signature(query: Query) -> None:
@@ -300,14 +300,14 @@ def _check_types(frame: Frame, query: Query) -> None:
         raise StudyError(f"A t-test compares two groups, but there are {len(levels)}. {advice}")
 
 
-def _check_size(frame: Frame, query: Query) -> int:
+def _check_size(frame: Frame, query: Query, max_groups: int) -> int:
     if query.kind in ("glm", "cox"):
         has_intercept = not query.has_no_intercept
         size = int(query.kind == "glm" and has_intercept)
         for term, codings in zip(query.terms, list_codings(frame, query.terms, has_intercept=has_intercept), strict=True):
             size += sum(math.prod(map(len, list_factors(frame, term, coding, {}))) for coding in codings)
-        if query.by and len(frame.list_levels(query.by[0])) > MAX_DEVICES:
-            raise StudyError(f"A model can be fitted in at most {MAX_DEVICES} groups. Use wider groups.")
+        if query.by and len(frame.list_levels(query.by[0])) > max_groups:
+            raise StudyError(f"A model can be fitted in at most {max_groups} groups. Use wider groups.")
         if size > MAX_COEFFICIENTS:
             raise StudyError(f"The model has {size:,} coefficients; the limit is {MAX_COEFFICIENTS}. Use fewer terms or levels.")
         return size

@@ -10,7 +10,7 @@ import msgspec
 class StudyOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The options for creating a federated analytics study: its columns, query limit and privacy settings.
 
-    `unit` names the column that identifies a person under differential privacy.
+    `unit` names the column that identifies a person under differential privacy. A study of more than 32 sites needs `max_sites`.
     """
 
     name: str
@@ -25,6 +25,7 @@ class StudyOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     epsilon: float | None = None
     unit: str | None = None
     updates: Literal["batched", "per-site", "immediate"] | None = None
+    max_sites: int | None = None
 
 
 class QuestionRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

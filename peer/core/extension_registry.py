@@ -6,7 +6,7 @@ from typing import Final, TypeVar
 
 from protocol.identity import PeerId
 from protocol.messages import Message
-from protocol.studies.messages import STUDIES_2
+from protocol.studies.messages import LARGE_STUDIES, STUDIES_2
 
 from .custom_models.training_coordinator import CustomModels
 from .disclosure_ledger.aggregation_permits import LedgerCoordinator
@@ -46,7 +46,7 @@ class ExtensionRouter:
 
     @property
     def capabilities(self) -> tuple[str, ...]:
-        return (*self._by_name, STUDIES_2)
+        return (*self._by_name, STUDIES_2, LARGE_STUDIES)
 
     @property
     def wanted(self) -> set[PeerId]:

@@ -30,23 +30,26 @@ def add_provenance(
     if question["display"] is None or not question["devices"]:
         return described
 
-    sentences = [f"Sites: {_join(question['devices'])}."]
+    sentences = [f"Sites: {join_names(question['devices'])}."]
     if offline:
-        sentences.append(f"Not included: {_join(offline)}.")
+        sentences.append(f"Not included: {join_names(offline)}.")
     if unapproved:
-        sentences.append(f"Not included: {_join(unapproved)}, where a small change to the rows was waiting for the owner's approval.")
+        sentences.append(f"Not included: {join_names(unapproved)}, where a few new or changed rows were waiting for the owner's approval.")
     if entry.snapshot is not None:
         day = time.strftime("%Y-%m-%d %H:%M", time.localtime(log.entries[entry.snapshot].at))
         sentences.append(
             f"The rows are those of the {'start' if entry.snapshot == 1 else 'refresh'} of {day} (log entry {entry.snapshot})."
         )
     if outdated:
-        sentences.append(f"Earlier rows were used for {_join(outdated)}, where a small change was waiting for approval or for more rows.")
+        sentences.append(
+            f"Earlier rows were used for {join_names(outdated)}, where a small change was waiting for approval or for more rows."
+        )
     described["display"] = question["display"] | {"footnotes": [*question["display"]["footnotes"], " ".join(sentences)]}
     return described
 
 
-def _join(names: list[str]) -> str:
+def join_names(names: list[str]) -> str:
+    """Join the names of sites for a sentence, and count those beyond the first few."""
     if len(names) <= MAX_NAMED:
         return ", ".join(names)
     return f"{', '.join(names[:MAX_NAMED])} and {len(names) - MAX_NAMED} more"

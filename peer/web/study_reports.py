@@ -11,7 +11,7 @@ import msgspec
 
 from protocol.identity import PeerId
 from protocol.studies.queries import StudyColumn
-from protocol.studies.study_definition import Question, Site
+from protocol.studies.study_definition import MAX_DEVICES, MAX_SITES, Question, Site, StudyCard
 
 from ..analytics.consent_text import OPTIONAL_WARNING, list_disclosures
 from ..analytics.display import format_display
@@ -23,7 +23,7 @@ from ..core.events import Seconds
 from ..core.studies.analyst import Wait
 from ..core.studies.coordinator import Studies
 from ..privacy.accounting import epsilon_to_rho, rho_to_epsilon
-from .study_provenance import add_provenance
+from .study_provenance import add_provenance, join_names
 
 PATIENCE_S: Final = 5.0
 """Seconds without progress after which a question names the devices that it waits for."""
@@ -37,9 +37,10 @@ WAITS: Final = {
     "unreadable": ("The data file on {names} cannot be read.", "on {names}: chinwag study status {study}"),
     "left": ("{names} left the study, so its cohort must be formed again.", "chinwag study refresh {study}"),
     "unapproved": (
-        "The study needs at least {quorum} devices with data, and the owner of {names} has yet to approve a small change to the rows.",
+        "The study needs at least {quorum} devices with data, and the owner of {names} has yet to approve a few new or changed rows.",
         "on {names}: chinwag approve",
     ),
+    "permit": ("Waiting for {names} to check that the new rows expose nobody.", "if this lasts, on {names}: chinwag study status {study}"),
     "quorum": ("The study needs at least {quorum} devices with data.", "on another device: chinwag study accept {study} --data FILE"),
 }
 
@@ -118,7 +119,7 @@ class StudyReporter:
             "held_forms": [self._build_question_form(number).to_dict() for number in self._list_held()],
             "updates": card.update_policy,
             "notes": [],
-            "optional_warning": None if card.epsilon or card.is_per_site else OPTIONAL_WARNING,
+            "optional_warning": None if card.epsilon or card.is_per_site or card.is_large else OPTIONAL_WARNING,
             "devices": self._list_devices(),
             "asked": log.asked,
             "questions": card.questions,
@@ -163,12 +164,22 @@ class StudyReporter:
             {
                 "name": view.name(PeerId(peer)),
                 "decision": decision,
-                "is_online": peer == me or view.is_linked(PeerId(peer)),
+                "is_online": self._is_online(PeerId(peer)),
                 "is_in_cohort": decision == "accepted" if log.card.epsilon else peer in log.cohort,
             }
             for peer, decision in decisions.items()
         ]
         return sorted(devices, key=lambda device: str(device["name"]))
+
+    def _is_online(self, peer: PeerId) -> bool | None:
+        """Return whether a device can be reached, or None if only the analyst of a large study can tell."""
+        if peer == self._context.me or self._context.view.is_linked(peer):
+            return True
+        if not self.log.card.is_large:
+            return False
+        if self.analyst is None or self.log.record.is_closed:
+            return None
+        return peer in self.analyst.reports
 
     def _advise(self) -> Advice:
         log, member, study = self.log, self.member, self.reference
@@ -187,6 +198,8 @@ class StudyReporter:
             return (None, f"chinwag study log {study}") if is_included else ("Waiting for the analyst to start or refresh the study.", None)
         if len(self.analyst.enrolled) < log.card.quorum:
             return self._format_wait(Wait("quorum"))
+        if len(self.analyst.enrolled) > log.card.site_limit:
+            return self._advise_on_excess(len(self.analyst.enrolled))
         if log.record.version is None and log.card.is_per_site:
             return "Start once enough sites have accepted. A refresh adds later ones.", f"chinwag study start {study}"
         if log.record.version is None:
@@ -195,18 +208,25 @@ class StudyReporter:
             return self._explain_outdated_cohort(), f"chinwag study refresh {study}"
         return None, f"chinwag ask describe --study {study}"
 
+    def _advise_on_excess(self, n_enrolled: int) -> Advice:
+        limit = self.log.card.site_limit
+        why = f"{n_enrolled} devices have accepted, but the study takes only {limit} of them."
+        if limit == MAX_SITES:
+            return why, None
+        return why, f"to include all of them: chinwag study new NAME --max-sites {MAX_SITES}"
+
     def _explain_outdated_cohort(self) -> str:
         log = self.log
         held_back = log.entries[log.snapshot].held_back if log.snapshot is not None else ()
         names = ", ".join(self._list_names(peer for peer in held_back if peer not in log.cohort))
         if names:
-            return f"The study went on without {names}, where a small change needed the owner's approval. Refresh once it is approved."
+            return f"The study went on without {names}, where a few rows needed the owner's approval. Refresh once they are approved."
         return "Devices have joined or left since the cohort was formed."
 
     def _explain_wait(self, number: int) -> Advice:
         session, wait = self.member.session, self.analyst.waits.get(number) if self.analyst else None
         if session is not None and not session.is_over:
-            missing = self._context.exchanges.sums.get_missing(session.id) if self._now > session.progress_at + PATIENCE_S else []
+            missing = self.member.sums.get_missing(session.id) if self._now > session.progress_at + PATIENCE_S else []
             if missing or session.attempt.number == number:
                 return self._format_wait(Wait("slow", tuple(missing))) if missing else (None, None)
         if wait is not None and wait.cause == "loading":  # A sleeping device stays in this state until its connection times out.
@@ -215,6 +235,8 @@ class StudyReporter:
             why, command = self._format_wait(wait)
         elif number in self._list_held():
             return "This question is waiting for your review.", f"chinwag study review {self.reference}"
+        elif wait is not None and wait.cause == "release" and wait.peers:
+            why, command = self._format_wait(Wait("permit", wait.peers))
         elif self.log.is_discovery(number) and self.member.state.is_forming:
             why, command = self._explain_release()
         else:
@@ -233,9 +255,23 @@ class StudyReporter:
         return (f"{blocked['why'][0].upper()}{blocked['why'][1:].rstrip('.')}.", blocked["next"]) if blocked else (None, None)
 
     def _format_wait(self, wait: Wait) -> Advice:
-        fields = {"names": ", ".join(self._list_names(wait.peers)), "study": self.reference, "quorum": self.log.card.quorum}
+        fields = {"names": join_names(self._list_names(wait.peers)), "study": self.reference, "quorum": self.log.card.quorum}
         why, command = WAITS[wait.cause]
         return why.format(**fields), command.format(**fields)
+
+
+def describe_size(card: StudyCard, n_known: int) -> list[str]:
+    """Return what the analyst should know about the size of a new study in a network of `n_known` devices."""
+    if card.has_release_groups:
+        return [
+            "With batched updates, new rows wait until several sites of the same group have some, and no site can be left out of a "
+            "question. Organisations usually need per-site updates."
+        ]
+    if not card.is_large and n_known > MAX_DEVICES:
+        return [
+            f"The network has {n_known} devices, but this study takes only {MAX_DEVICES}. With --max-sites, up to {MAX_SITES} can join."
+        ]
+    return []
 
 
 def describe_columns(columns: Iterable[StudyColumn]) -> list[dict[str, Any]]:

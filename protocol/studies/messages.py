@@ -13,13 +13,16 @@ from typing import ClassVar, Final
 from ..messages import DIGEST, MAX_TASK_CARD_BYTES, PEER, XID, Message, register_message
 from ..wire import Bool, Bytes, Choice, Many, Nested, OutOfBounds, Structure, Text, UInt, optional, wire
 from .queries import LABEL, MAX_COLUMNS, NAME
-from .study_definition import MAX_DEVICES, MAX_QUESTIONS
+from .study_definition import MAX_QUESTIONS, MAX_SITES
 
 STUDIES: Final = "studies"
 """The HELLO capability."""
 
 STUDIES_2: Final = "studies-2"
 """The HELLO capability of a peer that answers questions of revision 2 (SPEC 13.6)."""
+
+LARGE_STUDIES: Final = "large-studies"
+"""The HELLO capability of a peer that relays circuits and takes part in studies of more than 32 sites (SPEC 13.7)."""
 
 MAX_QUEUED: Final = 32
 
@@ -30,7 +33,7 @@ MAX_ANSWER_BYTES: Final = 3 * 1024 * 1024
 """Maximum size of an answer as JSON. Survival curves with 8,192 exact times take about 1 MB."""
 
 NUMBER: Final = UInt(1, 2 * MAX_QUESTIONS)
-MEMBERS: Final = Many(PEER, MAX_DEVICES)
+MEMBERS: Final = Many(PEER, MAX_SITES)
 SIGNED: Final = Bytes(1, MAX_TASK_CARD_BYTES)
 
 
@@ -67,7 +70,8 @@ class Attempt(Structure):
 
     `basis` identifies the data snapshot to query, or the agreed plan for taking a new one. `replayed` is the number of differentially
     private sums reused from an interrupted attempt, which spend no further privacy budget. In a per-site discovery, `held_back` lists
-    the devices whose current rows are not used. Those among `members` contribute earlier rows, and the others none.
+    the devices whose current rows are not used. Those among `members` contribute earlier rows, and the others none. An exact
+    discovery of a large study has several `permits` instead of one `basis`.
     """
 
     number: int = wire(NUMBER)
@@ -76,6 +80,7 @@ class Attempt(Structure):
     basis: bytes | None = optional(DIGEST)
     replayed: int | None = optional(UInt(1, 4096))
     held_back: tuple[bytes, ...] | None = optional(MEMBERS)
+    permits: tuple[bytes, ...] | None = optional(Many(DIGEST, MAX_SITES, low=1))
 
     def validate(self) -> None:
         if any(a >= b for a, b in pairwise(self.members)):
@@ -94,7 +99,7 @@ class StudyState(Message):
     """A message in which the analyst of a federated study announces the queued queries and the one that is running.
 
     `version` identifies the data snapshot being queried. `is_forming` asks devices to check whether their current data may be used for a
-    new snapshot.
+    new snapshot. In a large study with batched updates, they form groups for that check from the list `enrolled`.
     """
 
     TYPE: ClassVar[int] = 0xC9
@@ -104,6 +109,7 @@ class StudyState(Message):
     queue: tuple[int, ...] = wire(Many(NUMBER, MAX_QUEUED))
     version: bytes | None = optional(DIGEST)
     attempt: Attempt | None = optional(Nested(Attempt))
+    enrolled: tuple[bytes, ...] | None = optional(MEMBERS)
 
 
 @dataclass(frozen=True, slots=True)

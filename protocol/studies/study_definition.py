@@ -14,6 +14,14 @@ QUESTION: Final = "question"
 """The kinds of the signed envelopes."""
 
 MAX_DEVICES: Final = 32
+"""Maximum number of sites in a study whose members are all connected to each other."""
+
+MAX_SITES: Final = 128
+"""Maximum number of sites in a large study. The keys that its analyst distributes for each question grow with the square."""
+
+MAX_BATCHED_COLLUDERS: Final = 4
+"""Maximum `colluders` of a large study with batched updates, in which every group of about 8 to 16 sites needs a quorum."""
+
 MAX_QUESTIONS: Final = 5000
 
 MAX_EARLIER_FILTERS: Final = 256
@@ -25,7 +33,7 @@ class StudyCard(Structure):
     """The definition of a federated study: the columns and privacy terms to which owners consent. Only its signer may ask questions.
 
     With `epsilon`, answers are differentially private for one row, or for all rows on a device that share a value in the column
-    `person`.
+    `person`. With `max_sites`, the study is *large*: its messages travel over circuits, and the analyst adds up the masked inputs.
     """
 
     network: bytes = wire(DIGEST)
@@ -41,6 +49,7 @@ class StudyCard(Structure):
     epsilon: float | None = optional(Float(0.1, 100.0))
     person: str | None = optional(NAME)
     updates: str | None = optional(Choice(("immediate", "per-site")))
+    max_sites: int | None = optional(UInt(MAX_DEVICES + 1, MAX_SITES))
 
     def validate(self) -> None:
         if self.epsilon and self.updates:
@@ -49,6 +58,21 @@ class StudyCard(Structure):
             raise OutOfBounds("a column is named twice")
         if self.has_exact_times if self.epsilon else self.person:
             raise OutOfBounds("exact times exclude epsilon, and a privacy unit requires it")
+        if self.has_release_groups and self.colluders > MAX_BATCHED_COLLUDERS:
+            raise OutOfBounds(f"a batched study of more than {MAX_DEVICES} sites tolerates at most {MAX_BATCHED_COLLUDERS} colluders")
+
+    @property
+    def is_large(self) -> bool:
+        return self.max_sites is not None
+
+    @property
+    def site_limit(self) -> int:
+        return self.max_sites or MAX_DEVICES
+
+    @property
+    def has_release_groups(self) -> bool:
+        """True if groups of sites apply the release rule for batched updates separately, because they are too many to do so together."""
+        return self.is_large and self.epsilon is None and not self.is_per_site
 
     @property
     def update_policy(self) -> str:
@@ -101,7 +125,7 @@ class Question(Structure):
     share: float | None = optional(Float(0.0, 1.0))
     revision: int | None = optional(UInt(2, 2))
     compared: tuple[bytes, ...] | None = optional(Many(Bytes(1, 32 * 1024), MAX_EARLIER_FILTERS, low=1))
-    sites: tuple[Site, ...] | None = optional(Many(Nested(Site), MAX_DEVICES, low=1))
+    sites: tuple[Site, ...] | None = optional(Many(Nested(Site), MAX_SITES, low=1))
 
     def validate(self) -> None:
         if self.revision is None and (self.compared or self.sites or self.query.needs_revision_2):

@@ -199,7 +199,7 @@ class Consortium:
             device.feed(ev.RowsChanged(device.resolve(task)))
 
     def _make_device(self, number: int, rows: Rows) -> Device:
-        config = NodeConfig(chr(ord("a") + number))
+        config = NodeConfig(chr(ord("a") + number) if number < 26 else f"device-{number}")
         return Device(number, make_member_identity(number), config, _MultiTaskTrainer(self._find_task, rows))
 
     def _find_task(self, task: TaskId) -> Task:

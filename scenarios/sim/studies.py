@@ -62,10 +62,11 @@ class SimulatedStudy:
     def command(self, device: Device, verb: str, **arguments: Any) -> None:
         device.feed(ExtensionCommand(Studies.name, verb, {"study": self.id, **arguments}))
 
-    def accept(self, devices: Iterable[Device], *, is_optional: bool = False, is_reviewed: bool = False) -> None:
+    def accept(self, devices: Iterable[Device], *, is_optional: bool = False, is_reviewed: bool = False, few_rows: int = 0) -> None:
         for device in devices:
             self.copies[device.number, "rows"] = device.rows
-            self.command(device, "accept", enrolment=Enrolment("", {}, "rows", "rows", is_reviewed), is_optional=is_optional, disclosure=[])
+            enrolment = Enrolment("", {}, "rows", "rows", is_reviewed, few_rows=few_rows)
+            self.command(device, "accept", enrolment=enrolment, is_optional=is_optional, disclosure=[])
         self.world.run(0.5)
 
     def start(self, *, is_partial: bool = False) -> int:

@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from functools import cache
+from unittest.mock import patch
 
 import msgspec
 import numpy as np
@@ -15,9 +16,11 @@ from peer.analytics.query_results import StudyError
 from peer.analytics.query_text import format_query
 from peer.analytics.request_schemas import QuestionRequest, StudyOptions
 from peer.core import events as ev
+from peer.core.studies import circuit_router
 from peer.core.studies.coordinator import Studies
 from peer.web.study_reports import StudyReporter
 from protocol.frames import message_frame
+from protocol.studies.circuits import CIRCUIT_MESSAGES, Cells
 from protocol.studies.queries import DATE_UNIT, FAMILIES, FIRST_KINDS, StudyColumn
 from protocol.studies.study_definition import Question
 from protocol.wire import decode
@@ -52,6 +55,38 @@ def fuzz_studies(data: bytes) -> None:
         world.run(0.002 * provider.draw_int(3))
         for known, member in studies.members.items():
             StudyReporter(studies, known, device.now()).describe()
+            assert device.number < 3 or not member.log.entries
+
+
+def fuzz_circuits(data: bytes) -> None:
+    """Check that no core raises on arbitrary cells or on arbitrary messages inside circuits, and that consent is still needed."""
+    if len(data) < 64:
+        return
+    world = Consortium(4)
+    with patch.object(circuit_router, "MAX_FIRST_HOPS", 1):
+        study = SimulatedStudy(world, max_sites=33, **[{"epsilon": 1.0}, {"updates": "per-site"}, {}][data[0] % 3])
+    study.accept(world.devices[:3])
+    study.start()
+    world.run(0.002 * (data[1] % 16))
+    analyst = study.get_member(study.analyst)
+    known = [study.id] * 2 + [analyst.log.record.card, analyst.log.entries[1].signed, *(device.peer for device in world.devices)]
+    known += [circuit.id for circuit in study.analyst.node.extensions.get(Studies).router.list_site_circuits()]
+    known += [analyst.session.id] * 4 if analyst.session is not None else []
+    provider = InputProvider(data, known)
+    for _ in range(24):
+        device = provider.choose(world.devices)
+        studies = device.node.extensions.get(Studies)
+        circuits = [*studies.router.list_site_circuits(), studies.router.get_circuit(study.analyst.peer, is_analyst=False)]
+        circuit = provider.choose(circuits)
+        message = provider.draw_message((Cells, Cells, *CIRCUIT_MESSAGES))
+        if isinstance(message, Cells) and studies.links:
+            device.feed(ev.Received(provider.choose(list(studies.links)), message_frame(message)))
+        elif message is not None and circuit is not None:
+            studies.router.send(circuit, message)
+            device.feed(ev.Tick())
+        world.run(0.002 * provider.draw_int(3))
+        for known_study, member in studies.members.items():
+            StudyReporter(studies, known_study, device.now()).describe()
             assert device.number < 3 or not member.log.entries
 
 

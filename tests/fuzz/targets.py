@@ -38,7 +38,7 @@ from .node import fuzz_node, kit
 from .releases import fuzz_releases
 from .secagg import fuzz_secagg
 from .stored_statistics import fuzz_stored_statistics
-from .studies import fuzz_expressions, fuzz_questions, fuzz_studies
+from .studies import fuzz_circuits, fuzz_expressions, fuzz_questions, fuzz_studies
 from .sums import fuzz_sums
 from .vertical import fuzz_vertical
 
@@ -314,6 +314,7 @@ TARGETS: dict[str, Callable[[bytes], None]] = {
     "links": fuzz_invite_links,
     "addresses": fuzz_addresses,
     "studies": fuzz_studies,
+    "circuits": fuzz_circuits,
     "questions": fuzz_questions,
     "expressions": fuzz_expressions,
     "vertical": fuzz_vertical,

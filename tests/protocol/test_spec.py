@@ -40,8 +40,8 @@ from protocol.custom_models import task_definition as custom_cards
 from protocol.messages import MESSAGES, OPTIONAL, CloseCode, Message
 from protocol.secagg import attendance, participation_records
 from protocol.secagg.fixed_cohort_sessions import SumKey
+from protocol.studies import circuits, credentials, queries, star_sum
 from protocol.studies import messages as study_messages
-from protocol.studies import queries
 from protocol.studies import study_definition as study_cards
 from protocol.wire import U64, Bool, Bytes, Choice, FieldType, Float, Many, Nested, Structure, Text, UInt, WireError, get_declared_fields
 
@@ -69,6 +69,8 @@ STRUCTURES: dict[str, type[Structure]] = {
     **{name: getattr(study_messages, name) for name in ("StudyOffer", "StudyState", "StudyReport", "StudyAsk", "StudyAnswer")},
     **{name: getattr(study_messages, name) for name in ("StudySpellings", "ColumnSpellings")},
     **{name: getattr(study_messages, name) for name in ("Attempt", "Readiness")},
+    **{s.__name__: s for s in (circuits.Cells, circuits.Cell, circuits.StudyPiece, credentials.Credential)},
+    **{s.__name__: s for s in (star_sum.StudyKeys, star_sum.StudySum)},
     **{name: getattr(participation_records, name) for name in ("Statements", "Statement", "Account", "Version", "Offer", "Request")},
     **{name: getattr(custom_cards, name) for name in ("CustomTask", "SharedTensor", "RoundSettings", "AppSettings")},
     **{s.__name__: s for s in (custom_messages.StepOffer, app_steps.StepRequest, app_steps.StepRecord)},

@@ -22,6 +22,7 @@ from .spellings import ask_for_meanings, format_unmatched, suggest_mapping
 Pairs = tuple[tuple[str, str], ...]
 
 DECISIONS = {"offered": "has not accepted", "accepted": "accepted", "optional": "accepted as optional", "left": "declined or left"}
+PRESENCE = {True: "online", False: "offline", None: ""}
 
 name_argument = click.argument("name", required=False)
 data_option = click.option("--data", "source", metavar="FILE", help="Data file or dataset name (default: the one given to init).")
@@ -48,6 +49,7 @@ def study() -> None:
     type=click.Choice(["batched", "per-site", "immediate"]),
     help="per-site reveals each site's totals, and lets sites join, leave and sit out freely (default: as given to init, or batched).",
 )
+@click.option("--max-sites", type=click.IntRange(33, 128), help="Allow more than 32 sites. Devices on release 0.3.0 cannot join.")
 @click.option("--exact-times", is_flag=True, help="Allow survival curves that reveal each event time.")
 @click.option("--epsilon", type=click.FloatRange(0.1, 100), help="Make all answers together differentially private.")
 @click.option("--category", "categories", type=ColumnValueParam("COLUMN=A,B"), multiple=True, help="Declare a column's values.")
@@ -73,6 +75,8 @@ def new(
     terms["unit"] = person_column or terms["unit"]
     if updates is not None:
         terms["updates"] = updates
+    if terms["max_sites"] is None:
+        del terms["max_sites"]  # A running daemon of an earlier release refuses unknown terms.
     control = Control.of(out.home)
     body: dict[str, Any] = {"terms": terms, "source": _resolve_source(out, source, sheet)}
     if updates is None and os.environ.get(ENVIRONMENT_VARIABLE):
@@ -192,7 +196,7 @@ def status(name: str | None) -> None:
     out = get_output()
     summary = connect(out, name).get()
     devices = [
-        [f"  {d['name']}", DECISIONS[d["decision"]], "online" if d["is_online"] else "offline", "in the cohort" * d["is_in_cohort"]]
+        [f"  {d['name']}", DECISIONS[d["decision"]], PRESENCE[d["is_online"]], "in the cohort" * d["is_in_cohort"]]
         for d in summary["devices"]
     ]
     lines = [*format_terms(out, summary), "", f"State: {summary['state']}. {format_budget(summary)}", *align_columns(devices)]

@@ -8,10 +8,10 @@ from typing import Final, NamedTuple
 
 from protocol.identity import PeerId
 from protocol.studies.messages import Attempt, StudyReport, StudyState
-from protocol.studies.study_definition import MAX_DEVICES
 
 from ..events import Action, Seconds
 from .member import Member
+from .release_groups import select_permitted
 from .stored_state import TAKING_PART
 
 RETRY_S: Final = 1.0
@@ -21,6 +21,9 @@ LINGER_S: Final = 5.0
 
 RESUME_WAIT_S: Final = 30.0
 """Seconds for which an interrupted private question waits for its devices, before it starts over with others and pays again."""
+
+FORMING_WAIT_S: Final = 20.0
+"""Seconds for which a partial discovery of a large study waits for the sites that are online but have no permit yet."""
 
 MAX_FAILURES: Final = 6
 """Failed attempts among connected members after which a question is given up. Disconnections do not count."""
@@ -51,7 +54,7 @@ class Analyst:
         self.attempt: Attempt | None = None
         self.retry_at: float | None = None
         self.resume_by: dict[int, float] = {}
-        """The time until which each interrupted private question waits for the devices that began it."""
+        """The time until which a question waits for devices that it could go on without."""
         self._is_forming = False
         self._failures: Counter[int] = Counter()
 
@@ -63,7 +66,17 @@ class Analyst:
 
     def make_state(self) -> StudyState:
         log = self._log
-        return StudyState(log.id, log.record.is_closed, self._is_forming, tuple(sorted(log.unfinished)), log.record.version, self.attempt)
+        enrolled = None
+        if self._is_forming and log.card.has_release_groups:
+            enrolled = self._list_candidates()
+        queue = tuple(sorted(log.unfinished))
+        return StudyState(log.id, log.record.is_closed, self._is_forming, queue, log.record.version, self.attempt, enrolled)
+
+    def _list_candidates(self) -> tuple[bytes, ...]:
+        """Return the enrolled devices for which a large study has room. Those of the current cohort come first."""
+        cohort = set(self._log.cohort)
+        ranked = sorted(self.enrolled, key=lambda peer: peer not in cohort)
+        return tuple(sorted(ranked[: self._log.card.site_limit]))
 
     def on_report(self, peer: bytes, report: StudyReport) -> list[Action]:
         self.reports[peer], decisions = report, self._log.record.decisions
@@ -79,7 +92,7 @@ class Analyst:
             return actions
         self.retry_at, self.waits, self._is_forming = None, {}, False
         for number in sorted(self._log.unfinished):
-            plan = self._plan_resumption(number, now) or self._plan(number)
+            plan = self._plan_resumption(number, now) or self._plan(number, now)
             if isinstance(plan, Attempt):
                 self.attempt = self.attempt or plan
             elif plan.cause in FINAL_CAUSES:
@@ -126,14 +139,16 @@ class Analyst:
         is_affordable = self._member.find_budget_problem(self._member.get_cost(number) + checkpoint.rho) is None
         return None if is_affordable and now >= self.resume_by.setdefault(number, now + RESUME_WAIT_S) else _select_wait(absent)
 
-    def _plan(self, number: int) -> Attempt | Wait:
+    def _plan(self, number: int, now: Seconds) -> Attempt | Wait:
         log, is_partial, is_discovery = self._log, self._log.questions[number].is_partial, self._log.is_discovery(number)
         if self._context.gate.paused_since is not None:
             return Wait("paused", (self._context.me,))
-        candidates = self.enrolled if log.card.epsilon or is_discovery else log.cohort
+        candidates = log.cohort
+        if log.card.epsilon or is_discovery:
+            candidates = self._list_candidates() if log.card.is_large else tuple(self.enrolled)
         states = {peer: self._get_readiness(peer, number) for peer in candidates}
         absent = {peer: state for peer, state in states.items() if state != "ready"}
-        members = tuple(peer for peer in candidates if peer not in absent)[:MAX_DEVICES]
+        members = tuple(peer for peer in candidates if peer not in absent)[: log.card.site_limit]
         if len(candidates) < log.card.quorum:
             return Wait("quorum")
         if len(members) < log.card.quorum:
@@ -144,10 +159,10 @@ class Analyst:
         if needed := {peer: state for peer, state in absent.items() if not self._may_skip(peer, state, is_partial, is_discovery)}:
             return _select_wait(needed)
         if is_discovery and not log.card.epsilon:
-            return self._plan_version(number, members)
+            return self._plan_version(number, members, now)
         return Attempt(number, self._context.random.randbytes(16), members, log.record.version)
 
-    def _plan_version(self, number: int, ready: tuple[bytes, ...]) -> Attempt | Wait:
+    def _plan_version(self, number: int, ready: tuple[bytes, ...], now: Seconds) -> Attempt | Wait:
         """Plan the secure aggregation that selects the devices and data snapshots for a study's later queries.
 
         Return a `Wait` until enough of the `ready` devices agree on the member list.
@@ -160,6 +175,8 @@ class Analyst:
         expected = tuple(peer for peer in ready if peer not in sitting_out)
         if len(expected) < card.quorum:
             return Wait("unapproved", sitting_out)
+        if card.is_large:
+            return self._plan_large_version(number, expected, held_back, now)
         for peer in expected:
             permit = self.reports[peer].permit
             members = tuple(sorted(set(self.reports[peer].members or ())))
@@ -168,6 +185,18 @@ class Analyst:
             if is_agreed and is_complete and len(members) >= card.quorum:
                 return Attempt(number, self._context.random.randbytes(16), members, permit, held_back=held_back or None)
         return Wait("release")
+
+    def _plan_large_version(self, number: int, expected: tuple[bytes, ...], held_back: tuple[bytes, ...], now: Seconds) -> Attempt | Wait:
+        """Plan a discovery from the separate permits of single sites or of release groups."""
+        permits = select_permitted(self._log.card, {peer: self.reports[peer] for peer in expected})
+        blocked = tuple(peer for peer in expected if peer not in permits)
+        if blocked:
+            may_go_on = self._log.questions[number].is_partial and now >= self.resume_by.setdefault(number, now + FORMING_WAIT_S)
+            if not may_go_on or len(permits) < self._log.card.quorum:
+                return Wait("release", blocked)
+        nonce = self._context.random.randbytes(16)
+        digests = tuple(sorted(set(permits.values())))
+        return Attempt(number, nonce, tuple(sorted(permits)), held_back=held_back or None, permits=digests)
 
     def _get_readiness(self, peer: bytes, number: int) -> str:
         if self._log.record.decisions.get(peer) not in TAKING_PART or self._context.membership.is_barred(PeerId(peer)):

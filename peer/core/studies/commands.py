@@ -9,7 +9,7 @@ from typing import Any, Final
 from protocol.identity import PeerId
 from protocol.signed_envelopes import sign_card
 from protocol.studies.messages import MAX_QUEUED
-from protocol.studies.study_definition import QUESTION, Question
+from protocol.studies.study_definition import MAX_DEVICES, QUESTION, Question
 from protocol.wire import WireError
 
 from ...consent.signed_grant import SignedGrant
@@ -37,6 +37,8 @@ def accept(
     The analyst also passes the `spellings` that the other owners may see.
     """
     log, context, card = member.log, member.context, member.log.card
+    if is_optional and card.has_release_groups:
+        raise CommandRefused(f"a batched study of more than {MAX_DEVICES} sites has no optional devices; accept it without --optional")
     if spellings is not None:
         log.record.spellings = spellings
     shown: dict[str, Any] = {"name": card.name, "about": card.about, "leaves": " ".join(disclosure), "ends": None}
@@ -46,7 +48,7 @@ def accept(
     )
     is_optional = (is_optional and not card.epsilon and not card.is_per_site) or log.record.decision == "optional"
     log.record.decision, log.record.enrolment, log.record.grant_name = "optional" if is_optional else "accepted", enrolment, grant.name
-    actions = [Persist((KeepGrant(log.id, grant),)), *member.reset_dataset(now), *member.advance()]
+    actions = [Persist((KeepGrant(log.id, grant),)), *member.reset_dataset(now), *member.advance(now)]
     # Answers without a site, or by site, reveal its totals. Other owners must have the chance to object to that before the first one.
     if is_optional or card.is_per_site:
         actions += member.ledger.approve_in_advance(log.id, now, is_eager=True)

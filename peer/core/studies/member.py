@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from protocol.identity import PeerId
 from protocol.secagg.differencing_protection import Terms
 from protocol.studies.messages import Attempt, Readiness, StudyReport, StudyState
 from protocol.tasks import DEFAULT_MIN_ROWS
@@ -14,7 +16,10 @@ from ..egress import NO_TERMS, Consent
 from ..events import Action, Seconds, Train, Trained
 from ..privacy_budgets import ROUNDING, BudgetExceeded
 from ..protocol_extension import NodeContext
+from ..secagg.sum_runner import SumRunner
 from .query_session import QuerySession
+from .release_groups import find_release_group, list_group_members
+from .star_sum_runner import StarSumRunner
 from .stored_state import TAKING_PART, Checkpoint, StudyLog
 
 if TYPE_CHECKING:
@@ -28,8 +33,11 @@ class Member:
     Setting `is_dirty` requests a call of `advance`. Persistent state is in `log`.
     """
 
-    def __init__(self, context: NodeContext, log: StudyLog) -> None:
-        self.context, self.log, self.is_dirty = context, log, True
+    def __init__(self, context: NodeContext, log: StudyLog, sums: SumRunner | StarSumRunner) -> None:
+        self.context = context
+        self.log = log
+        self.sums = sums
+        self.is_dirty = True
         self.state = StudyState(log.id, log.record.is_closed, False, (), log.record.version)
         self.session: QuerySession | None = None
         self.permit: Permit | None = None
@@ -41,6 +49,10 @@ class Member:
         self._view: str | None = None
         card = log.card
         self._terms = Terms(log.id, card.name, card.colluders + 2, card.quorum, DEFAULT_MIN_ROWS, updates=card.update_policy, noun="study")
+        self.partners: list[PeerId] = []
+        """The other devices of this one's release group while a discovery is being formed. Connections to them must stay open."""
+        if card.is_large and card.is_per_site:
+            self._terms = replace(self._terms, group=find_release_group(card, context.me, ()), floor=1)
 
     @property
     def ledger(self) -> LedgerCoordinator:
@@ -81,6 +93,8 @@ class Member:
         record, attempt, actions = self.log.record, state.attempt, list[Action]()
         if record.is_closed:
             return []
+        if self.log.card.has_release_groups and state.enrolled != self.state.enrolled:
+            self._join_release_group(state.enrolled)
         self.state, self.is_dirty = state, True
         if state.is_closed:
             return self.close(now)
@@ -90,12 +104,22 @@ class Member:
         if self.session is not None and self.session.attempt == attempt:
             return actions
         actions += self.interrupt("the analyst ended the attempt", now)
-        if attempt is not None and attempt.number in self.log.entries and self.context.me in (*attempt.members, self.log.analyst):
+        if attempt is not None and attempt.number in self.log.entries and self._is_participant(attempt):
             if not attempt.replayed:
                 actions += self.log.save_checkpoint(attempt.number, Checkpoint())
             self.session = QuerySession(self, attempt)
             actions += self.session.open(now) if self._may_join(attempt) else self.session.on_abort("this device may not take part", now)
         return actions
+
+    def _is_participant(self, attempt: Attempt) -> bool:
+        return self.context.me in (*attempt.members, self.log.analyst)
+
+    def _join_release_group(self, enrolled: tuple[bytes, ...] | None) -> None:
+        self.partners = []
+        if enrolled is not None and self.has_data:
+            group = find_release_group(self.log.card, self.context.me, enrolled)
+            self._terms = replace(self._terms, group=group)
+            self.partners = list_group_members(group, self.context.me, enrolled)
 
     def interrupt(self, reason: str, now: Seconds) -> list[Action]:
         return self.session.on_abort(reason, now) if self.session is not None else []
@@ -113,6 +137,7 @@ class Member:
 
     def close(self, now: Seconds) -> list[Action]:
         self.log.record.is_closed, self.state = True, StudyState(self.log.id, True, False, ())
+        self.partners = []
         actions = self.reset_dataset(now)
         for number in sorted(self.log.unfinished):
             actions += self.log.finish(number, None, "The study was closed before this device had an answer.")
@@ -123,7 +148,7 @@ class Member:
             self._reads, self._view, self.read_error, self.is_dirty = self._reads - 1, result.facts.get("view"), result.error, True
         return self.session.on_job_done(result, now) if self.session is not None else []
 
-    def advance(self) -> list[Action]:
+    def advance(self, now: Seconds) -> list[Action]:
         """Return any job that is due to load the study's local data, and report the data's readiness to the differencing attack check."""
         number, jobs = self.discovery, list[Action]()
         readiness = self.get_readiness(number) if number is not None and self.has_data else None
@@ -136,7 +161,18 @@ class Member:
         if not self.log.card.epsilon and self.log.record.grant_name:
             status = "ready" if is_forming and not self._reads else "loading" if readiness == "ready" else "frozen"
             self.ledger.update(self._terms, status if self.has_data else "left", self._view, self.consent)
-        return jobs
+        return jobs + self._approve_few_rows(now)
+
+    def _approve_few_rows(self, now: Seconds) -> list[Action]:
+        """Approve a dataset's first release of very few rows, if the owner accepted the study in the knowledge of their number."""
+        enrolment = self.log.record.enrolment
+        scope = self.ledger.scopes.get(self.log.id)
+        if enrolment is None or not enrolment.few_rows or scope is None or scope.dataset.releases or not scope.asks_owner:
+            return []
+        pending = self.ledger.find_approval(self.log.id)
+        if pending is None or pending.kind != "correction" or (scope.choice.change or {}).get("added") != enrolment.few_rows:
+            return []
+        return self.ledger.approve(self.log.id, now)
 
     def make_report(self) -> StudyReport:
         """Build the message that tells the querying device whether this device has consented and which queries it is ready to answer."""
@@ -203,21 +239,29 @@ class Member:
             return error
         return None
 
-    def commit_permit(self, digest: bytes) -> tuple[str, list[Action]] | None:
+    def commit_permit(self, attempt: Attempt) -> tuple[str, list[Action]] | None:
         """Record in the dataset's aggregation history that its rows are about to be used in this study.
 
-        `digest` identifies the approved aggregation. Return the data snapshot's id and the actions to run before sending, or None if the
-        approval is no longer valid.
+        Return the data snapshot's id and the actions to run before sending, or None if the permit for `attempt` is no longer valid.
         """
-        permit = self.permit = self.ledger.scopes[self.log.id].find_valid_permit(digest)
-        if permit is None or (actions := self.ledger.commit(self.log.id, digest)) is None:
+        permit = self.permit = self._find_permit(attempt)
+        if permit is None or (actions := self.ledger.commit(self.log.id, permit.digest)) is None:
             return None
         self.ledger.abort(self.log.id)  # The ledger then offers a repeat of this version to every retry.
         return permit.view, actions
 
     def may_omit(self, peers: Iterable[bytes]) -> bool:
         """Return True if a question may go on without `peers`, which lets members work out those devices' totals."""
+        if self.log.card.has_release_groups:
+            return not list(peers)  # Waivers are known only within a group.
         return self.log.card.is_per_site or self.ledger.may_omit(self.log.id, peers)
+
+    def _find_permit(self, attempt: Attempt) -> Permit | None:
+        """Return this device's valid permit among those that a discovery names."""
+        scope = self.ledger.scopes[self.log.id]
+        digests = attempt.permits if self.log.card.is_large else (attempt.basis,)
+        permits = (scope.find_valid_permit(digest) for digest in digests or ())
+        return next(filter(None, permits), None)
 
     def _find_substitute_rows(self) -> str | None:
         """Return "earlier" or "none" if the per-site rule keeps the current rows out of the queued discovery, and otherwise None."""
@@ -241,7 +285,7 @@ class Member:
         log, members = self.log, set(attempt.members)
         if self.context.me not in members:
             return True
-        if len(members) < log.card.quorum or self.get_readiness(attempt.number) != "ready":
+        if not log.card.quorum <= len(members) <= log.card.site_limit or self.get_readiness(attempt.number) != "ready":
             return False
         if log.card.epsilon:
             return True
@@ -251,7 +295,7 @@ class Member:
 
     def _may_join_discovery(self, attempt: Attempt) -> bool:
         scope = self.ledger.scopes[self.log.id]
-        permit = scope.find_valid_permit(attempt.basis)
+        permit = self._find_permit(attempt)
         if permit is None or not self._suits_policy(permit):
             return False
         if self.log.card.is_per_site:
@@ -259,4 +303,7 @@ class Member:
             is_listed = self.context.me in (attempt.held_back or ())
             if is_listed != (permit.view != scope.view):
                 return False
-        return set(permit.members) == set(attempt.members)
+        if not self.log.card.is_large:
+            return set(permit.members) == set(attempt.members)
+        # A per-site permit depends on nobody else. A batched one holds only if the whole group contributes with it.
+        return self.log.card.is_per_site or set(permit.members) <= set(attempt.members)

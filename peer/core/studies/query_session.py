@@ -26,7 +26,7 @@ class QuerySession:
 
     def __init__(self, member: Member, attempt: Attempt) -> None:
         self._member, self._context, self._log, self.attempt = member, member.context, member.log, attempt
-        self._sums = member.context.exchanges.sums
+        self._sums = member.sums
         self._enrolment = self._log.record.enrolment if self._context.me in attempt.members else None
         self.id = attempt.derive_session(self._log.entries[attempt.number].signed)
         self.jobs: StepJobs | None = None
@@ -53,7 +53,7 @@ class QuerySession:
             settings["copy"] = self._enrolment.origin if log.card.epsilon else version.hex()
         if version == self.id:
             if self._enrolment is not None and not log.card.epsilon:
-                if (committed := self._member.commit_permit(self.attempt.basis or b"")) is None:
+                if (committed := self._member.commit_permit(self.attempt)) is None:
                     return self.on_abort("the release rule no longer permits this cohort", now)
                 settings["view"], actions = committed
                 actions.append(Persist(self._context.gate.budgets.mark_exact(self._enrolment.origin, self._enrolment.label)))

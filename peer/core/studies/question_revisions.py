@@ -8,16 +8,18 @@ from protocol.studies.queries import Query
 from protocol.studies.study_definition import QUESTION, Question
 
 from ..events import Action
-from ..overlay.connection_table import Link
+from .circuit_router import Channel, Circuit
 from .member import Member
 from .stored_state import StudyLog
 
 
-def is_upgraded(link: Link) -> bool:
+def is_upgraded(link: Channel) -> bool:
+    if isinstance(link, Circuit):
+        return True
     return link.hello is not None and STUDIES_2 in link.hello.capabilities
 
 
-def note_capability(log: StudyLog, link: Link) -> list[Action]:
+def note_capability(log: StudyLog, link: Channel) -> list[Action]:
     """Remember whether a device answers revision 2, so that questions suit it even while it is offline."""
     assert link.peer is not None
     if is_upgraded(link) == (link.peer in log.record.upgraded):
@@ -26,7 +28,7 @@ def note_capability(log: StudyLog, link: Link) -> list[Action]:
     return log.persist()
 
 
-def get_readable_question(member: Member, number: int, link: Link) -> bytes:
+def get_readable_question(member: Member, number: int, link: Channel) -> bytes:
     """Return the signed question to send to a device.
 
     A device needs every question in order. If it accepts late and cannot decode one, it gets a plain count in its place. It was not in

@@ -36,6 +36,8 @@ class Enrolment(msgspec.Struct, frozen=True):
     until: float | None = None
     standing: str = ""
     """The id of the standing grant that accepted the study, which ends at the Unix time `until`."""
+    few_rows: int = 0
+    """The number of rows, if the owner accepted after a warning that they are too few for the per-site rule."""
 
     @property
     def grant(self) -> Grant:
@@ -65,6 +67,8 @@ class StudyRecord(msgspec.Struct):
     spellings: dict[str, list[str]] = {}
     upgraded: set[bytes] = set()
     """The devices that advertised the capability `studies-2` when they last reported to this analyst."""
+    uninformed: set[bytes] = set()
+    """The devices that the analyst of a closed large study has yet to tell, and to which it therefore still opens circuits."""
 
 
 class Checkpoint(msgspec.Struct, frozen=True):

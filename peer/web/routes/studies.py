@@ -15,8 +15,8 @@ from starlette.responses import Response
 
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.studies.queries import StudyColumn
-from protocol.studies.study_definition import STUDY, Question
-from protocol.tasks import PER_SITE
+from protocol.studies.study_definition import STUDY, Question, StudyCard
+from protocol.tasks import DEFAULT_MIN_ROWS, PER_SITE
 from protocol.wire import decode
 
 from ...analytics.consent_text import OPTIONAL_WARNING, list_disclosures
@@ -37,7 +37,7 @@ from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..routing import ApiRoute, json_route, parse_query, read_json_body, submit_command
 from ..static import HEADERS
-from ..study_reports import StudyReporter, describe_answer, describe_columns
+from ..study_reports import StudyReporter, describe_answer, describe_columns, describe_size
 from . import study_schemas as schemas
 from .datasets import UnmatchedValue
 from .default_updates import read_default_updates
@@ -104,6 +104,17 @@ def _convert_study_errors() -> Iterator[None]:
         raise ControlError(str(error), None, Exit.USAGE) from None
 
 
+def _warn_of_few_rows(card: StudyCard, n_rows: int) -> list[str]:
+    """Return the warning for a site whose rows the per-site rule would hold back. Accepting after it approves their first release."""
+    if card.update_policy != "per-site" or not 0 < n_rows < DEFAULT_MIN_ROWS:
+        return []
+    rows = "1 row" if n_rows == 1 else f"{n_rows} rows"
+    return [
+        f"This site has only {rows}, so the totals that other members can work out are nearly the rows themselves. "
+        "Accepting approves their release. Later changes will ask you again."
+    ]
+
+
 async def _require_quorum(study: StudyReporter) -> None:
     """Raise ControlError if too few devices have accepted a study.
 
@@ -154,6 +165,7 @@ class StudyApi:
         fields = {"id": card_id(signed).hex(), "name": card.name, "about": card.about, "columns": describe_columns(card.columns)}
         if card.epsilon is None and any(not column.is_numeric and column.levels is None for column in card.columns):
             notes.append(SPELLINGS_NOTE.format(min_cell=card.min_cell))
+        notes += describe_size(card, 1 + len(self._studies.context.view.neighbours))
         fields |= {"updates": card.update_policy, "notes": notes}
         analyst = self._studies.context.view.name(identity.peer)
         disclosure = list_disclosures(card, analyst)
@@ -168,7 +180,7 @@ class StudyApi:
         spellings = study.log.record.spellings if study.analyst is None else {}
         settings = {"card": study.log.card.encode(), "source": source, "map": mapping, "spellings": spellings}
         report = await self._daemon.read_file("studies.preview", settings)
-        notes = [*describe_saved_mapping(mapping, params.map), *report["notes"]]
+        notes = [*describe_saved_mapping(mapping, params.map), *report["notes"], *_warn_of_few_rows(study.log.card, report["rows"])]
         return {"source": source, "rows": report["rows"], "notes": notes, "map": mapping, "unmatched": report["unmatched"]}
 
     async def accept(self, request: Request) -> Mapping[str, Any]:
@@ -180,9 +192,12 @@ class StudyApi:
         report = await self._daemon.read_file(
             "studies.check", {"card": log.card.encode(), "study": log.id, "source": source, "map": mapping}
         )
-        enrolment = Enrolment(source, mapping, report["origin"], report["label"], params.review, report["dataset"])
+        warnings = _warn_of_few_rows(log.card, report["rows"])
+        few_rows = report["rows"] if warnings else 0
+        enrolment = Enrolment(source, mapping, report["origin"], report["label"], params.review, report["dataset"], few_rows=few_rows)
         self._daemon.datasets.remember_mapping(source, params.map | mapping, [column.name for column in log.card.columns])
         disclosure = study.disclosure + [OPTIONAL_WARNING] * (params.optional and not log.card.epsilon and not log.card.is_per_site)
+        disclosure += warnings
         spellings = report["spellings"] if study.analyst is not None else None
         if spellings:
             disclosure.append(SPELLINGS_NOTE.format(min_cell=log.card.min_cell))
@@ -191,7 +206,7 @@ class StudyApi:
         notes = [f"The dataset's budget does not cover the whole study. {problem} To raise it: {problem.next}"] if problem else []
         return study.describe() | {
             "rows": report["rows"],
-            "notes": [*describe_saved_mapping(mapping, params.map), *report["notes"], *notes],
+            "notes": [*describe_saved_mapping(mapping, params.map), *report["notes"], *warnings, *notes],
         }
 
     async def leave(self, request: Request) -> Mapping[str, Any]:

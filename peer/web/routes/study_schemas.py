@@ -101,7 +101,8 @@ class StudyDevice(ResponseModel, frozen=True):
 
     name: str
     decision: Decision
-    is_online: bool
+    is_online: bool | None
+    """Null if this device cannot tell. In a study of more than 32 sites, only the analyst is in touch with all of them."""
     is_in_cohort: bool
 
 

@@ -34,6 +34,7 @@ from . import (  # noqa: F401
     software_releases,
     stored_statistics,
     studies,
+    study_circuits,
     task_notices,
     tasks,
     tls,

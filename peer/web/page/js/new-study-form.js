@@ -23,6 +23,10 @@ const DECLARATION_ADVICE =
 	"Every member sees what you enter below, so take it from the codebook and not from your rows. " +
 	"List the values of any number that you will group by. An empty range is estimated, which costs up to 2 % of the budget.";
 
+/** The most sites in an ordinary study and in a large one. Devices on release 0.3.0 cannot join a large one. */
+const MAX_DEVICES = 32;
+const MAX_SITES = 128;
+
 /** Columns of these types may identify people, so they start unticked. */
 const SENSITIVE_TYPES = ["identifier", "text", "date"];
 
@@ -118,10 +122,12 @@ export function renderNewStudyForm(data) {
 	const modes = { exact: createExactSettings(), noisy: createNoisySettings(data.columns, getSelectedNames) };
 	const settings = h("div", { class: "stack" }, modes.exact.nodes);
 	const mode = createSelect("study-mode", MODES, "exact", () => settings.replaceChildren(...modes[mode.value].nodes));
+	const isLarge = createCheckbox(null, state.peers.length >= MAX_DEVICES);
 	const proposal = h("div");
 	async function propose() {
 		const terms = { name: name.value.trim(), about: about.value.trim(), columns: getSelectedNames() };
 		if (!terms.name || !terms.columns.length) throw new Error("Give the study a name and at least one column.");
+		if (isLarge.checked) terms.max_sites = MAX_SITES;
 		proposal.replaceChildren(await renderProposal({ ...terms, ...modes[mode.value].read() }));
 	}
 	const ticks = [...boxes].map(([column, box]) => h("label", { class: "tick" }, box, column));
@@ -134,6 +140,7 @@ export function renderNewStudyForm(data) {
 		h("fieldset", { class: "ticks", onchange: modes.noisy.update }, h("legend", {}, "Columns"), ticks),
 		renderField("Answers", mode),
 		settings,
+		renderCheckbox(isLarge, `Allow up to ${MAX_SITES} sites instead of ${MAX_DEVICES}`),
 		h("div", {}, actionButton("Review the terms", "The terms are shown.", propose, { class: "button plain" })),
 		proposal,
 	);

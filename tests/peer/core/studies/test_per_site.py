@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 import numpy as np
+import pytest
 
 from peer.analytics.category_discovery import read_schema
 from peer.analytics.query_builder import build_question
@@ -132,7 +133,7 @@ def test_study_goes_on_without_a_site_that_has_no_approved_rows():
     assert_pooled_mean(study.wait(number), world.devices[:2])
     described = describe(study, number)
     assert described["absent"] == ["c"]
-    assert "Not included: c, where a small change" in described["display"]["footnotes"][-1]
+    assert "Not included: c, where a few new or changed rows" in described["display"]["footnotes"][-1]
     assert report(study, study.analyst)["why"].startswith("The study went on without c")
 
     approve(study, world.devices[2])
@@ -145,3 +146,26 @@ def test_two_site_study_names_the_approval_that_it_cannot_do_without():
     assert describe(study, start)["next"] == "on b: chinwag approve"
     approve(study, world.devices[1])
     assert study.wait(start).devices == 2
+
+
+@pytest.mark.parametrize(("accepted_rows", "n_sites"), [(3, 3), (4, 2), (0, 2)])
+def test_acceptance_covers_a_tiny_site_only_if_its_owner_knew_the_number_of_rows(accepted_rows, n_sites):
+    world = Consortium(3)
+    world.edit(world.devices[2], remove=17)
+    study = SimulatedStudy(world, updates="per-site")
+    study.accept(world.devices[:2])
+    study.accept(world.devices[2:], few_rows=accepted_rows)
+    assert study.wait(study.start()).devices == n_sites
+
+
+def test_acceptance_does_not_cover_a_later_change_at_a_tiny_site():
+    world = Consortium(3)
+    tiny = world.devices[2]
+    world.edit(tiny, remove=17)
+    study = SimulatedStudy(world, updates="per-site")
+    study.accept(world.devices, few_rows=3)
+    study.wait(study.start())
+    world.edit(tiny, add=3, remove=3)
+    refresh = study.start()
+    study.wait(refresh)
+    assert describe(study, refresh)["outdated"] == ["c"]

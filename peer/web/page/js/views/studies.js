@@ -111,7 +111,7 @@ function createStudyPage(path) {
 }
 
 function renderDevices(study, path) {
-	const rows = study.devices.map((d) => [d.name, DECISIONS[d.decision], d.is_online ? "yes" : "no", d.is_in_cohort ? "yes" : "no"]);
+	const rows = study.devices.map((d) => [d.name, DECISIONS[d.decision], { true: "yes", false: "no" }[d.is_online] ?? "unknown", d.is_in_cohort ? "yes" : "no"]);
 	const isNew = study.state === "enrolling";
 	const partial = createCheckbox();
 	const label = isNew ? "Start the study" : "Include new rows and devices";
