@@ -9,6 +9,7 @@ ROW_SCORES: Final = "scores of single rows"
 
 PART_DESCRIPTIONS: Final = {
     "statistics": "sums over its rows",
+    "slopes": "gradient sums over its rows",
     "weights": "weights trained on its rows",
     "update": "its script's weights, example count and metrics",
     "total": "a total of several devices' updates",

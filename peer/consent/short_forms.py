@@ -93,7 +93,7 @@ def build_task_form(task: Task, details: Sequence[str]) -> ShortForm:
     if len(targets) > 1:
         purpose = f"To train models that predict {len(targets)} targets."
     elif task.is_validated:
-        purpose = f"To predict {targets[0]}, and show everybody each site's scores by name."
+        purpose = f"To predict {targets[0]}, and show the others each site's scores by name."
     elif targets:
         purpose = f"To train a model that predicts {targets[0]}."
     else:
@@ -146,6 +146,8 @@ def _describe_task_risk(task: Task) -> str:
         return "Your sums expose rare cases, such as the only row of a class, and every row that you add or edit later."
     if task.updates == "immediate":
         return "If you add, edit or remove one row, the others can work out its exact values."
+    if task.extra_targets:
+        return "By comparing the totals for different targets, the others can work out a single row that lacks one of them."
     if task.updates == "per-site":
         return "Your site's totals include small groups, so they can expose a rare case, such as a category's only row."
     return f"If {task.colluders + 1} of the others cooperate, they may work out your own sums, which can expose a rare case."
@@ -154,9 +156,11 @@ def _describe_task_risk(task: Task) -> str:
 def _describe_task_stop(task: Task) -> str:
     if task.epsilon is not None:
         return "The model is trained once, so your rows stay in it."
+    # A device that leaves a task with carried totals may still send one sum, which subtracts its earlier statistics.
+    effect = "No new data is sent" if task.carries_totals else "Nothing more is sent"
     if task.has_private_sums and task.updates in (None, "batched"):
-        return "Nothing more is sent. Your rows stay in the model until enough other devices have new rows."
-    return "Nothing more is sent, but nothing sent can be recalled."
+        return f"{effect}. Your rows stay in the model until enough other devices have new rows."
+    return f"{effect}, but nothing sent can be recalled."
 
 
 def build_custom_form(task: CustomTask, details: Sequence[str]) -> ShortForm:

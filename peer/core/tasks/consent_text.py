@@ -177,7 +177,10 @@ def describe_update_policies(quorum: int | None) -> dict[str, str]:
 def describe_withdrawal(task: Task) -> str:
     """Return the consent text that explains what happens to a device's data after it leaves the task."""
     removal = describe_removal(task)
-    return f"You can stop at any time, and nothing more leaves this device. {removal} Copies of the model that others made stay."
+    effect = "nothing more leaves this device."
+    if task.has_private_sums and task.carries_totals:
+        effect = "no new data leaves this device. If others are offline, it sends one more masked sum, which subtracts its earlier sums."
+    return f"You can stop at any time, and {effect} {removal} Copies of the model that others made stay."
 
 
 def describe_removal(task: Task) -> str:

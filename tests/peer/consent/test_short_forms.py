@@ -21,7 +21,7 @@ from protocol.custom_models.task_definition import AppSettings, SharedTensor
 from protocol.model_registry import KINDS
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import StudyCard
-from protocol.task_drafts import draft_private_task, draft_task
+from protocol.task_drafts import draft_private_task, draft_task, replace_task
 from protocol.tasks import LEDGER, UPDATE_POLICIES, Column, Target, Thresholds
 from protocol.vertical import JoinRule, VerticalCard, VerticalParty
 
@@ -107,6 +107,12 @@ def list_requests(about):
         requests[f"open task, {model}"] = describe_task(make_task(model, about=about))
     storing = replace(make_task(about=about), stores_statistics=True, needs=("stored-statistics",))
     requests["open task, stored statistics"] = describe_task(storing)
+    for updates in UPDATE_POLICIES:
+        task = replace_task(make_task("lda", updates, about), wait_for_absent=60)
+        requests[f"task with sleeping devices, {updates}"] = describe_task(task)
+    per_site = make_task("lda", "per-site", about)
+    requests["validated task"] = describe_task(replace_task(per_site, is_validated=True))
+    requests["several targets"] = describe_task(replace_task(per_site, extra_targets=(Target("stay", ("long", "short")),)))
     requests["private task"] = describe_task(draft_private_task(make_task(about=about), 3.0))
     for protocol in ("synchronous", "gossip"):
         requests[f"custom model, {protocol}"] = describe_custom({"about": about, "protocol": protocol})

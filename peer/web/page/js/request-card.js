@@ -23,6 +23,17 @@ function describeReading(form, dataset) {
 	return [dataset ? `From your dataset ${dataset}: ` : "From your dataset: ", ...targets.flat(), `${form.columns.join(", ")}.`];
 }
 
+const openDetails = new Set(); // The requests whose details are open. A card is redrawn while its owner reads, for example when its rows arrive.
+
+function renderDetails(form, ...moreDetails) {
+	const key = `${form.kind} ${form.name}`;
+	const details = renderFold("Details", renderParagraphs(form.details), ...moreDetails);
+	details.open = openDetails.has(key);
+	// The toggle event is dispatched later, possibly after the card has been replaced.
+	details.firstChild.addEventListener("click", () => (details.open ? openDetails.delete(key) : openDetails.add(key)));
+	return details;
+}
+
 /** Render the five answers of a short form, followed by its details. `moreDetails` are further elements for those. */
 export function renderShortForm(form, dataset, ...moreDetails) {
 	const control = STOP_CONTROLS[form.subject ?? form.kind];
@@ -35,7 +46,7 @@ export function renderShortForm(form, dataset, ...moreDetails) {
 		renderEntry("Risk", form.risk, "risk"),
 		renderEntry("Stop", control ? `Any time: choose ${control}. ${form.stop}` : form.stop),
 	);
-	return [entries, renderFold("Details", renderParagraphs(form.details), ...moreDetails)];
+	return [entries, renderDetails(form, ...moreDetails)];
 }
 
 export const renderRequestTitle = (form, requester = form.requester) => h("h2", {}, `${requester} asks you to ${form.request}.`);
