@@ -82,6 +82,7 @@ def test_uploads_to_joint_predictions(devices, windows, tmp_path):
     partner.page.get_by_role("button", name="Accept").click()
     partner.wait_for_text("There are no new requests")
     partner.wait_for_text("Scores for single rows were sent to shop.")
-    printed = shop.chinwag("predict", str(tmp_path / "new.csv"), "--task", "churn").out
-    assert predict(lead.page, tmp_path / "new.csv") == printed
+    command = ("predict", str(tmp_path / "new.csv"), "--task", "churn")
+    assert predict(lead.page, tmp_path / "new.csv") == shop.chinwag(*command, "--probabilities").out
+    printed = shop.chinwag(*command).out
     assert f"predict new.csv --task churn\n{printed}```" in TUTORIAL
