@@ -34,12 +34,13 @@ function readMapping(selects) {
 /**
  * Create the comparison of the file's categories with the study's.
  *
- * `update(request)` reads the file and lists the values that differ. It resolves to true if any of them was not listed before.
+ * `update(request)` reads the file and lists the values that differ. It resolves to true if a value or note was not shown before.
  * `read` returns the owner's answers as mapping entries.
  */
 function createSpellingCheck(study, path) {
 	const element = h("div", { class: "stack" });
 	let selects = new Map();
+	let shownNotes = [];
 	let latest = 0;
 
 	function show({ unmatched, notes, rows }) {
@@ -56,7 +57,9 @@ function createSpellingCheck(study, path) {
 			const advice = `Your file has values that ${study.analyst} does not use. If they are other spellings, say what they mean.`;
 			element.append(h("p", { class: "trouble" }, advice), ...fields);
 		}
-		return [...selects.keys()].some((key) => !earlier.has(key));
+		const hasNewNotes = notes.some((note) => !shownNotes.includes(note));
+		shownNotes = notes;
+		return hasNewNotes || [...selects.keys()].some((key) => !earlier.has(key));
 	}
 
 	async function update(request) {
@@ -97,8 +100,8 @@ export function renderAcceptForm(study, path) {
 		const [unanswered] = listUnanswered();
 		if (unanswered) throw new Error(`Choose your column for ${unanswered}, or “not in my table”.`);
 		const { source, map } = readFileChoices();
-		// The analyst's spellings can arrive after the invitation.
-		if (await spellings.update({ source, map })) throw new Error("Check the values listed above, then accept again.");
+		// The analyst's spellings can arrive after the invitation, and a note can say what accepting would approve.
+		if (await spellings.update({ source, map })) throw new Error("Read what was found in your file above, then accept again.");
 		const body = { source, map: { ...map, ...spellings.read() }, review: review.checked, optional: optional.checked };
 		const { notes } = await post(`${path}/accept`, body);
 		acceptanceNotes.set(study.id, notes);
