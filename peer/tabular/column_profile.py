@@ -183,6 +183,8 @@ class ColumnProfiler:
                 key = unwrap_cell(cell) if self.is_code else class_key(cell, table.has_decimal_comma)
                 if key in self.distinct or len(self.distinct) <= MAX_CLASSES:
                     self.distinct[key] = self.distinct.get(key, 0) + count
+                elif self.form.is_number and not self.form.is_code:
+                    break  # The counts of so many numbers are never used.
 
     def _update_moments(self, values: NDArray[np.float64]) -> None:
         """Update the column's running range, histogram, mean and variance with a batch of values (Chan, Golub and LeVeque)."""

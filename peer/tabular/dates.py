@@ -31,10 +31,14 @@ from .io.date_parsing import (
     parse_date_cells,
     parse_period,
 )
+from .io.fast_numbers import count_cells
 from .io.number_formats import NUMERIC_MISSING, unwrap_cell
 
 TIME_NAME: Final = re.compile(r"time|date|epoch|stamp|zeit|datum|created|updated|(\b|_)(ts|dt|t|at|utc|unix)(\b|_)", re.IGNORECASE)
 """Column names that suggest a timestamp."""
+
+MAX_TEXT_VALUES: Final = 100
+"""Number of distinct cells up to which each is parsed once to rule out dates, which is much faster than parsing every row."""
 
 MIN_ORDERED_STEPS: Final = 8
 """Number of changes of date that are unlikely to go in one direction by chance."""
@@ -191,14 +195,12 @@ class DateFormatDetector:
         self._cells += len(cells)
         if self._count and not self._match_counts.any():
             return
+        if not self._count and self._add_text(cells):
+            return
         parsed = parse_date_cells(cells, allow_unix=self._allow_unix)
         is_valid = parsed != NAT
         self._count += len(cells)
-        for cell, count in Counter(cells[i] for i in np.flatnonzero(~is_valid.any(axis=0)).tolist()).items():
-            if cell.lower() in NUMERIC_MISSING:
-                self._count -= count
-            else:
-                self.invalid.add(cell[:MAX_CHARACTERS], count)
+        self._add_invalid(Counter(cells[i] for i in np.flatnonzero(~is_valid.any(axis=0)).tolist()))
         self._match_counts += is_valid.sum(axis=1)
         if is_valid[TIME_ONLY].any():
             times = parsed[TIME_ONLY][is_valid[TIME_ONLY]]
@@ -215,6 +217,22 @@ class DateFormatDetector:
             differs = is_valid[first] & is_valid[second] & (parsed[first] != parsed[second])
             if differs.any():
                 self._ambiguous_cells.setdefault(frozenset((first, second)), cells[int(differs.argmax())])
+
+    def _add_text(self, cells: Sequence[str]) -> bool:
+        """Handle a batch of a few distinct cells without any date, such as categories. Return False, with no effect, for any other."""
+        counts = count_cells(cells)
+        if len(counts) > MAX_TEXT_VALUES or (parse_date_cells(list(counts), allow_unix=self._allow_unix) != NAT).any():
+            return False
+        self._count += len(cells)
+        self._add_invalid(counts)
+        return True
+
+    def _add_invalid(self, counts: Mapping[str, int]) -> None:
+        for cell, count in counts.items():
+            if cell.lower() in NUMERIC_MISSING:
+                self._count -= count
+            else:
+                self.invalid.add(cell[:MAX_CHARACTERS], count)
 
     def _count_periods(self, cells: Sequence[str]) -> None:
         if min(map(len, cells)) > MAX_PERIOD_CHARACTERS:

@@ -80,7 +80,13 @@ class LazyCells(Sequence[str]):
         if len(self) < MIN_VECTOR_CELLS or not 0 < (width := int(widths.max())) <= MAX_EXACT_DIGITS:
             return None
         widths = widths.astype(np.uint8)
-        return np.stack([self._codes.take(ends - k, mode="clip") * (widths >= k) for k in range(width, 0, -1)])
+        aligned = np.empty((width, len(self)), self._codes.dtype)
+        positions = ends - width
+        for distance, characters in zip(range(width, 0, -1), aligned, strict=True):
+            self._codes.take(positions, mode="clip", out=characters)
+            characters *= widths >= distance
+            positions += 1
+        return aligned
 
     @cached_property
     def counts(self) -> Counter[str]:
@@ -163,12 +169,14 @@ def _parse_aligned(codes: NDArray[Any], mark: str) -> Floats | None:
     is_misplaced = (is_minus[1:] & ~is_padding[:-1]) | (is_mark[1:] & ~is_digit[:-1]) | is_leading_zero
     if is_misplaced.any() or (is_mark[0] | is_mark[-1] | is_minus[-1]).any() or is_mark.sum(axis=0, dtype=np.uint8).max() > 1:
         return None
-    values, places = np.zeros(codes.shape[1]), np.zeros(codes.shape[1], np.uint8)
+    # Up to nine digits fit 32 bits, which are processed faster.
+    integers = np.zeros(codes.shape[1], np.uint32 if len(codes) <= 9 else np.uint64)
+    places = np.zeros(codes.shape[1], np.uint8)
     for k, (digit, marks) in enumerate(zip(digits * is_digit, is_mark.view(np.uint8), strict=True)):
-        values *= 10 - 9 * marks
-        values += digit
+        integers *= 10 - 9 * marks
+        integers += digit
         places += marks * (len(codes) - 1 - k)
-    values /= POWERS_OF_TEN.take(places)
+    values: Floats = integers / POWERS_OF_TEN.take(places)
     values[is_minus.any(axis=0)] *= -1.0
     values[is_padding[-1]] = np.nan
     return values

@@ -29,6 +29,9 @@ BATCH_CELLS: Final = 1_000_000
 MAX_VIEW_CPU_S: Final = 3.0
 """Processor time that a view may take to yield its rows, since it may never end."""
 
+VIEW_CHECK_INSTRUCTIONS: Final = 100
+"""SQLite instructions between two checks of that time. One instruction can take 0.1 s if it builds a large value."""
+
 MAX_SQLITE_VALUE_BYTES: Final = 64 * 1024 * 1024
 """Size of the largest value that a query may build."""
 
@@ -147,7 +150,7 @@ def _check_view(database: Any, file: str, view: str) -> None:
     names = [column[0] for column in database.execute(f"SELECT * FROM {_quote_name(view)} LIMIT 0").description]
     lengths = ", ".join(f"count(*) + total(length({_quote_name(name)}))" for name in names)
     deadline_s = time.thread_time() + MAX_VIEW_CPU_S
-    database.set_progress_handler(lambda: time.thread_time() > deadline_s, 1000)
+    database.set_progress_handler(lambda: time.thread_time() > deadline_s, VIEW_CHECK_INSTRUCTIONS)
     try:
         sizes = database.execute(f"SELECT {lengths} FROM {_quote_name(view)}").fetchone()
     except sqlite3.OperationalError as error:
