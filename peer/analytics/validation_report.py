@@ -220,7 +220,7 @@ def _format_interval(interval: Interval, measure: Measure) -> str:
     text = f"{interval.value:z.{digits}f}"
     if interval.low is None or interval.high is None:
         return text
-    return f"{text} [{interval.low:z.{digits}f},\N{NO-BREAK SPACE}{interval.high:z.{digits}f}]"
+    return f"{text} [{interval.low:z.{digits}f}, {interval.high:z.{digits}f}]"
 
 
 def list_footnotes(report: ValidationReport) -> list[str]:

@@ -90,6 +90,7 @@ def _render_site_validation(card: Mapping[str, Any]) -> str:
         return ""
     report = msgspec.convert(card["site_validation"], ValidationReport)
     header, *rows = format_table(report)
+    rows = [[cell.replace(", ", ",\N{NO-BREAK SPACE}") for cell in row] for row in rows]  # An interval stays on one line.
     parts = [f"<p>{escape(' '.join(list_footnotes(report)))}</p>", html_layout.render_html_table(rows, header, "sites")]
     plot = build_forest_plot(report)
     if plot is not None:

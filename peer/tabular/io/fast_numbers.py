@@ -170,7 +170,7 @@ def _parse_aligned(codes: NDArray[Any], mark: str) -> Floats | None:
     if is_misplaced.any() or (is_mark[0] | is_mark[-1] | is_minus[-1]).any() or is_mark.sum(axis=0, dtype=np.uint8).max() > 1:
         return None
     # Up to nine digits fit 32 bits, which are processed faster.
-    integers = np.zeros(codes.shape[1], np.uint32 if len(codes) <= 9 else np.uint64)
+    integers: NDArray[Any] = np.zeros(codes.shape[1], np.uint32 if len(codes) <= 9 else np.uint64)
     places = np.zeros(codes.shape[1], np.uint8)
     for k, (digit, marks) in enumerate(zip(digits * is_digit, is_mark.view(np.uint8), strict=True)):
         integers *= 10 - 9 * marks

@@ -36,7 +36,7 @@ function renderStatus({ state, why, table, footnotes, result }, card, route) {
 	const notes = h("p", { class: "soft" }, footnotes.join(" "));
 	if (!result.sites.length) return notes;
 	const url = `${buildUrl(`${route}/plot`)}&at=${Date.now()}`;
-	const [header, ...rows] = table;
+	const [header, ...rows] = table.map((row) => row.map((cell) => cell.replace(", ", ",\u00a0"))); // An interval stays on one line.
 	return [
 		renderTable(TITLE, header, rows),
 		notes,

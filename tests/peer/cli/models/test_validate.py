@@ -1,6 +1,7 @@
 """End-to-end test of leave-one-site-out validation on three real daemons."""
 
 import json
+import re
 import time
 
 import numpy as np
@@ -59,6 +60,7 @@ def test_validation_waits_for_consent_and_equals_the_pooled_one(chinwag, tmp_pat
             run("task", "accept", "risk", "--yes")
         found = api.validate("risk", home=network.peers[1].home, timeout=120).to_frame()
         result = author("validate", "risk", "--json", "--timeout", "120", "-o", str(tmp_path / "forest.svg")).json
+        assert re.search(r"\nPooled +450 +\d+ +0\.\d{3} \[0\.\d{3}, 0\.\d{3}\]", author("validate", "risk").out)
         author("model", "export", "risk", "-o", str(tmp_path / "model.npz"))
 
     pooled = pd.concat(tables)
