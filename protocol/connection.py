@@ -201,6 +201,11 @@ class Connection:
             answers.append(self.close(code))
         return events, b"".join(answers)
 
+    @property
+    def missing_bytes(self) -> int:
+        """The number of bytes that the current frame still lacks, or 0 if its header has not arrived."""
+        return self._reader.missing_bytes
+
     def is_fragment(self, data: bytes) -> bool:
         """Return True if receiving `data` would only extend an incomplete frame."""
         return len(data) < self._reader.missing_bytes

@@ -67,7 +67,7 @@ def encode_frame(type: int, payload: bytes) -> bytes:
     return b"".join(((type << 24 | len(payload)).to_bytes(HEADER_BYTES, "big"), payload))
 
 
-def chunk_frame(xid: bytes, data: bytes) -> bytes:
+def chunk_frame(xid: bytes, data: bytes | memoryview) -> bytes:
     """Encode one chunk of the transfer `xid` as a frame, copying its data only once."""
     assert len(data) <= MAX_CHUNK_BYTES, "every sender keeps its own messages within the limits"
     header = (CHUNK_TYPE << 24 | XID_BYTES + len(data)).to_bytes(HEADER_BYTES, "big")

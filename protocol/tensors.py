@@ -218,7 +218,7 @@ def _quantize_int8(values: Array, generator: np.random.Generator) -> bytes:
     return scale.astype(_SCALE).tobytes() + np.clip(steps, -127, 127).astype(np.int8).tobytes()
 
 
-def digest(payload: bytes) -> bytes:
+def digest(payload: bytes | memoryview) -> bytes:
     """Return the SHA-256 digest of a payload."""
     return hashlib.sha256(payload).digest()
 

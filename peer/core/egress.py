@@ -24,6 +24,7 @@ from protocol.tensors import Arrays, digest, encode
 from ..consent.audit_log import CARD, AuditEntry
 from ..consent.grants import DenialReason, DeviceConditions, DisclosureRequest, Grant, compute_retry_delay, find_denial_reason
 from ..consent.signed_grant import SignedGrant
+from .custom_models.checkpoints import StoreStep
 from .events import Action, Persist, Seconds, TaskId
 from .model_state import Part, Snapshot
 from .persisted_records import KeepGrant, Saved
@@ -203,6 +204,8 @@ class EgressGate:
 
     def find_denial(self, consent: Consent, to: PeerId | None, now: Seconds, last: float | None = None) -> DenialReason | None:
         """Return the reason why nothing may be sent to a peer now, or None. `last` is the time of the previous disclosure."""
+        if self.paused_since is None and to not in self.waiting and consent.grant == NO_TERMS:
+            return None
         return find_denial_reason(consent.grant, self._build_request(to, now, last))
 
     def _find_refusal(self, consent: Consent, to: PeerId, now: Seconds, last: float | None) -> Refusal | None:
@@ -225,20 +228,23 @@ class EgressGate:
         consent: Consent,
         part: str,
         to: PeerId,
-        payload: bytes,
+        payload: bytes | memoryview,
         now: Seconds,
         *,
         is_masked: bool = False,
         is_continuation: bool = False,
+        payload_digest: bytes | None = None,
     ) -> DenialReason | None:
         """Check a payload against the owner's consent terms. Return the reason for a denial, or log the payload and return None.
 
-        `is_continuation` marks a later piece of the same disclosure, to which the owner's rate limit does not apply.
+        `is_continuation` marks a later piece of the same disclosure, to which the owner's rate limit does not apply. A caller that sends
+        one payload to several peers can pass its `payload_digest`, so that it is hashed only once.
         """
         subject = Subject(consent.id, part)
         denial = self.find_denial(consent, to, now, None if is_continuation else self._last.get(subject, self.started_at))
         if denial is None:
-            self._log(consent, replace(self._build_entry(consent, part, to, payload, now), is_masked=is_masked))
+            entry = self._build_entry(consent, part, to, payload, now, payload_digest)
+            self._log(consent, replace(entry, is_masked=is_masked))
         return denial
 
     def publish(
@@ -298,8 +304,10 @@ class EgressGate:
 
     # Audit log
 
-    def _build_entry(self, consent: Consent, part: str, to: PeerId, payload: bytes, now: Seconds) -> AuditEntry:
-        return AuditEntry(now, consent.id, consent.name, part, to, self._name_of(to), len(payload), digest(payload))
+    def _build_entry(
+        self, consent: Consent, part: str, to: PeerId, payload: bytes | memoryview, now: Seconds, payload_digest: bytes | None = None
+    ) -> AuditEntry:
+        return AuditEntry(now, consent.id, consent.name, part, to, self._name_of(to), len(payload), payload_digest or digest(payload))
 
     def _log(self, consent: Consent, entry: AuditEntry) -> None:
         """Queue an audit log entry that cites the grant of `consent`."""
@@ -328,6 +336,7 @@ class EgressGate:
             if records := self.budgets.mark_exact(*self._exact_datasets.popitem()):
                 actions.append(Persist(records))
         for index, action in enumerate(actions):
-            if self._lines and isinstance(action, Persist):
+            # An app's steps are written without a flush, and adding entries would cause one in every step.
+            if self._lines and isinstance(action, Persist) and not all(isinstance(record, StoreStep) for record in action.records):
                 actions[index] = Persist((*action.records, *self.take_audit_entries()))
         return actions

@@ -182,7 +182,7 @@ class Node:
         waits: list[float | None] = [self._exchanges.next_deadline()]
         if not self._is_silent:
             if self._count_dial_slots() > 0:
-                waits.append(self._view.next_deadline(self._now, self._wanted, only_wanted=self._has_enough_links))
+                waits.append(self._find_next_dial_time(self._now))
             waits += self.extensions.list_deadlines()
             waits += [p.next_deadline(self._partner_counts.get(p.task_id, 0)) for p in self._tasks.values()]
         for wait in waits:
@@ -194,6 +194,11 @@ class Node:
     def is_awaited(self, link: LinkId) -> bool:
         """Return True if an averaging exchange is in progress on this connection. The caller should process its input first."""
         return self._exchanges.is_awaited(link)
+
+    def count_missing_bytes(self, link_id: LinkId) -> int:
+        """Return the number of bytes that complete the frame that is arriving on a connection, or 0 between frames."""
+        link = self._links.get(link_id)
+        return 0 if link is None else link.connection.missing_bytes
 
     @property
     def _is_silent(self) -> bool:
@@ -441,7 +446,8 @@ class Node:
             actions += participation.advance(partners, now, is_alone=is_alone)
             actions += self._exchanges.advance(participation, now, may_dial=room > 0)
         actions += self.extensions.advance(now)
-        if room > 0:
+        dial_at = self._find_next_dial_time(now) if room > 0 else None
+        if dial_at is not None and dial_at <= now:
             dials = self._view.select_dials(now, self._wanted, room, only_wanted=self._has_enough_links)
             actions += [ev.Dial(address, peer) for address, peer in dials]
         return actions
@@ -453,6 +459,12 @@ class Node:
     @property
     def _has_enough_links(self) -> bool:
         return len(self._links) >= TARGET_LINKS
+
+    def _find_next_dial_time(self, now: Seconds) -> float | None:
+        # Collecting the wanted peers asks every subprotocol, so it is avoided while any neighbour may be dialled.
+        if self._has_enough_links:
+            return self._view.next_deadline(now, self._wanted, only_wanted=True)
+        return self._view.next_deadline(now)
 
     def _count_dial_slots(self) -> int:
         return min(MAX_DIALS, MAX_LINKS - len(self._links)) - self._view.dials_under_way

@@ -41,7 +41,7 @@ from ..core.events import (
     Trained,
 )
 from ..home.store import StoreError
-from .fair_event_queue import Inbox
+from .fair_event_queue import TIME_SLICE_S, Inbox
 
 log = logging.getLogger(__name__)
 
@@ -70,6 +70,9 @@ class Core(Protocol):
 
     def is_awaited(self, link: LinkId) -> bool:
         """Return True if a pairwise averaging exchange is waiting for data from this connection."""
+
+    def count_missing_bytes(self, link: LinkId) -> int:
+        """Return the number of bytes that complete the frame that is arriving on this connection, or 0 between frames."""
 
 
 class LinkTransport(Protocol):
@@ -128,7 +131,7 @@ class Driver:
         self._commit, self._writer = commit, writer
         self._train, self._publish, self._on_persisted, self._on_prediction = train, publish, on_persisted, on_prediction
         self._clock = clock
-        self._inbox: Inbox[PendingReply | None] = Inbox(core.is_awaited)
+        self._inbox: Inbox[PendingReply | None] = Inbox(core.is_awaited, core.count_missing_bytes)
         self._timer: asyncio.TimerHandle | None = None
         self._jobs: set[asyncio.Task[None]] = set()
         self._is_tick_due = False
@@ -162,19 +165,27 @@ class Driver:
             self._set_timer()
             while True:
                 event, reply = await self._inbox.get()
-                try:
-                    notifications = await self._handle(event)
-                except BaseException:
-                    _fail_reply(reply)
-                    raise
-                if reply is not None and not reply.done():
-                    reply.set_result(notifications)
-                if self._is_cancelled:
-                    raise asyncio.CancelledError
+                yield_at = time.perf_counter() + TIME_SLICE_S
+                await self._handle_and_reply(event, reply)
+                # Setting the timer and polling the sockets cost as much as a small event, so waiting events share them.
+                while self._inbox and time.perf_counter() < yield_at:
+                    await self._handle_and_reply(*self._inbox.get_nowait())
                 self._set_timer()
-                await asyncio.sleep(0)  # Yield, so that a busy inbox cannot starve the sockets.
+                if self._inbox:
+                    await asyncio.sleep(0)  # Yield, so that a busy inbox cannot starve the sockets.
         finally:
             self._shut_down()
+
+    async def _handle_and_reply(self, event: Event, reply: PendingReply | None) -> None:
+        try:
+            notifications = await self._handle(event)
+        except BaseException:
+            _fail_reply(reply)
+            raise
+        if reply is not None and not reply.done():
+            reply.set_result(notifications)
+        if self._is_cancelled:
+            raise asyncio.CancelledError
 
     async def _handle(self, event: Event) -> tuple[Notify, ...]:
         if isinstance(event, Tick):

@@ -67,7 +67,8 @@ class EventRing:
                     return
                 changed = self._changed
                 try:
-                    await asyncio.wait_for(changed.wait(), PING_S)
+                    async with asyncio.timeout(PING_S):
+                        await changed.wait()
                 except TimeoutError:
                     yield b": ping\n\n"
 

@@ -26,8 +26,7 @@ MIN_SLICE_BYTES: Final = 2048
 MAX_SLICE_BYTES: Final = 64 * 1024
 """Bounds on the slice size, which adapts to the link's recent cost per byte.
 
-The minimum holds 400 of the smallest messages. The maximum suits state transfers, where only the last byte causes any work. Data is not
-sliced when no other lane is waiting.
+The minimum holds 400 of the smallest messages. Data is not sliced when no other lane is waiting.
 """
 
 COST_HALF_LIFE_S: Final = 10.0
@@ -42,11 +41,15 @@ A = TypeVar("A")
 class Inbox(Generic[A]):
     """An event queue that shares processing time fairly among connections.
 
-    Connections for which the `is_awaited` callback returns True are served first.
+    Connections for which the `is_awaited` callback returns True are served first. `count_missing_bytes` returns the size of the rest
+    of a connection's current frame. That rest is never split, because only its last byte causes any work.
     """
 
-    def __init__(self, is_awaited: Callable[[LinkId], bool] = lambda link: False) -> None:
+    def __init__(
+        self, is_awaited: Callable[[LinkId], bool] = lambda link: False, count_missing_bytes: Callable[[LinkId], int] = lambda link: 0
+    ) -> None:
         self._is_awaited = is_awaited
+        self._count_missing_bytes = count_missing_bytes
         self._lanes: dict[LinkId | None, deque[tuple[Event, A]]] = {}
         """The non-empty lanes, least recently served first."""
         self._bytes: dict[LinkId, int] = {}
@@ -76,6 +79,8 @@ class Inbox(Generic[A]):
         event, attachment = lane.popleft()
         if isinstance(event, Received):
             slice_bytes = self._slice_bytes.get(event.link, MIN_SLICE_BYTES)
+            if len(event.data) > slice_bytes:
+                slice_bytes = max(slice_bytes, self._count_missing_bytes(event.link))
             if self._lanes and len(event.data) > slice_bytes:
                 # The core accepts a byte stream split at any point.
                 lane.appendleft((Received(event.link, event.data[slice_bytes:]), attachment))

@@ -25,6 +25,9 @@ STALL_FACTOR: Final = 4
 
 MEBIBYTE: Final = 1024 * 1024
 
+TLS_RECORD_BYTES: Final = 16 * 1024
+"""The largest payload of one TLS record. Joining messages beyond this size would only add a copy."""
+
 
 @dataclass(frozen=True, slots=True)
 class Limits:
@@ -92,6 +95,7 @@ class TlsLink(asyncio.BufferedProtocol):
         self.refusal: str | None = None
         """The reason why the owner rejected this connection, if it did."""
         self._owner, self._limits, self._buffer = owner, limits, buffer
+        self._batch_bytes = min(TLS_RECORD_BYTES, limits.slice_bytes)
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._queue: deque[memoryview] = deque()
@@ -117,8 +121,13 @@ class TlsLink(asyncio.BufferedProtocol):
             return self._drop_slow_reader(f"the remote peer reads too slowly: {self._limits.queue_pieces} messages are queued")
         self._queue.append(memoryview(data))
         self.queued_bytes += len(data)
-        if not self._is_scheduled:
+        if self._is_scheduled:
+            return
+        if len(data) >= self._batch_bytes:
             self._write_slice()
+        else:
+            # Waiting for the next iteration lets the messages of one event share a TLS record, a system call and a wake-up of the reader.
+            self._schedule()
 
     def close(self, reason: str = "closed by this peer") -> None:
         """Stop delivering incoming data and close the connection once the send queue has drained."""
@@ -215,18 +224,26 @@ class TlsLink(asyncio.BufferedProtocol):
         if transport is None:
             return
         if self._queue and not self._is_paused and not transport.is_closing():
-            first = self._queue[0]
-            piece = first[: self._limits.slice_bytes]
-            if len(piece) == len(first):
-                self._queue.popleft()
-            else:
-                self._queue[0] = first[len(piece) :]
+            piece = self._take_slice()
             self.queued_bytes -= len(piece)
             transport.write(piece)
         if self._queue and not self._is_paused and not self._is_scheduled:
             self._schedule()
         elif not self._queue and self._is_closing:
             self._finish(transport)
+
+    def _take_slice(self) -> bytes | memoryview:
+        """Remove and return the next bytes to write: a run of small messages, or up to `slice_bytes` of a large one."""
+        first = self._queue.popleft()
+        if len(first) > self._limits.slice_bytes:
+            self._queue.appendleft(first[self._limits.slice_bytes :])
+            return first[: self._limits.slice_bytes]
+        pieces = [first]
+        room = self._batch_bytes - len(first)
+        while self._queue and len(self._queue[0]) <= room:
+            room -= len(self._queue[0])
+            pieces.append(self._queue.popleft())
+        return first if len(pieces) == 1 else b"".join(pieces)
 
     def _finish(self, transport: asyncio.Transport) -> None:
         """Close the transport once the TLS write buffer is empty. Closing earlier would lose the buffered data."""

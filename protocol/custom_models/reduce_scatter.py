@@ -26,6 +26,9 @@ CHECK_WORDS: Final = 4
 WINDOW_CHUNKS: Final = 16
 """The number of chunks in flight. Their 4 MiB fill a gigabit link with a round trip of 30 ms."""
 
+MASK_BLOCK_BYTES: Final = 128 * 1024
+"""The size of the blocks in which a chunk is masked, so that the block and its key stream stay in the cache."""
+
 
 class ReductionFailed(Exception):
     """A secure all-reduce failed, because a peer sent an unexpected or wrongly sized chunk or the masks did not cancel."""
@@ -36,7 +39,7 @@ class OutgoingChunk(NamedTuple):
 
     to: PeerId
     is_total: bool
-    payload: bytes
+    payload: memoryview
 
 
 class MaskStream:
@@ -48,7 +51,8 @@ class MaskStream:
     def __init__(self, keys: PairwiseKeys, session: bytes) -> None:
         ciphers = {other: Cipher(algorithms.ChaCha20(keys.derive_key(other, session), bytes(16)), None) for other in keys.secrets}
         self._streams = [(np.add if keys.me < other else np.subtract, cipher.encryptor()) for other, cipher in ciphers.items()]
-        self._zeros, self._buffer = memoryview(bytes(MAX_CHUNK_BYTES)), bytearray(MAX_CHUNK_BYTES)
+        self._zeros = memoryview(bytes(MASK_BLOCK_BYTES))
+        self._buffer = bytearray(MASK_BLOCK_BYTES)
 
     def mask(self, values: Words) -> Words:
         """Return the next chunk of this peer's vector with its pairwise secure aggregation masks applied.
@@ -56,9 +60,12 @@ class MaskStream:
         A few zeros are appended before masking. If they are nonzero in the sum over all peers, the masks did not cancel.
         """
         chunk = np.concatenate([values, np.zeros(CHECK_WORDS, values.dtype)])
-        for operation, stream in self._streams:
-            stream.update_into(self._zeros[: chunk.nbytes], self._buffer)
-            operation(chunk, np.frombuffer(self._buffer, chunk.dtype, len(chunk)), out=chunk)
+        mask = np.frombuffer(self._buffer, chunk.dtype)
+        for start in range(0, len(chunk), len(mask)):
+            block = chunk[start : start + len(mask)]
+            for operation, stream in self._streams:
+                stream.update_into(self._zeros[: block.nbytes], self._buffer)
+                operation(block, mask[: len(block)], out=block)
         return chunk
 
 
@@ -104,7 +111,7 @@ class ReduceScatter:
         self._source = masks, read_input
         return self._fill_window()
 
-    def receive(self, sender: PeerId, payload: bytes, *, is_total: bool) -> list[OutgoingChunk]:
+    def receive(self, sender: PeerId, payload: bytes | memoryview, *, is_total: bool) -> list[OutgoingChunk]:
         """Process a member's next masked chunk or summed chunk, and return the chunks to send next. Raises ReductionFailed.
 
         Masked chunks may arrive before `start`.
@@ -132,7 +139,10 @@ class ReduceScatter:
         while (stripe := self._inputs[self._me]) < min(min(self._totals.values()) + self._window, self._n_stripes):
             for owner in self._members:
                 masked = masks.mask(read_input(*self._locate(stripe, owner)))
-                outgoing += self._add_input(owner, masked) if owner == self._me else [OutgoingChunk(owner, False, masked.tobytes())]
+                if owner == self._me:
+                    outgoing += self._add_input(owner, masked)
+                else:
+                    outgoing.append(OutgoingChunk(owner, False, masked.data.cast("B")))
         return outgoing
 
     def _add_input(self, sender: PeerId, chunk: Words) -> list[OutgoingChunk]:
@@ -146,7 +156,7 @@ class ReduceScatter:
             return []
         total = self._partial_sums.pop(stripe)
         self._store_total(self._me, total)
-        payload = total.tobytes()
+        payload = total.data.cast("B")
         return [OutgoingChunk(member, True, payload) for member in self._members if member != self._me]
 
     def _store_total(self, owner: PeerId, total: Words) -> None:

@@ -19,6 +19,7 @@ from protocol.exchange import Refusal
 from protocol.frames import chunk_frame
 from protocol.identity import PeerId
 from protocol.secagg.masking import FixedPointVector
+from protocol.tensors import digest
 
 from ...learning.custom_models.weight_updates import Delta, Layout, Requantizer, Update
 from ...learning.secagg.wide_range_sums import decode_wide, encode_wide
@@ -171,13 +172,16 @@ class Aggregation:
     def _send(self, chunks: list[OutgoingChunk], now: Seconds) -> list[Action]:
         actions: list[Action] = []
         frame = b""
+        payload_digest = b""
         previous = None
         for to, is_total, payload in chunks:
-            if not self._channel.release(to, "total" if is_total else "update", self.session, payload, now, is_masked=not is_total):
-                return actions + self.on_abort("the grant does not allow it", now)
-            if payload is not previous:  # A total goes to all members, so they share one frame.
+            if payload is not previous:  # A total goes to all members, so they share one frame and one digest.
                 frame = chunk_frame(self._make_xid(is_total), payload)
+                payload_digest = digest(payload)
                 previous = payload
+            part = "total" if is_total else "update"
+            if not self._channel.release(to, part, self.session, payload, now, is_masked=not is_total, payload_digest=payload_digest):
+                return actions + self.on_abort("the grant does not allow it", now)
             actions.append(Send(self._links[to].id, frame))
         return actions
 

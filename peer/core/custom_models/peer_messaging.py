@@ -27,7 +27,9 @@ class Channel:
         self.peers: dict[PeerId, RunStatus] = {}
         self.links: dict[PeerId, Link] = {}
         """The status of each participant and the link that it came on, as of the last call to `refresh`."""
-        self._announced: dict[LinkId, RunStatus] = {}
+        self._status: RunStatus | None = None
+        self._informed: set[LinkId] = set()
+        """The links on which `_status` has been announced."""
         self._allowed: set[LinkId] = set()
         self._last_release: dict[str, tuple[object, float]] = {}
 
@@ -45,9 +47,17 @@ class Channel:
 
     def announce(self, status: RunStatus) -> list[Action]:
         """Send this device's training status to the permitted peers if it has changed, and withdraw it from those no longer permitted."""
-        before, self._announced = self._announced, dict.fromkeys(self._allowed, status)
-        changed = [link for link in self.extension.links.values() if before.get(link.id) != self._announced.get(link.id)]
-        return [self.extension.send(link, self._announced.get(link.id) or RunWithdrawal(task=status.task)) for link in changed]
+        before = self._informed
+        is_changed = status != self._status
+        self._informed = self._allowed
+        self._status = status
+        actions: list[Action] = []
+        for link in self.extension.links.values():
+            if link.id in self._allowed and (is_changed or link.id not in before):
+                actions.append(self.extension.send(link, status))
+            elif link.id in before and link.id not in self._allowed:
+                actions.append(self.extension.send(link, RunWithdrawal(task=status.task)))
+        return actions
 
     def expect(self, peer: PeerId, xid: bytes, size: int) -> None:
         """Allow a peer to send up to `size` bytes for the transfer with id `xid`, on any of its connections."""
@@ -57,14 +67,29 @@ class Channel:
         while len(expected) > MAX_EXPECTED_TRANSFERS:
             del expected[next(iter(expected))]
 
-    def release(self, peer: PeerId, part: str, version: object, payload: bytes, now: Seconds, *, is_masked: bool = False) -> bool:
+    def release(
+        self,
+        peer: PeerId,
+        part: str,
+        version: object,
+        payload: bytes | memoryview,
+        now: Seconds,
+        *,
+        is_masked: bool = False,
+        payload_digest: bytes | None = None,
+    ) -> bool:
         """Check outgoing model data against the owner's consent, log it, and return True if it may be sent.
 
         `part` names the kind of data, such as "update", and `version` identifies the round that it belongs to. Chunks of the same round
         count as one disclosure for the owner's rate limit.
         """
-        gate, is_same = self.context.gate, part in self._last_release and self._last_release[part][0] == version
-        if gate.release_payload(gate.get_consent(self._run), part, peer, payload, now, is_masked=is_masked, is_continuation=is_same):
+        gate = self.context.gate
+        consent = gate.get_consent(self._run)
+        is_same_round = part in self._last_release and self._last_release[part][0] == version
+        denial = gate.release_payload(
+            consent, part, peer, payload, now, is_masked=is_masked, is_continuation=is_same_round, payload_digest=payload_digest
+        )
+        if denial is not None:
             return False
         self._last_release[part] = version, now
         self._run.bytes_sent += len(payload)

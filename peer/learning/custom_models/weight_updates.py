@@ -22,8 +22,8 @@ from protocol.custom_models.task_definition import SharedTensor
 
 Weights = NDArray[np.float32]
 
-BLOCK: Final = 1 << 16
-"""The number of values processed at a time: 256 KiB in single precision."""
+BLOCK: Final = 1 << 15
+"""The number of values processed at a time. Three blocks of 128 KiB in single precision fit into a small level 2 cache."""
 
 
 class Layout:

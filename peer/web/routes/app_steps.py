@@ -6,14 +6,14 @@ The script reads the outcome of a step from the home folder (`peer/home/app_step
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
 import numpy as np
 from msgspec import Meta
 from starlette.requests import Request
-from starlette.responses import Response, StreamingResponse
+from starlette.responses import Response
 
 from protocol.custom_models.app_steps import INITIAL_WEIGHTS_STEP
 from protocol.custom_models.messages import MAX_HISTORY, MAX_MAGNITUDE, MAX_STEP_BYTES, MAX_STEP_NUMBERS, RoundSummary, StepOffer
@@ -91,7 +91,7 @@ class StepApi:
 
     async def wait(self, request: Request) -> Response:
         """Long-poll for an app's next instruction, which is returned as a line of JSON."""
-        return StreamingResponse(self._instruct(self._resolve(request), parse_query(request, StepQuery).step), media_type=BINARY)
+        return await self._instruct(self._resolve(request), parse_query(request, StepQuery).step)
 
     async def submit(self, request: Request) -> Response:
         """Upload an app's input to a step as a line of JSON followed by binary values, and long-poll for the next instruction."""
@@ -101,7 +101,7 @@ class StepApi:
         if report is not None:
             await self._send_report(protocol, report)
         await send_command(self._daemon, protocol.run.task_id, "submit", update)
-        return StreamingResponse(self._instruct(protocol, query.step), media_type=BINARY)
+        return await self._instruct(protocol, query.step)
 
     async def report(self, request: Request) -> Mapping[str, Any]:
         """Report an app's rounds and metrics for display, and whether it has ended."""
@@ -116,7 +116,7 @@ class StepApi:
             raise ControlError(f"Invalid {error}.", None, Exit.SCHEMA) from None
         await send_command(self._daemon, protocol.run.task_id, "finish" if report.is_final else "report", summaries)
 
-    async def _instruct(self, protocol: AppProtocol, step: int) -> AsyncIterator[bytes]:
+    async def _instruct(self, protocol: AppProtocol, step: int) -> Response:
         action = await wait_for_action(self._daemon, lambda: _choose_action(protocol, step))
         state, reason, command = protocol.run.describe_state()
         progress = protocol.run.checkpoint.progress if protocol.run.checkpoint else None
@@ -127,7 +127,7 @@ class StepApi:
             "next": command,
             "base": progress.digest.hex() if progress else None,
         }
-        yield msgspec.json.encode(instruction) + b"\n"
+        return Response(msgspec.json.encode(instruction) + b"\n", media_type=BINARY)
 
     def _resolve(self, request: Request) -> AppProtocol:
         from ...core.custom_models.app_protocol import AppProtocol

@@ -17,6 +17,7 @@ from msgspec import Meta
 from numpy.typing import NDArray
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response, StreamingResponse
+from starlette.types import Receive, Scope, Send
 
 from protocol.custom_models.app_steps import APPS
 from protocol.custom_models.messages import CLUSTER_NAME, CUSTOM, MAX_EXAMPLES, MAX_MAGNITUDE, MAX_METRICS, METRIC_NAME
@@ -105,6 +106,13 @@ class UpdateHeader(RequestModel, frozen=True):
     is_retry: bool = False
 
 
+class FiniteStream(StreamingResponse):
+    """A streamed response whose content is ready. It ends by itself, so it needs no task that watches for a disconnection."""
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await self.stream_response(send)
+
+
 def routes(daemon: Daemon) -> list[ApiRoute]:
     api, command = ScriptApi(daemon), "chinwag run"
     return [
@@ -178,7 +186,7 @@ class ScriptApi:
         query = parse_query(request, TurnQuery)
         protocol = _resolve_rounds(self._daemon, request)
         await wait_for_action(self._daemon, lambda: _choose_action(protocol, query))
-        return StreamingResponse(_stream_turn(protocol, query), media_type=BINARY)
+        return FiniteStream(_stream_turn(protocol, query), media_type=BINARY)
 
     async def seed(self, request: Request) -> Mapping[str, Any]:
         """Upload a model's initial weights as an empty line followed by float32 values.

@@ -52,6 +52,9 @@ class ScriptedCore:
         deadline = self.deadline()
         return None if deadline is None else Seconds(deadline)
 
+    def count_missing_bytes(self, link: LinkId) -> int:
+        return 0
+
     def is_awaited(self, link: LinkId) -> bool:
         return False
 

@@ -145,3 +145,10 @@ async def check_get_blocks() -> None:
 
 def test_get_blocks_until_event_arrives() -> None:
     asyncio.run(check_get_blocks())
+
+
+def test_rest_of_a_frame_is_not_sliced() -> None:
+    inbox: Inbox[None] = Inbox(count_missing_bytes=lambda link: 5 * MIN_SLICE_BYTES)
+    inbox.put(received(1, b"a" * 6 * MIN_SLICE_BYTES), None)
+    inbox.put(received(2, b"b"), None)
+    assert drain(inbox) == [received(1, b"a" * 5 * MIN_SLICE_BYTES), received(2, b"b"), received(1, b"a" * MIN_SLICE_BYTES)]

@@ -81,6 +81,18 @@ async def wait_for_end(pipe: FakeTransport, how: str) -> None:
             await asyncio.sleep(0.005)
 
 
+def test_small_messages_of_one_iteration_are_written_together() -> None:
+    async def work() -> None:
+        link, pipe = make(slice_bytes=4)
+        for message in (b"a", b"bc", b"de"):
+            link.send(message)
+        await yield_to_loop(3)
+        assert pipe.written == [b"abc", b"de"]
+        assert link.queued_bytes == 0
+
+    run(work)
+
+
 def test_one_slice_is_written_per_loop_iteration() -> None:
     async def work() -> None:
         link, pipe = make(slice_bytes=4)

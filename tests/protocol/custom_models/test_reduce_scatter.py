@@ -47,7 +47,7 @@ def test_every_member_gets_the_exact_sum(dtype, members, size):
 
 def test_no_mask_is_used_twice():
     _, masked = reduce(np.zeros((3, 1000), "<i2"))
-    assert len({payload[:8] for payload in masked}) == len(masked)
+    assert len({bytes(payload[:8]) for payload in masked}) == len(masked)
 
 
 def test_mismatched_masks_are_detected():
