@@ -51,6 +51,9 @@ MIN_TIMER_DELAY_S = 0.005
 MAX_TIMER_DELAY_S = 3600.0
 """Maximum timer delay, needed because the wall clock may jump forward while the timer runs."""
 
+TIMER_TOLERANCE_S = 0.0005
+"""The timer is kept if its time would move by less than this. Most events leave the next deadline as it is."""
+
 MAX_WAITING_BYTES = 64 * 1024
 """Per-link backpressure threshold: reading pauses above this many queued bytes and resumes at a quarter of it.
 
@@ -246,25 +249,31 @@ class Driver:
         self.enqueue(await self._train(job))
 
     def _set_timer(self) -> None:
+        deadline = None if self._is_tick_due else self._core.next_deadline()
+        if deadline is None:
+            self._cancel_timer()
+            return
+        loop = asyncio.get_running_loop()
+        wait = min(max(deadline - self._clock.now(), MIN_TIMER_DELAY_S), MAX_TIMER_DELAY_S)
+        due = loop.time() + wait
+        if self._timer is not None and abs(self._timer.when() - due) < TIMER_TOLERANCE_S:
+            return
+        self._cancel_timer()
+        self._timer = loop.call_at(due, self._tick)
+
+    def _cancel_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        if self._is_tick_due:
-            return
-        deadline = self._core.next_deadline()
-        if deadline is None:
-            self._timer = None
-            return
-        wait = min(max(deadline - self._clock.now(), MIN_TIMER_DELAY_S), MAX_TIMER_DELAY_S)
-        self._timer = asyncio.get_running_loop().call_later(wait, self._tick)
+        self._timer = None
 
     def _tick(self) -> None:
+        self._timer = None
         self._is_tick_due = True
         self.enqueue(Tick())
 
     def _shut_down(self) -> None:
         self._is_stopped = True
-        if self._timer is not None:
-            self._timer.cancel()
+        self._cancel_timer()
         for job in self._jobs:
             job.cancel()
         while self._inbox:

@@ -41,7 +41,7 @@ def test_reply_is_not_summed_again_with_other_contributors():
 
 
 def test_open_step_gives_every_reply_and_logs_it_as_unmasked():
-    simulation = simulate([10, 20, 30], is_masked=False, steps=1, seconds=5)
+    simulation = simulate([10, 20, 30], is_masked=False, steps=1, seconds=11)  # Audit entries are stored every five seconds.
     assert sorted(bytes(part) for part in simulation.read_log(1)[0][1]) == [b"\0", b"\1", b"\2"]
     assert [entry.is_masked for entry in simulation.hosts[1].disk.sent if entry.part == "reply"] == [False, False]
 
