@@ -3,7 +3,7 @@
 import sys
 
 from ..table import print_table
-from . import accuracy, baselines, comparison, rounds
+from . import accuracy, baselines, comparison, rounds, skewed_sites
 
 BENCHMARKS = {
     "round": comparison.measure_pairs,
@@ -11,6 +11,7 @@ BENCHMARKS = {
     "traffic": rounds.measure_traffic,
     "large": rounds.measure_large_model,
     "cnn": accuracy.measure_optimizers,
+    "skew": skewed_sites.measure,
     "robust": accuracy.measure_attacks,
 }
 

@@ -20,7 +20,7 @@ SEEDS = range(int(os.environ.get("SEEDS", "3")))
 
 def measure_optimizers() -> list[Row]:
     with start_local_peers(8) as peers:
-        fedavg, default = (train_together(peers, name, bits=16, optimizer=name) for name in ("fedavg", "momentum-restart"))
+        fedavg, default = (train_together(peers, name, bits=16, optimizer=name) for name in ("fedavg", "damped-momentum"))
     pooled = np.mean([train_pooled(seed) for seed in SEEDS])
     reached = next((str(number) for number, value in enumerate(default) if value >= fedavg.max()), "never")
     return [

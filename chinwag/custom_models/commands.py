@@ -25,7 +25,7 @@ SETTING_OPTIONS: Final[dict[str, tuple[Any, str]]] = {
     "fraction": (float, "Fraction of the devices that train in each round."),
     "min-examples": (int, "Minimum number of examples that a device needs to contribute."),
     "weighting": (click.Choice(["examples", "device"]), "Weight updates by their examples, or equally."),
-    "optimizer": (click.Choice(["fedavg", "momentum-restart", "momentum", "fedadam"]), "Outer optimizer of the synchronous protocol."),
+    "optimizer": (click.Choice(["fedavg", "damped-momentum", "momentum", "fedadam"]), "Outer optimizer of the synchronous protocol."),
     "learning-rate": (float, "Learning rate of the outer optimizer."),
     "momentum": (float, "Momentum of the outer optimizer."),
     "decay": (float, "Divide the outer learning rate by 1 + decay × completed rounds."),

@@ -17,7 +17,7 @@ from ..wire import Many, OutOfBounds, Structure, UInt, decode, wire
 from .messages import MAX_ROSTER, MAX_ROUNDS, MAX_STEP_BYTES
 
 APPS: Final = "apps"
-"""The HELLO capability of peers that support replicated apps and the `momentum-restart` optimizer."""
+"""The HELLO capability of peers that support replicated apps and the `damped-momentum` optimizer."""
 
 INITIAL_WEIGHTS_STEP: Final = 2
 """The only step of a masked app that may have an unmasked reply. It follows the first roll call, and precedes all training."""

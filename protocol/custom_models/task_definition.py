@@ -21,7 +21,7 @@ PROTOCOLS: Final = ("gossip", "synchronous", "robust")
 APP: Final = "app"
 """The protocol of a replicated app, whose own code decides what is sent and how it is aggregated (SPEC 14.7)."""
 
-OPTIMIZER_SLOTS: Final = {"fedavg": 0, "momentum": 1, "fedadam": 2, "momentum-restart": 1}
+OPTIMIZER_SLOTS: Final = {"fedavg": 0, "momentum": 1, "fedadam": 2, "damped-momentum": 1}
 """The number of state values that each outer optimizer keeps per parameter."""
 
 MAX_PARAMETERS: Final = 250_000_000

@@ -18,6 +18,14 @@ ADAM_BETA2: Final = 0.99
 ADAM_EPSILON: Final = 1e-3
 """The second-moment decay and the adaptivity of FedAdam, which has no bias correction."""
 
+DAMPING: Final = 0.5
+"""The factor by which `damped-momentum` shortens its step when the update opposes the velocity.
+
+With skewed data and many local epochs, the mean update itself overshoots. On a quadratic, averaging still converges if the update is up
+to 2 times too long, but Nesterov momentum of 0.7 only up to 1.4 times. Half a step raises that limit to 2.8. Resetting the velocity
+instead would also discard the progress in the directions that do not oscillate.
+"""
+
 
 def apply_outer_step(layout: Layout, settings: RoundSettings, state: Weights, mean: Delta, completed_rounds: int) -> None:
     """Apply a round's mean update to the global weights with the server optimizer (FedAvg, Nesterov momentum or FedAdam).
@@ -25,30 +33,38 @@ def apply_outer_step(layout: Layout, settings: RoundSettings, state: Weights, me
     `state` is updated in place. Its first row holds the weights, and the other rows hold the optimizer's state.
     """
     rate = settings.learning_rate / (1.0 + settings.decay * completed_rounds)
-    if settings.optimizer == "momentum-restart" and not _is_aligned(layout, state[1], mean):
-        state[1] = 0.0
-        settings = replace(settings, momentum=0.0)
+    if settings.optimizer == "damped-momentum":
+        if completed_rounds == 0:
+            settings = replace(settings, momentum=0.0)
+        elif _is_opposed(layout, state[1], mean):
+            rate *= DAMPING
     for index, block in layout.iterate_blocks():
-        role, weights, change = layout.tensors[index].role, state[0, block], mean.read_block(index, block)
-        weights += change if role else rate * _compute_direction(settings, state[1:, block], change)
+        role = layout.tensors[index].role
+        weights = state[0, block]
+        step = mean.read_block(index, block)
+        if role is None:
+            step = _compute_direction(settings, state[1:, block], step)
+            if rate != 1.0:
+                step *= rate
+        weights += step
         if role == "variance":  # Rounding can take the variance of an inactive channel below zero.
             np.maximum(weights, 0.0, out=weights)
 
 
-def _is_aligned(layout: Layout, velocity: Weights, mean: Delta) -> bool:
-    """Return True if the update has a positive inner product with the velocity (adaptive restart, O'Donoghue and Candès 2015).
+def _is_opposed(layout: Layout, velocity: Weights, mean: Delta) -> bool:
+    """Return True if the update has a negative inner product with the velocity, which means that the last step overshot.
 
     The products are exact in double precision, so the order of summation matters only if they cancel to about one part in 10^13.
     """
     product = 0.0
     for index, block in layout.iterate_blocks():
         product += float(np.einsum("i,i", velocity[block], mean.read_block(index, block), dtype=np.float64))
-    return product > 0.0
+    return product < 0.0
 
 
 def _compute_direction(settings: RoundSettings, slots: Weights, change: Weights) -> Weights:
     beta = settings.momentum
-    if settings.optimizer in ("momentum", "momentum-restart"):
+    if settings.optimizer in ("momentum", "damped-momentum"):
         velocity = slots[0]
         velocity *= beta
         velocity += change

@@ -227,7 +227,7 @@ class ScriptApi:
     def _choose_optimizer(self, *, has_momentum: bool) -> str:
         """Return the default optimizer for neural networks, or the closest one that a connected peer of an older release supports."""
         if all(link.hello is not None and APPS in link.hello.capabilities for link in self._models.links.values()):
-            return "momentum-restart"
+            return "damped-momentum"
         return "momentum" if has_momentum else "fedavg"
 
     @property

@@ -35,3 +35,31 @@ def test_two_outer_steps_spare_the_buffers(settings, expected):
     for completed in range(2):
         apply_outer_step(LAYOUT, draft_custom_task("t", LAYOUT.tensors, settings).training, state, change, completed)
     assert state[0] == pytest.approx([-expected, -2.0, 0.0], rel=1e-5)
+
+
+def run_outer_steps(optimizer, compute_update, n_rounds):
+    """Return a single weight, which starts at 1, after each round."""
+    layout = Layout([SharedTensor("weight", "F32", ())])
+    settings = draft_custom_task("t", layout.tensors, {"optimizer": optimizer}).training
+    state = np.array([[1.0], [0.0]], np.float32)
+    weights = []
+    for completed in range(n_rounds):
+        mean = encode_delta(layout, compute_update(state[0]), 32)
+        apply_outer_step(layout, settings, state, mean, completed)
+        weights.append(float(state[0, 0]))
+    return weights
+
+
+def test_damped_momentum_starts_with_the_mean_and_halves_an_opposed_step():
+    updates = iter(np.array([[1.0], [1.0], [-1.0]], np.float32))
+    weights = run_outer_steps("damped-momentum", lambda weight: next(updates), 3)
+    assert np.diff([1.0, *weights]) == pytest.approx([1.0, 1 + 0.7 * 1.7, 0.5 * (-1 + 0.7 * 0.19)], rel=1e-5)
+
+
+@pytest.mark.parametrize("curvature", [0.05, 0.5, 1.0, 1.5, 1.9])
+def test_damped_momentum_converges_wherever_averaging_does(curvature):
+    assert abs(run_outer_steps("damped-momentum", lambda weight: -curvature * weight, 60)[-1]) < 1e-3
+
+
+def test_plain_momentum_diverges_if_the_update_overshoots():
+    assert abs(run_outer_steps("momentum", lambda weight: -1.9 * weight, 20)[-1]) > 100
