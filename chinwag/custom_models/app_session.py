@@ -125,6 +125,9 @@ class AppSession:
     def _check_instruction(self, instruction: dict[str, Any]) -> None:
         if instruction["action"] == "conflict":
             raise ModelError(f"The devices disagree: {instruction['why']}.", MISMATCH_ADVICE, Exit.FAILED)
+        if instruction["action"] == "stop" and instruction["state"] == "ended":
+            problem = f"The app asks for more steps, but the task has ended: {instruction['why']}."
+            raise ControlError(problem, "run it under a new name, with the saved model as its initial weights", Exit.REFUSED)
         if instruction["action"] == "stop":
             raise ControlError(f"The app cannot continue: {instruction['why']}.", "chinwag status", Exit.REFUSED)
         if instruction["action"] == "submit" and instruction["base"] != self._digest.hex():

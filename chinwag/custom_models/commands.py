@@ -74,8 +74,11 @@ def run(task: str, app: str, run_config: tuple[str, ...], node_config: tuple[str
         raise ControlError("Flower is not installed in this environment.", "pip install 'chinwag[flower]'", Exit.USAGE)
     os.environ.setdefault("FLWR_TELEMETRY_ENABLED", "0")
     from .app_session import LogReplaced
-    from .flower_launch import launch_flower
 
+    try:
+        from .flower_launch import launch_flower
+    except ImportError as error:
+        raise ControlError(f"The installed Flower is not supported: {error}.", "pip install 'chinwag[flower]'", Exit.VERSION) from None
     chosen = {name: value for name, value in options.items() if value is not None and value is not False and value != ()}
     try:
         # With --json, standard output must hold nothing but the result.
@@ -94,8 +97,12 @@ def run(task: str, app: str, run_config: tuple[str, ...], node_config: tuple[str
 @click.option("--peers", "-n", "count", type=click.IntRange(2, 24), default=3, show_default=True, help="Number of local peers.")
 @click.option("--flower", "app", metavar="FOLDER|MODULE:APP", help="Run this Flower app instead. Arguments after -- go to `chinwag run`.")
 @click.option("--open", "is_open", is_flag=True, help="Run the Flower app in the open mode, without masks.")
+@click.option("--seed", type=click.IntRange(0, 2**32 - 1), help="Seed of the ServerApp's random numbers (default: a random one).")
+@click.option("--run-config", multiple=True, metavar="'KEY=VALUE …'", help="Override the run configuration of pyproject.toml.")
+@click.option("--node-config", multiple=True, metavar="'KEY=VALUE …'", help="Add to each peer's partition-id and num-partitions.")
+@click.option("--initial", metavar="MODULE:MODEL|FILE", help="Initial weights of the Flower client, which then runs without its ServerApp.")
 @_add_setting_options
-def rehearse(arguments: tuple[str, ...], count: int, app: str | None, is_open: bool, **options: Any) -> None:
+def rehearse(arguments: tuple[str, ...], count: int, app: str | None, **options: Any) -> None:
     """Try a training script with local peers.
 
     Each temporary daemon gets its own copy of SCRIPT, and the task is accepted everywhere. A copy selects its data from
@@ -105,14 +112,14 @@ def rehearse(arguments: tuple[str, ...], count: int, app: str | None, is_open: b
     from .local_test_network import run_scripts, start_local_peers
 
     out = get_output()
+    flower_arguments = _take_flower_arguments(options)
     if app is not None:
         partition = "partition-id={partition} num-partitions={partitions}"
         app = os.path.relpath(app) if Path(app).is_dir() else app
         app = str(Path(app).resolve()) if app.startswith("..") else app
-        mode = ["--open"] if is_open else []
-        arguments = ("-m", "chinwag", "run", "rehearsal", "--flower", app, *mode, "--node-config", partition, *arguments)
-    elif is_open:
-        raise click.UsageError("--open applies only to --flower.")
+        arguments = ("-m", "chinwag", "run", "rehearsal", "--flower", app, "--node-config", partition, *flower_arguments, *arguments)
+    elif flower_arguments:
+        raise click.UsageError(f"{flower_arguments[0]} applies only to --flower.")
     elif not arguments or not Path(arguments[0]).is_file():
         raise click.UsageError(
             f"There is no script {arguments[0]}." if arguments else "Name a Python script, or a Flower app with --flower."
@@ -130,3 +137,18 @@ def rehearse(arguments: tuple[str, ...], count: int, app: str | None, is_open: b
             "The script ended without training a task.", "call chinwag.participate() and loop over run.rounds()", Exit.FAILED
         )
     out.print_result({"peers": count, "tasks": tasks}, *(line for task in tasks for line in format_custom_status(task)))
+
+
+def _take_flower_arguments(options: dict[str, Any]) -> list[str]:
+    """Remove the options that only a Flower app has from those of `rehearse`, and return them as arguments for `chinwag run`."""
+    arguments = []
+    if options.pop("is_open"):
+        arguments.append("--open")
+    for name in ("seed", "initial"):
+        value = options.pop(name)
+        if value is not None:
+            arguments += [f"--{name}", str(value)]
+    for name in ("run_config", "node_config"):
+        for value in options.pop(name):
+            arguments += [f"--{name.replace('_', '-')}", value]
+    return arguments

@@ -12,6 +12,7 @@ from peer.training_script_client import RETRY_S
 from protocol.custom_models.task_definition import APP
 
 from .flower import FlowerNode, check_replacement, run_flower
+from .flower_apps import adaptations
 from .flower_apps.local_node import derive_node_id
 from .flower_apps.project import Project
 from .flower_apps.runner import AppOptions, create_app_task, run_app
@@ -50,6 +51,7 @@ def launch_flower(
         raise ModelError(f"The task {name!r} runs a whole app, but this project has no ServerApp.", "pass the app's folder", Exit.USAGE)
     if replacing:
         raise ModelError(f"The task {name!r} runs the app's ServerApp, so {replacing[0]} does not apply.", "omit it", Exit.USAGE)
+    adaptations.check_flower_version()
     # Before whole apps could run, MODULE:APP worked on two devices without a further option.
     app_options = AppOptions(settings, "is_open" in options, not Path(reference).is_dir(), options.get("seed"), options.get("cluster"))
     task_id = card["id"] if card else create_app_task(home, name, project, app_options, reporter)

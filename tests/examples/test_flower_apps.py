@@ -58,6 +58,7 @@ class Halving(FedAvg):
     output = run_app()
     assert "masked mode" in output
     assert "the sample is widened" in output
+    assert "anything that it logs or saves about single nodes needs --open" in output
     weights = np.load("final.npy")
     assert weights == pytest.approx(0.75 * MEAN_STEP, abs=1e-5)
     assert read_status(peers[1], tmp_path.name)["history"][1]["metrics"] == pytest.approx({"step": MEAN_STEP, "eval_step": MEAN_STEP})
@@ -120,6 +121,15 @@ def test_copies_that_send_different_messages_stop(run_app, tmp_path):
     assert "the app sends other messages here" in run_app(fails=True)
 
 
+def test_missing_node_configuration_stops_the_device_before_a_round_is_used(run_app, tmp_path):
+    project = write_project(tmp_path, "start(FedAvg(), grid)")
+    source = (project / "app.py").read_text()
+    (project / "app.py").write_text(source.replace('context.node_config.get("count")', 'context.node_config["count"]'))
+    assert "--node-config 'count=VALUE'" in run_app(fails=True)
+    run_app("--node-config", "count=false")
+    assert np.load("final.npy") == pytest.approx(2 * MEAN_STEP, abs=1e-5)
+
+
 def test_own_training_loop_cannot_read_masked_replies(run_app, tmp_path):
     peeking = """
 class Peeking(FedAvg):
@@ -150,12 +160,13 @@ class Own(FedAvg):
         ("Krum()", "pass", "needs each device's own reply"),
         ("Own()", "mean = np.mean(each, axis=0)", "another result"),
         ("Own()", "self.norms = [float(abs(weights).max()) for weights in each]", "another result"),
+        ("Own()", "mean = np.median(each, axis=0) if number == 3 else mean", "another result"),
         ("Own()", "mean = mean + np.random.normal(size=4)", "draws random numbers"),
         ("FedAvg(evaluate_metrics_aggr_fn=lambda rs, _: {'top': max(r['metrics']['step'] for r in rs)})", "pass", "another result"),
     ],
 )
 def test_dry_run_finds_dependence_on_single_replies_and_leaves_no_file(tmp_path, monkeypatch, strategy, statement, obstacle):
-    monkeypatch.chdir(write_project(tmp_path, f"start({strategy}, grid)", definitions=SUBCLASS.format(statement)))
+    monkeypatch.chdir(write_project(tmp_path, f"start({strategy}, grid, rounds=5)", definitions=SUBCLASS.format(statement)))
     plan = make_plan(Project.read(".", [], ["partition-id=1"]), wants_masks=True)
     assert plan.obstacle is None if obstacle is None else obstacle in plan.obstacle
     assert sorted(path.name for path in tmp_path.iterdir()) == ["app.py", "pyproject.toml"]

@@ -9,9 +9,10 @@ import functools
 import inspect
 from collections.abc import Callable
 from importlib import import_module
-from typing import Any
+from typing import Any, Final
 
-from flwr.app import Message
+import flwr
+from flwr.app import ArrayRecord, Message
 from flwr.common import Code
 from flwr.compat.common import recorddict_compat as legacy
 from flwr.server import server as legacy_server
@@ -20,7 +21,9 @@ from flwr.server.workflow import SecAggPlusWorkflow
 from flwr.server.workflow.default_workflows import default_fit_workflow
 from flwr.serverapp.strategy import Strategy
 
-from peer.api_client import ControlError
+from peer.api_client import ControlError, Exit
+
+FLOWER_VERSION: Final = "1.42"
 
 
 class AppStopped(BaseException):
@@ -28,6 +31,13 @@ class AppStopped(BaseException):
 
     def __init__(self, error: ControlError) -> None:
         self.error = error
+
+
+def check_flower_version() -> None:
+    """Raise ControlError if the installed Flower is not the one for which this module is written. Another could give other results."""
+    if not flwr.__version__.startswith(f"{FLOWER_VERSION}."):
+        problem = f"Whole apps need Flower {FLOWER_VERSION}, but version {flwr.__version__} is installed."
+        raise ControlError(problem, f"pip install 'flwr=={FLOWER_VERSION}.*'", Exit.VERSION)
 
 
 def send_rounds_together() -> None:
@@ -72,6 +82,26 @@ def replace_secure_aggregation(warn: Callable[[str], None]) -> None:
     for module in ("flwr.client.mod", "flwr.client.mod.secure_aggregation"):
         for name in ("secagg_mod", "secaggplus_mod"):
             setattr(import_module(module), name, lambda message, context, call_next: call_next(message, context))
+
+
+def skip_averaging_of_means() -> None:
+    """Make FedAvg return the arrays of masked replies as they are. All of them hold the mean, so averaging again would only round it."""
+    module: Any = import_module("flwr.serverapp.strategy.fedavg")
+    original = module.aggregate_arrayrecords
+
+    def aggregate_arrayrecords(contents: list[Any], weighting_metric_name: str) -> Any:
+        arrays = [_collect_arrays(content) for content in contents]
+        # Flower's average turns integers into floats, and an app may have changed single replies.
+        is_float = all(array.dtype.startswith("float") for array in arrays[0].values())
+        if is_float and all(other == arrays[0] for other in arrays[1:]):
+            return ArrayRecord(arrays[0])
+        return original(contents, weighting_metric_name)
+
+    module.aggregate_arrayrecords = aggregate_arrayrecords
+
+
+def _collect_arrays(content: Any) -> dict[str, Any]:
+    return {key: array for record in content.array_records.values() for key, array in record.items()}
 
 
 def move_privacy_to_devices() -> None:

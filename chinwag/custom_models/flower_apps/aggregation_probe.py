@@ -29,6 +29,10 @@ SPREADS: Final = ((0.02, 0.1, 0.05, 0.01, 0.2), (0.1, 1000.0, 0.1, 1.0, 10.0))
 TOLERANCE: Final = 1e-3
 MAX_DEPTH: Final = 6
 
+MAX_PROBED_ROUNDS: Final = 100
+MAX_PROBED_BYTES: Final = 16 * 2**20
+"""Limits on the number of rounds that are tried, and on that number times the size of a reply. They keep the test to a few seconds."""
+
 
 def probe_aggregation(driver: Driver, request: Any, content: Any) -> str | None:
     """Return the reason why the strategy cannot aggregate replies like `content` under masks, or None. `request` is their message."""
@@ -78,15 +82,22 @@ def _average(contents: list[Any], weight_key: str) -> list[Any]:
 
 
 def _aggregate(driver: Driver, request: Any, contents: list[Any], seed: int) -> list[Any]:
-    """Return every number that a copy of the strategy returns or keeps when it aggregates `contents` in the first and last rounds."""
+    """Return every number that a copy of the strategy returns or keeps when it aggregates `contents` in a series of rounds."""
     strategy = copy.copy(driver.aggregator)
     vars(strategy).update({name: _try_copy(value) for name, value in vars(strategy).items()})
     seed_generators(seed)
     numbers: list[Any] = []
-    for number in sorted({1, driver.rounds or 1}):
+    for number in _choose_rounds(driver.rounds or 1, contents[0]):
         result = _call_strategy(strategy, driver, request, copy.deepcopy(contents), number)
         numbers += _list_arrays([result, vars(strategy)], 0)
     return numbers
+
+
+def _choose_rounds(n_rounds: int, content: Any) -> list[int]:
+    """Return as many of the first rounds as the limits allow, and the last. A strategy may read single replies only in some rounds."""
+    size_bytes = sum(len(array.data) for record in content.array_records.values() for array in record.values())
+    count = min(n_rounds, MAX_PROBED_ROUNDS, MAX_PROBED_BYTES // max(size_bytes, 1))
+    return sorted({1, *range(1, count + 1), n_rounds})
 
 
 def _call_strategy(strategy: Any, driver: Driver, request: Any, contents: list[Any], number: int) -> Any:

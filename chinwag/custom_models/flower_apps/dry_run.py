@@ -28,7 +28,7 @@ from ..model_adapters import ModelError
 from . import adaptations
 from .aggregation_probe import probe_aggregation
 from .base_grid import BaseGrid
-from .local_node import LocalNode, create_server_context
+from .local_node import LocalNode, MissingNodeConfig, create_server_context, explain_setup_error
 from .project import Project
 from .random_state import RandomStates
 from .replies import has_failed
@@ -168,7 +168,10 @@ class _DryGrid(BaseGrid):
         return app._call is not None or any(name.startswith("evaluate") for name in app._registered_funcs)
 
     def _ask_client(self, message: Any) -> Any:
-        return self._node.deliver(message.metadata.message_type, message.content, message.metadata.group_id)
+        try:
+            return self._node.deliver(message.metadata.message_type, message.content, message.metadata.group_id)
+        except MissingNodeConfig as error:
+            raise explain_setup_error(error) or error from None
 
 
 def _build_evaluation(driver: Driver, first: Any, grid: _DryGrid) -> Any:

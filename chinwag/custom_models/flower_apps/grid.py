@@ -21,7 +21,7 @@ from . import masked_steps
 from .adaptations import AppStopped
 from .base_grid import BaseGrid
 from .dry_run import MAX_POLLS
-from .local_node import LocalNode, StateFile, derive_node_id
+from .local_node import LocalNode, StateFile, derive_node_id, explain_setup_error
 from .progress import AppProgress
 from .random_state import RandomStates
 from .replies import SplitReply, decode_content, encode_content, has_failed, hash_messages, read_tensors
@@ -45,6 +45,7 @@ class ReplicatedGrid(BaseGrid):
         self._polls = 0
         self._first_strategy: type | None = None
         self._private_steps = 0
+        self._has_replied = False
 
     def call_roll(self) -> None:
         """Run a step without messages, in which the devices learn who is present."""
@@ -90,7 +91,10 @@ class ReplicatedGrid(BaseGrid):
         return step
 
     def _ask_client(self, messages: list[Any]) -> list[Any]:
-        """Return the local ClientApp's reply to each message. As in Flower, a failure does not stop the run, and gives None."""
+        """Return the local ClientApp's reply to each message. As in Flower, a failure does not stop the run, and gives None.
+
+        Raises ModelError if the ClientApp has never replied because this device is not set up. Its failures would use up the rounds.
+        """
         number = self._session.number + 1
         self._state_file.begin(number)
         contents = []
@@ -98,9 +102,13 @@ class ReplicatedGrid(BaseGrid):
             try:
                 with self._states.run_client():
                     contents.append(self._node.deliver(message.metadata.message_type, message.content, message.metadata.group_id))
+                self._has_replied = True
                 self._progress.record_own_reply(message, contents[-1])
             except Exception as error:  # The app's code can raise anything. The text stays here, because it may quote private data.
                 traceback.print_exception(error)
+                setup_error = explain_setup_error(error)
+                if setup_error is not None and not self._has_replied:
+                    raise setup_error from None
                 contents.append(None)
         self._state_file.save(number)
         return contents
@@ -136,6 +144,12 @@ class ReplicatedGrid(BaseGrid):
                 obstacle = f"it sends {min(others)} messages"
         if driver is None or obstacle is not None:
             raise ModelError(f"The app cannot continue under masks, because {obstacle}.", OPEN_ADVICE, Exit.REFUSED)
+        if not is_known_to_average(driver.aggregator):
+            # The dry run compares what the strategy returns and keeps. It cannot see what the strategy prints or writes.
+            self._session.reporter.warn(
+                f"{driver.name} reads replies with the app's own code, and under masks each reply holds the mean; "
+                "anything that it logs or saves about single nodes needs --open"
+            )
         return driver
 
     def _exchange_masked(self, messages: list[Any], driver: Driver) -> list[Any]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import time
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import msgpack
 from flwr.app import Context, Message, Metadata, RecordDict
@@ -38,12 +38,32 @@ def create_server_context(project: Project) -> Any:
     return Context(RUN_ID, SUPERLINK_NODE_ID, {}, RecordDict(), dict(project.run_config))
 
 
+class MissingNodeConfig(KeyError):
+    """The ClientApp has read a key that this device's node configuration lacks."""
+
+
+class _NodeConfig(dict[str, Any]):
+    def __missing__(self, key: str) -> NoReturn:
+        raise MissingNodeConfig(key)
+
+
+def explain_setup_error(error: Exception) -> ModelError | None:
+    """Return an error for the user if a ClientApp's exception means that this device is not set up to run it, and otherwise None."""
+    if isinstance(error, MissingNodeConfig):
+        key = error.args[0]
+        advice = f"run the command again with --node-config '{key}=VALUE'"
+        return ModelError(f"The ClientApp reads {key!r} from the node configuration, which this device does not set.", advice, Exit.USAGE)
+    if isinstance(error, ImportError | FileNotFoundError):
+        return ModelError(f"The ClientApp cannot run on this device: {error}.", "fix that and run the command again", Exit.FAILED)
+    return None
+
+
 class LocalNode:
     """Runs a project's ClientApp as the node `node_id`."""
 
     def __init__(self, project: Project, node_id: int) -> None:
         self.app = project.load_client()
-        self.context = Context(RUN_ID, node_id, dict(project.node_config), RecordDict(), dict(project.run_config))
+        self.context = Context(RUN_ID, node_id, _NodeConfig(project.node_config), RecordDict(), dict(project.run_config))
 
     def deliver(self, message_type: str, content: Any, group_id: str) -> Any:
         """Return the content of the ClientApp's reply to a copy of `content`. Raises ModelError for an error reply."""

@@ -59,7 +59,8 @@ def decode_mean(task: CustomTask, step: Step, bases: Mapping[str, Tensor], count
             tensors.append(np.zeros(entry.shape))
             continue
         words, scale = next(pieces)
-        tensor = np.multiply(words, precision(scale), dtype=precision).reshape(entry.shape)
+        tensor = words.astype(precision).reshape(entry.shape)
+        tensor *= precision(scale)
         tensor += _find_base(entry, bases)
         if entry.key.endswith("running_var"):  # Rounding can take the variance of an inactive channel below zero.
             np.maximum(tensor, 0.0, out=tensor)

@@ -18,7 +18,7 @@ from protocol.tasks import DEFAULT_COLLUDERS
 
 from ..app_session import AppSession
 from ..model_adapters import ModelError
-from ..task_lookup import Reporter, count_members, create_task
+from ..task_lookup import Reporter, count_members, create_task, find_card
 from . import adaptations
 from .dry_run import AppPlan, make_plan
 from .grid import ReplicatedGrid
@@ -45,10 +45,16 @@ class AppOptions:
 
 
 def create_app_task(home: Path, name: str, project: Project, options: AppOptions, reporter: Reporter) -> str:
-    """Check the app in a dry run, create its task and return the task's id. Raises ModelError if the app cannot run faithfully."""
+    """Check the app in a dry run, create its task and return the task's id. Raises ModelError if the app cannot run faithfully.
+
+    If another device has created a task of this name during the dry run, return the id of that task instead.
+    """
     reporter.report("checking the ServerApp in a dry run")
     import_torch_if_used(project.folder)
     plan = make_plan(project, wants_masks=not options.is_open)
+    card = find_card(home, name)
+    if card is not None and card["custom"]["protocol"] == APP:
+        return str(card["id"])
     members = count_members(home)
     settings: dict[str, Any] = {"protocol": APP, "deadline": DEFAULT_DEADLINE_S, "bits": 32} | options.settings
     settings["rounds"] = plan.rounds or project.run_config.get("num-server-rounds") or 1
@@ -112,6 +118,7 @@ def run_app(home: Path, task_id: str, project: Project, options: AppOptions, rep
         if task.is_masked:
             adaptations.replace_secure_aggregation(reporter.warn)
             adaptations.move_privacy_to_devices()
+            adaptations.skip_averaging_of_means()
         if task.author != peer:
             adaptations.tolerate_missing_test_set(reporter.warn)
         import_torch_if_used(project.folder)
