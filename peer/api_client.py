@@ -9,15 +9,17 @@ raised as a ControlError with a message, a suggested command and an exit code.
 
 from __future__ import annotations
 
-import http.client
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import IntEnum
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlsplit
+
+if TYPE_CHECKING:
+    import http.client
 
 API: Final = "/api/v1"
 
@@ -158,6 +160,8 @@ class Control:
     def _request(
         self, method: str, path: str, body: dict[str, Any] | None, headers: dict[str, str], timeout_s: float
     ) -> Iterator[http.client.HTTPResponse]:
+        import http.client  # It loads ssl and email, which --help does not need.
+
         connection = http.client.HTTPConnection(self.host, self.port, timeout=timeout_s)
         request_headers = {"Authorization": f"Bearer {self.token}"} | headers
         payload = None

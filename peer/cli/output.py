@@ -64,7 +64,7 @@ class CommandOutput:
     @property
     def home(self) -> Path:
         """The peer's home folder, taken from --home, $CHINWAG_HOME or the user's data folder, in that order."""
-        from ..home.config import Home
+        from ..home.layout import Home
 
         return Home.find(self.settings.home).path
 
