@@ -6,6 +6,7 @@ that lack one. Any other exception is a bug and is shown with its traceback.
 
 from __future__ import annotations
 
+import os
 from typing import Final
 
 import click
@@ -25,6 +26,7 @@ EXITS: Final[dict[str, tuple[Exit, str | None]]] = {
     "JoinRefused": (Exit.REFUSED, "chinwag invite, on a device that is a member already"),
     "BadCertificate": (Exit.REFUSED, "chinwag doctor"),
     "MayNotRevoke": (Exit.REFUSED, None),
+    "FileNotFoundError": (Exit.FAILED, "check the name and folder of the file"),
     "OSError": (Exit.FAILED, None),
     "MemoryError": (Exit.FAILED, "close other programs or use a smaller file, then run the command again"),
 }
@@ -56,10 +58,17 @@ def _extract_message(error: BaseException) -> str:
     if isinstance(error, MemoryError):  # Python gives no message, and NumPy gives only an array size.
         return "This device does not have enough free memory."
     if isinstance(error, OSError):
-        return (
-            f"{error.filename}: {error.strerror}." if error.filename and error.strerror else _format_sentence(error.strerror or str(error))
-        )
+        return _describe_os_error(error)
     return _format_sentence(str(error))
+
+
+def _describe_os_error(error: OSError) -> str:
+    if not error.filename or not error.strerror:
+        return _format_sentence(error.strerror or str(error))
+    folder = os.path.dirname(str(error.filename))
+    if isinstance(error, FileNotFoundError) and folder and not os.path.exists(folder):
+        return f"There is no folder {folder}."  # The file may be a temporary one, whose name the owner never typed.
+    return f"{error.filename}: {error.strerror}."
 
 
 def _format_sentence(text: str) -> str:

@@ -68,11 +68,14 @@ def new(name: str, **chosen: Any) -> None:
 
 def _create_task(out: CommandOutput, name: str, chosen: dict[str, Any]) -> None:
     from ...api_client import Control
+    from ...tabular.io.table import read_table
     from .card import draft_card
 
     control = Control.of(out.home)
     source = require_source(out, select_sheet(out, chosen["source"], chosen["sheet"]))
     fields = build_dataset_fields(source, chosen["test"], chosen["holdout"])
+    if "test" in fields:
+        read_table(fields["test"])  # The daemon reads this file only after the task has been published.
     draft = draft_card(out, control, name, source, chosen)
     summary = draft.summary
     ranges = get_secagg_ranges(summary)
