@@ -31,3 +31,11 @@ class EventQueue:
             if is_over is not None and is_over():
                 return
         self.now = max(self.now, until)
+
+    def jump(self, until: float) -> None:
+        """Advance the clock without running anything. Callbacks that become due keep their order and run late."""
+        self.now = max(self.now, until)
+        pending = sorted(self._heap)
+        self._heap.clear()
+        for at, _, call, arguments in pending:
+            self.at(at, call, arguments)
