@@ -298,7 +298,7 @@ class _FitSimulation(Simulation):
     def _meets_criteria(self, peer: int) -> bool:
         """Return True if a peer has completed the requested exchanges or its statistics have converged."""
         disk = self.hosts[peer].disk
-        if "weights" in self.task.parts and self.task.epsilon is None:
+        if "weights" in self.task.parts and not self.task.has_private_sums:
             weights = disk.states.get((self.task_id, "weights"))
             return weights is not None and weights.facts["round"] >= (self._target_exchanges or DEFAULT_WEIGHT_EXCHANGES)
         if not self.task.has_private_sums and self._target_exchanges is not None and self.exchanges[peer] >= self._target_exchanges:

@@ -21,6 +21,9 @@ MAX_PREFIX_BYTES: Final = 56
 _NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?")
 
 _COMPARED_SEPARATELY: Final = ("columns", "target", "alpha", "thresholds", "ends", "updates", "is_extensible")
+_MAY_BE_DROPPED: Final = ("wait_for_absent", "stores_statistics")
+"""Fields that keep an absent device in the model. A revision without them discloses less."""
+
 _DISCLOSE_NOTHING: Final = ("created", "needs", "expected", "amends", "cluster")
 
 
@@ -103,6 +106,7 @@ def is_covered_by_consent(accepted: Task, revision: Task) -> bool:
     fields added in the future are safe by default.
     """
     others = [field.name for field in fields(Task) if field.name not in (*_COMPARED_SEPARATELY, *_DISCLOSE_NOTHING)]
+    others = [name for name in others if name not in _MAY_BE_DROPPED or getattr(revision, name) is not None]
     before, after = accepted.thresholds, revision.thresholds
     extensible = list_categories(accepted) if accepted.is_extensible else {}
     return (

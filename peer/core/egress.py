@@ -104,6 +104,10 @@ class EgressGate:
         """Return the terms under which the owner consented to share data for a task, or None if the task is not accepted."""
         return self._terms.get(participation.task_id, NO_TERMS) if participation.decision == "accepted" else None
 
+    def is_unrestricted(self, task: TaskId) -> bool:
+        """Return True if sharing is not paused and the owner's last terms for a task restrict nothing."""
+        return self.paused_since is None and task in self._records and self._terms.get(task, NO_TERMS) == NO_TERMS
+
     def get_restrictions(self, task: TaskId) -> Grant | None:
         """Return the terms that the owner last set for a task, even if it is not accepted now, or None if they restrict nothing."""
         terms = self._terms.get(task, NO_TERMS)
@@ -179,14 +183,25 @@ class EgressGate:
         return True
 
     def release_masked_input(
-        self, participation: Participation, part: str, number: int, to: PeerId, masked_input: bytes, now: Seconds
+        self,
+        participation: Participation,
+        part: str,
+        number: int,
+        to: PeerId,
+        masked_input: bytes,
+        now: Seconds,
+        *,
+        is_subtraction: bool = False,
     ) -> Refusal | None:
         """Check a masked secure aggregation input against the owner's consent terms before it is sent to the peer `to`.
 
-        Return a refusal if it is forbidden. Otherwise add it to the audit log and return None.
+        Return a refusal if it is forbidden. Otherwise add it to the audit log and return None. `is_subtraction` marks the input that
+        removes the device's rows from a carried total. It is the only one that may be sent after the owner has left the task.
         """
         subject = Subject(participation.task_id, part)
         consent = self.get_consent(participation)
+        if is_subtraction and self.is_unrestricted(participation.task_id):
+            consent = consent._replace(grant=NO_TERMS)
         if self._sums.get(subject, (-1, None))[0] != number:
             self._sums[subject] = number, self._last.get(subject, self.started_at)
         last = self._sums[subject][1]  # All members receive the same input, so the rate limit applies between sessions.

@@ -84,6 +84,10 @@ class OwnerCommands:
                 self._table.custom[task].checkpoint = None
         return merge_persists([*actions, Persist(tuple(records)), Notify("task.left", {"task": known.task.name, "erased": erase})])
 
+    def add_task(self, card: bytes, now: Seconds) -> list[Action]:
+        """Store and announce a task definition that this device has signed."""
+        return self._cards.add_task(card, None, now)
+
     def pause(self, now: Seconds) -> list[Action]:
         """Suspend all disclosures. Other peers continue as if this device had left every task."""
         if self._gate.paused_since is not None:

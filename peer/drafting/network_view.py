@@ -23,6 +23,15 @@ class Member:
     version: str | None = None
     capabilities: tuple[str, ...] = ()
 
+    @property
+    def is_unknown(self) -> bool:
+        """True if the member has never been connected to this device, so that nothing is known about its software."""
+        return self.is_current and not self.is_online and self.version is None and not self.capabilities
+
+    def supports(self, capability: str) -> bool:
+        """Return True if the member has a capability. Devices that sleep may never meet, so an unknown one counts as up to date."""
+        return self.is_unknown or capability in self.capabilities
+
 
 @dataclass(frozen=True, slots=True)
 class EarlierTask:

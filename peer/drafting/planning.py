@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from protocol.compatible_revisions import DEFAULT_NEEDS
 from protocol.model_registry import KINDS
 from protocol.multi_model_tasks import SUBMODELS
 from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S
@@ -67,6 +68,9 @@ def plan_task(request: NewTask, options: TaskOptions, network: NetworkView) -> T
         plan = _plan_open_task(request, options.min_peers, propose, members)
     else:
         plan = _plan_secure_task(request, options, propose, network, members)
+    unknown = [member for member in members if member.is_unknown]
+    if unknown and _needs_current_release(plan.request):
+        warnings.append(f"This device has never met {_join(unknown)}. Chinwag must be 0.4.0 or newer there to take part in this task.")
     return TaskPlan(plan.request, (*warnings, *plan.warnings), open_reason)
 
 
@@ -140,7 +144,7 @@ def _plan_open_task(request: NewTask, min_peers: int | None, propose: bool | Non
 
 def _can_store_statistics(request: NewTask, members: Sequence[Member]) -> bool:
     """Return True if an open task's model and all known members allow stored statistics, which keep absent devices in the model."""
-    if not 0 < len(members) < MAX_CONTRIBUTORS or not all(STORED_STATISTICS in member.capabilities for member in members):
+    if len(members) >= MAX_CONTRIBUTORS or not all(member.supports(STORED_STATISTICS) for member in members):
         return False
     return may_store_statistics(request.model, request.protocol, has_submodels=request.has_submodels)
 
@@ -193,19 +197,27 @@ def _drop_impossible_clusters(request: NewTask, devices: int) -> tuple[NewTask, 
     return replace(request, clusters=None, prunes_clusters=None), [warning]
 
 
+def _needs_current_release(request: NewTask) -> bool:
+    """Return True if a task excludes release 0.3.0 for good. Its author drops the default requirements on meeting such a member."""
+    return request.updates == PER_SITE or not DEFAULT_NEEDS.union(UNADVERTISED_ABILITIES).issuperset(request.needs)
+
+
 def _list_able_members(request: NewTask, members: Sequence[Member]) -> list[Member]:
     """Return the members that advertise all the capabilities of a task that were added after version 0.3.0."""
     required = set(request.needs).difference(UNADVERTISED_ABILITIES)
     if request.updates == PER_SITE:
         required.add(PER_SITE)
-    return [member for member in members if required <= set(member.capabilities)]
+    return [member for member in members if all(map(member.supports, required))]
 
 
 def _keep_absent_devices(request: NewTask, members: Sequence[Member]) -> tuple[NewTask, list[str]]:
     """Set the default wait, which also keeps the rows of offline devices in the model, or warn of the members that cannot do that."""
-    if request.wait_for_absent is not None or not members:
+    if request.wait_for_absent is not None:
         return request, []
-    lacking = [member for member in members if ABSENT_DEVICES not in member.capabilities]
+    is_final = request.epsilon is not None or request.min_version is not None
+    if is_final and (not members or any(member.is_unknown for member in members)):
+        return request, []  # The task could not be revised for an older member later.
+    lacking = [member for member in members if not member.supports(ABSENT_DEVICES)]
     if not lacking:
         return replace(request, wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S), []
     return request, [f"Updates of this task can omit devices that are offline, because Chinwag is too old on {_join(lacking)}."]
@@ -225,7 +237,7 @@ def _choose_updates(chosen: str | None, default: str | None, members: Sequence[M
     """Return a task's update policy, with a warning if the owner's default would exclude members and was therefore not applied."""
     if chosen is not None:
         return chosen, []
-    lacking = [member for member in members if PER_SITE not in member.capabilities]
+    lacking = [member for member in members if not member.supports(PER_SITE)]
     if default == PER_SITE and lacking:
         warning = (
             f"The task uses batched updates instead of your default, per-site, so that {_join(lacking)} can take part without updating "

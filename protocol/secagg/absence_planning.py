@@ -4,7 +4,7 @@ The release rule (`differencing_protection.py`) plans among the devices that are
 decision, so that a device that is switched off stays in the model:
 
 - For a model fitted from one sum, an absent device is presented as ready with the snapshot that stands in the latest total. The rule
-  therefore lists it in the version and protects it like any other member.
+  therefore lists it in the version and protects it like any other member. A device that leaves meanwhile subtracts its own snapshot.
 - For any other model, a plan that omits an absent contributor is withheld for a bounded time.
 """
 
@@ -16,7 +16,7 @@ from typing import Final
 
 from ..identity import PeerId
 from .attendance import AbsenceTerms, Attendance, Carry, StandingSnapshot
-from .differencing_protection import ACTIVE, Absences, Decision, Plan, ReleasePlanner, Terms, find_latest
+from .differencing_protection import ACTIVE, Absences, Decision, ReleasePlanner, Terms, find_latest
 from .groups import are_in_group
 from .participation_records import Offer, Version
 from .privacy_waivers import WaiverGraph
@@ -121,7 +121,9 @@ class _AbsencePlanner:
         offers = self._relate_offers(total)
         listed = tuple(snapshot.peer for snapshot in total)
         absent = self._find_carried(total)
-        if not absent or self._has_departures(listed):
+        leaving = self._find_leaving(total)
+        staying = tuple(peer for peer in listed if peer not in leaving)
+        if not absent or self._has_departures(staying):
             # With everybody present, starting from zero gives the same total and also renews the scaling.
             return self._apply_rule(offers)
         stand_ins = {snapshot.peer: self._make_stand_in(snapshot, listed) for snapshot in total if snapshot.peer in absent}
@@ -129,23 +131,44 @@ class _AbsencePlanner:
         plan = decision.plan
         if plan is None:
             return decision
-        if not plan.roles.keys() >= set(listed):
-            # A listed device is paused or was given up. Its snapshot cannot be subtracted without it.
-            return self._apply_rule(offers)
-        return self._add_carry(decision, plan, total, holders, absent)
+        omitted = [peer for peer in staying if peer not in plan.roles]
+        if omitted:
+            return self._decide_without(omitted, offers, absent)
 
-    def _add_carry(
-        self, decision: Decision, plan: Plan, total: tuple[StandingSnapshot, ...], holders: list[PeerId], absent: frozenset[PeerId]
-    ) -> Decision:
-        """Turn a plan that lists absent devices into one that carries them, or explain which devices it lacks."""
-        present = plan.roles.keys() - absent
-        if len(present) < self._terms.quorum:
+        cohort = leaving.union(plan.roles).difference(absent)
+        if len(cohort) < self._terms.quorum:
             return Decision(cause="offline", peers=tuple(sorted(absent)))
-        present_holders = present.intersection(holders)
-        if not present_holders:
-            return Decision(cause=ABSENT, peers=tuple(holders))
-        carry = Carry(total, min(present_holders), absent)
-        return replace(decision, plan=replace(plan, carry=carry))
+        present_holders = cohort.intersection(holders)
+        if present_holders and len(cohort) <= self._terms.max_members:
+            carry = Carry(total, min(present_holders), absent, leaving)
+            return replace(decision, plan=replace(plan, carry=carry))
+        if leaving:
+            return self._apply_rule(offers)  # The removal of a device does not wait for the holders.
+        return Decision(cause=ABSENT, peers=tuple(holders))
+
+    def _decide_without(self, omitted: list[PeerId], offers: Offers, absent: frozenset[PeerId]) -> Decision:
+        """Decide on an update that omits listed devices which have not left, and therefore starts from zero.
+
+        A paused device sends nothing, so its snapshot can be neither replaced nor subtracted. Starting from zero would lose the absent
+        devices too, so the update first waits for the pause to end.
+        """
+        decision = self._apply_rule(offers)
+        is_paused = any(self._offers[peer].status == "paused" for peer in omitted)
+        if decision.plan is None or not is_paused or self._local.is_wait_over or self._has_departures(self._included):
+            return decision
+        return Decision(cause=ABSENT, peers=tuple(sorted(absent)))
+
+    def _find_leaving(self, total: tuple[StandingSnapshot, ...]) -> frozenset[PeerId]:
+        """Return the listed devices that have left, and are online and able to subtract their snapshots."""
+        leaving = set()
+        for snapshot in total:
+            offer = self._group.get(snapshot.peer)
+            if offer is None or offer.status != "left" or snapshot.peer not in self._graph.online:
+                continue
+            attendance = _get_attendance(offer)
+            if attendance.can_subtract and snapshot.session in attendance.kept:
+                leaving.add(snapshot.peer)
+        return frozenset(leaving)
 
     def _choose_total(self) -> tuple[tuple[StandingSnapshot, ...], list[PeerId]]:
         """Return the total to update and the devices that hold it.

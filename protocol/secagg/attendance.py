@@ -28,6 +28,9 @@ MAX_KEPT_SNAPSHOTS: Final = 6
 MAX_RECENT_VERSIONS: Final = 4
 """Number of versions whose origins an offer lists. The ledger repeats only the latest three."""
 
+LEAVING: Final = "leaving"
+"""The role of a device that has left a task, and joins one more session only to subtract its snapshot from the total."""
+
 SHORT_ID: Final = Bytes(16, 16)
 NUMBER: Final = UInt(0, 2**53)
 
@@ -78,6 +81,8 @@ class Attendance(Structure):
         The wait of the pending update for absent devices.
     has_started
         True if the device has contributed to the task, which ends the wait for the expected devices.
+    can_subtract
+        True if the device has left the task and is ready to subtract its snapshot.
     """
 
     total: tuple[StandingSnapshot, ...] = wire(Many(Nested(StandingSnapshot), MAX_MEMBERS))
@@ -85,6 +90,7 @@ class Attendance(Structure):
     versions: tuple[VersionOrigins, ...] = wire(Many(Nested(VersionOrigins), MAX_RECENT_VERSIONS))
     wait: Wait | None = optional(Nested(Wait))
     has_started: bool | None = optional(Bool())
+    can_subtract: bool | None = optional(Bool())
 
     def find_snapshot(self, peer: PeerId) -> StandingSnapshot | None:
         """Return a device's snapshot in the total, or None if the total does not list the device."""
@@ -99,19 +105,27 @@ class Carry:
     """The instruction to update an earlier total instead of starting from zero.
 
     `holder` adds that total to its own input, so that the other members need not download it. `absent` lists the devices that stay in
-    the total without taking part in the session.
+    the total without taking part in the session. `leaving` lists those that take part only to subtract their snapshots.
     """
 
     total: tuple[StandingSnapshot, ...]
     holder: PeerId
     absent: frozenset[PeerId]
+    leaving: frozenset[PeerId] = frozenset()
 
     def digest(self) -> bytes:
         """Return the hash that enters the permit, so that all members update the same total in the same way."""
         hasher = hashlib.sha256(b"chinwag carry\0" + self.holder)
         for snapshot in self.total:
-            hasher.update(snapshot.peer + snapshot.session + bytes([snapshot.peer in self.absent]))
+            hasher.update(snapshot.peer + snapshot.session + self._encode_role(snapshot.peer))
         return hasher.digest()
+
+    def _encode_role(self, peer: PeerId) -> bytes:
+        if peer in self.absent:
+            return b"\x01"
+        if peer in self.leaving:
+            return b"\x02"
+        return b"\x00"
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +135,7 @@ class AbsenceTerms:
     Attributes
     ----------
     attendance
-        This device's part of its offer, or None if the card predates `ABSENT_DEVICES`.
+        This device's part of its offer, or None if the offer must stay readable for release 0.3.0.
     carries_totals
         True if the model is fitted from one carried total.
     is_wait_over

@@ -60,6 +60,8 @@ class CarriedExposureChecker(ExposureChecker):
         carry = getattr(scope.running, "carry", None)  # The permits of release 0.3.0 have no such field.
         if carry is not None:
             self._carries[id(session)] = carry
+            # A leaving device only subtracts its snapshot, so the new total holds nothing of it.
+            session.members -= {self._numbers[peer] for peer in carry.leaving}
 
     def _list_obtainable(self, curious: int) -> list[ObservedSession]:
         return [self._add_carried(session) for session in super()._list_obtainable(curious)]

@@ -91,7 +91,10 @@ def _describe_removal(control: Control, card: dict[str, Any], *, at_once: bool) 
     if card.get("is_closed"):
         reason = "The task is closed, so its model no longer changes."
     result = {"is_removed": False, "why": reason, "next": status.get("next") or "chinwag status"}
-    return result, ["The rows that this device contributed are still in the others' model.", reason]
+    lines = ["The rows that this device contributed are still in the others' model.", reason]
+    if summary := (status.get("coverage") or {}).get("summary"):
+        lines.append(f"Note: {summary}.")
+    return result, lines
 
 
 def _wait_for_removal(control: Control, card: dict[str, Any], timeout_s: float) -> dict[str, Any]:

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from protocol.identity import PeerId
 from protocol.secagg.absence_planning import plan_aggregate
+from protocol.secagg.attendance import LEAVING
 from protocol.secagg.differencing_protection import ACTIVE, UNPLANNED, Absences, Decision, Terms, find_latest
 from protocol.secagg.groups import are_in_group
 from protocol.secagg.participation_records import Account, Offer, Statement, Version, get_owner
@@ -108,7 +109,7 @@ class LedgerCoordinator(StatementGossip):
         if (permit := state.find_valid_permit(digest)) is None:
             return None
         version = permit.version if permit.role != "waived" else None
-        if not state.terms.is_exempt:
+        if not state.terms.is_exempt and permit.role != LEAVING:
             is_correction = permit.role == "correction" or (version is None and permit.view == state.view and state.is_site_correction)
             self.datasets.add_release(scope, permit.view, version, is_correction=is_correction)
         state.running, state.permit, state.issued = permit, None, {}

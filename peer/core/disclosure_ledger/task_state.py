@@ -10,7 +10,7 @@ from typing import Any, Final
 from msgspec.structs import astuple
 
 from protocol.identity import PeerId
-from protocol.secagg.attendance import Carry
+from protocol.secagg.attendance import LEAVING, Carry
 from protocol.secagg.differencing_protection import Decision, Plan, Terms
 from protocol.secagg.participation_records import MAX_LISTED, Offer, Request, Version, get_owner
 from protocol.secagg.privacy_waivers import WaiverGraph
@@ -46,10 +46,10 @@ class Permit:
 
     @property
     def contributors(self) -> tuple[PeerId, ...]:
-        """The devices whose rows the aggregate holds: the members of the session, and the absent devices that it carries."""
+        """The devices whose rows the aggregate holds: the members of the session that stay, and the absent devices that it carries."""
         if self.carry is None:
             return self.members
-        return tuple(sorted(self.carry.absent.union(self.members)))
+        return tuple(sorted(self.carry.absent.union(self.members) - self.carry.leaving))
 
 
 class ScopeState:
@@ -223,6 +223,10 @@ class ScopeState:
         """
         role, version, dataset = plan.roles.get(self._me), plan.version, self.dataset
         absent = plan.carry.absent if plan.carry is not None else frozenset()
+        leaving = plan.carry.leaving if plan.carry is not None else frozenset()
+        members = tuple(sorted(leaving.union(plan.roles) - absent))
+        if self._me in leaving:
+            return Permit(plan.digest(self.terms.scope, previous), members, "", None, (), (), LEAVING, dataset.generation, None, plan.carry)
         if role is None or self._me in absent or any(get_owner(input_) in plan.roles for input_ in dataset.record.abandoned):
             return None
         view, is_binding = self.view, False
@@ -239,7 +243,7 @@ class ScopeState:
         protected = tuple(peer for peer, other in plan.roles.items() if other != "waived")
         anchors = tuple(sorted(set(map(get_owner, graph.get_anchors(version))) & set(protected))) if version is not None else ()
         digest, revision = plan.digest(self.terms.scope, previous), dataset.revision if is_binding else None
-        members = tuple(peer for peer in plan.roles if peer not in absent)
+
         return Permit(digest, members, view, version, protected, anchors, role, dataset.generation, revision, plan.carry)
 
     def issue(self, permit: Permit | None) -> None:

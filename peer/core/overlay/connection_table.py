@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from protocol.backward_compat import LATER_CARDS, is_legacy_compatible
+from protocol.compatible_revisions import is_withheld
 from protocol.connection import Connection
 from protocol.exchange import MAX_STRAY_BYTES
 from protocol.identity import MemberCertificate, PeerId
@@ -64,7 +65,11 @@ class Link:
 
         Older versions treat newer formats as protocol violations (SPEC 6.4.5).
         """
-        return self.hello is not None and (LATER_CARDS in self.hello.capabilities or is_legacy_compatible(kind, card))
+        if self.hello is None:
+            return False
+        if LATER_CARDS not in self.hello.capabilities:
+            return is_legacy_compatible(kind, card)
+        return not is_withheld(kind, card, self.hello.capabilities)
 
 
 class Links:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from protocol.identity import PeerId
 from protocol.secagg.absence_planning import ABSENT, rank_devices
-from protocol.secagg.attendance import AbsenceTerms, Wait
-from protocol.secagg.differencing_protection import Decision
+from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S, AbsenceTerms, Attendance, Carry, Wait
+from protocol.secagg.differencing_protection import ACTIVE, Decision
+from protocol.secagg.session import Effect, SecureAggregation
 
 from ..overlay.neighbour import is_unresponsive
 from ..persisted_records import HoldState
 from ..tasks.participation import Participation
+from .snapshot_subtraction import SnapshotSubtraction
 from .statistics import SecureStatistics
 
 if TYPE_CHECKING:
@@ -30,6 +33,7 @@ class AbsenceTracker:
 
     def __init__(self, ledger: LedgerCoordinator, participation: Participation, part: SecureStatistics) -> None:
         self._ledger = ledger
+        self._participation = participation
         self._task = participation.task
         self._scope = participation.task_id
         self._part = part
@@ -38,11 +42,33 @@ class AbsenceTracker:
         self._ranked_group = part.group
         self.partners: frozenset[PeerId] = frozenset()
         """The candidates for the next cohort, if this device is one of them and the task is large. Their links must stay open."""
+        self.can_subtract = False
+        """True while this device has left the task and offers to subtract its snapshot from the carried total."""
+        self.subtraction: SnapshotSubtraction | None = None
+        """The latest session in which it has done so. It outlives the session, because slower members still ask for its input."""
+        self._older_peers: set[PeerId] = set()
+        self._link_changes = -1
 
     @property
     def wait_s(self) -> int:
-        """The seconds for which an update waits for absent devices. A card without that setting does not wait."""
-        return self._task.wait_for_absent or 0
+        """The seconds for which an update waits for absent devices.
+
+        A card of release 0.3.0 lacks the setting. It gets the default, unless a participant of that release, which cannot wait, is online.
+        """
+        if self._task.wait_for_absent is not None:
+            return self._task.wait_for_absent
+        if self._has_older_participant():
+            return 0
+        return DEFAULT_WAIT_FOR_ABSENT_S
+
+    def _has_older_participant(self) -> bool:
+        links = self._ledger.context.links
+        if self._link_changes != links.changes:
+            self._link_changes = links.changes
+            older = [link for link in links if link.hello is not None and ABSENT_DEVICES not in link.hello.capabilities]
+            self._older_peers = {link.peer for link in older if link.peer is not None}
+        offers = self._ledger.offers.get(self._scope, {})
+        return any(peer in offers and offers[peer].status in ACTIVE for peer in self._older_peers)
 
     def get_wait(self) -> Wait | None:
         """Return the wait of the pending update, or None if it has not begun."""
@@ -58,14 +84,45 @@ class AbsenceTracker:
             self.partners = frozenset()
         elif now >= self._ranked_at + RANKING_INTERVAL_S or self._ranked_group != self._part.group:
             self._rank(max_members, now)
+        if self._participation.decision == "left" and self._task.carries_totals:
+            number, members = self._ledger.get_latest(self._scope)
+            if self._ledger.context.me in members:
+                self._part.carried_through = number
+        self.can_subtract = self._is_able_to_subtract()
+        if not self.can_subtract:
+            self.subtraction = None
         wait = self.get_wait()
+        wait_s = self.wait_s
         return AbsenceTerms(
-            attendance=self._part.attendance.current if self._task.wait_for_absent is not None else None,
+            attendance=self._build_attendance(wait if wait_s else None),
             carries_totals=self._task.carries_totals,
-            is_wait_over=not self.wait_s or (wait is not None and now >= wait.since + self.wait_s),
+            is_wait_over=not wait_s or (wait is not None and now >= wait.since + wait_s),
             surplus=self._surplus,
             is_surplus=self._ledger.context.me in self._surplus,
         )
+
+    def _build_attendance(self, wait: Wait | None) -> Attendance | None:
+        """Return this device's part of its offer."""
+        if self._task.wait_for_absent is None:
+            # Release 0.3.0 cannot read an offer with this part, so its cards use it only during a wait.
+            return None if wait is None else Attendance((), (), (), wait)
+        if self.can_subtract:
+            return replace(self._part.attendance.current, can_subtract=True)
+        return self._part.attendance.current
+
+    def _is_able_to_subtract(self) -> bool:
+        """Return True if this device has left the task, still has its snapshots and may send a last masked input.
+
+        A task with several groups is excluded, because its members no longer count this device when they form their groups.
+        """
+        if self._participation.decision != "left" or not self._task.carries_totals or self._part.has_groups:
+            return False
+        return bool(self._part.attendance.current.kept) and self._ledger.context.gate.is_unrestricted(self._scope)
+
+    def start_subtraction(self, sums: SecureAggregation, carry: Carry, now: float) -> list[Effect]:
+        """Begin to subtract this device's snapshot in the session that has just been agreed."""
+        self.subtraction = SnapshotSubtraction(self._ledger, sums, self._participation, carry)
+        return self.subtraction.start(now)
 
     def update_wait(self, now: float) -> list[HoldState]:
         """Begin the wait when an update first lacks absent devices, and adopt the earliest beginning that any member reports."""

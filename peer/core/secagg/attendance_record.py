@@ -14,7 +14,7 @@ import numpy as np
 
 from protocol.exchange import Epoch
 from protocol.identity import PeerId
-from protocol.secagg.attendance import MAX_KEPT_SNAPSHOTS, MAX_RECENT_VERSIONS, Attendance, StandingSnapshot, VersionOrigins, Wait
+from protocol.secagg.attendance import MAX_KEPT_SNAPSHOTS, MAX_RECENT_VERSIONS, Attendance, Carry, StandingSnapshot, VersionOrigins, Wait
 from protocol.secagg.masking import FixedPointVector
 from protocol.wire import decode
 
@@ -51,6 +51,13 @@ class AttendanceRecord:
             if _get_session(state) == session:
                 return _unpack(state)
         return None
+
+    def can_update(self, carry: Carry, me: PeerId) -> bool:
+        """Return False if an update needs a total or snapshot that this device no longer has, which would corrupt the new total."""
+        sessions = [snapshot.session for snapshot in carry.total]
+        if carry.holder == me and [snapshot.session for snapshot in self.current.total] != sessions:
+            return False
+        return all(snapshot.session in self.current.kept for snapshot in carry.total if snapshot.peer == me)
 
     def mark_started(self, origins: VersionOrigins | None) -> list[HoldState]:
         """Record that this device enters a session, with the origins of its version if this task created that version."""

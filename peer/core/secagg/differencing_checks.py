@@ -97,7 +97,7 @@ class LedgerTasks:
         """
         scope, task = participation.task_id, participation.task
         state = self._ledger.scopes[scope]
-        if state.status != "ready":
+        if state.status != "ready" and not self.get_tracker(participation).can_subtract:
             return None
         permit, previous = state.running or state.permit, self._states.get(scope)
         if previous is None:

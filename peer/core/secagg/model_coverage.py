@@ -45,6 +45,9 @@ class CoverageReporter:
         if not times:
             return changes
         changes["coverage"] = self._describe_coverage(times)
+        if self._part.is_shared and self._part.result is not None:
+            # A device that slept through an update has downloaded a model that is newer than its own last session.
+            changes["epoch"] = max(status["epoch"], self._part.result.epoch.number)
         if "unfinished_after" in self._facts:
             changes["contributors"] = self._list_names(times)
         if self._is_carried():
@@ -107,8 +110,28 @@ class CoverageReporter:
                 clause += f" as of {qualifier}{format_duration(self._now - min(times))} ago"
             clauses.append(clause)
         if missing:
-            clauses.append(f"the model lacks the rows of {self._name_some(missing)}")
+            clauses.append(self._describe_missing(missing))
+        if offline and self._tracker.can_subtract and self._is_included():
+            clauses.append("keep this device on until an update has subtracted its rows, or that update will lose the offline devices too")
         return "; ".join(clauses) or None
+
+    def _describe_missing(self, missing: set[PeerId]) -> str:
+        clause = f"the model lacks the rows of {self._name_some(missing)}"
+        task = self._participation.task
+        if not task.carries_totals or len(self._select_offline(missing)) < len(missing):
+            return clause
+        if task.updates == "batched":
+            return f"{clause} (offline); a device is added when it is online during an update"
+        return f"{clause} (offline); a device is added when it is back"
+
+    def _is_included(self) -> bool:
+        _, members = self._ledger.get_latest(self._participation.task_id)
+        return self._ledger.context.me in members
+
+    def _list_paused(self) -> list[PeerId]:
+        """Return the devices in the latest aggregate that have paused since."""
+        _, members = self._ledger.get_latest(self._participation.task_id)
+        return [peer for peer in members if peer in self._offers and self._offers[peer].status == "paused"]
 
     def _describe_wait(self, status: Mapping[str, Any]) -> dict[str, Any]:
         """Return the explanation of a blocked task if absent devices are the cause, or else {}."""
@@ -119,7 +142,10 @@ class CoverageReporter:
         peers = self._ledger.scopes[self._participation.task_id].decision.peers
         if blocked["cause"] == ABSENT:
             names = self._name_some(peers)
-            if task.carries_totals:
+            paused = self._list_paused()
+            if task.carries_totals and paused:
+                why = f"an update without {self._name_some(paused)} (paused) would also lose the rows of {names} (offline)"
+            elif task.carries_totals:
                 why = f"the next update needs the latest total, which is on {names} (offline)"
             else:
                 why = f"the next update would lose the rows of {names} (offline)"

@@ -15,6 +15,7 @@ from protocol.exchange import Epoch, Refusal, SendMessage, SendPayload, Subject
 from protocol.identity import PeerId
 from protocol.messages import Message
 from protocol.model_registry import KINDS
+from protocol.secagg.attendance import LEAVING
 from protocol.secagg.cohort import Cohort, ParticipantState
 from protocol.secagg.masking import hash_arrays
 from protocol.secagg.session import SUMS, AggregateReady, CohortReady, Effect, SecureAggregation, SessionAborted
@@ -223,7 +224,9 @@ class SecAggCoordinator:
 
     def check_egress(self, subject: Subject, peer: PeerId, shown: bytes) -> Refusal | None:
         participation = self._tasks[TaskId(subject.task)]
-        return self._gate.release_masked_input(participation, subject.part, participation.statistics.number, peer, shown, self._now)
+        number = participation.statistics.number
+        is_subtraction = self._ledger_tasks.get_tracker(participation).subtraction is not None
+        return self._gate.release_masked_input(participation, subject.part, number, peer, shown, self._now, is_subtraction=is_subtraction)
 
     # Internals
 
@@ -233,7 +236,8 @@ class SecAggCoordinator:
             return []
         task = participation.task_id
         status = self._report(participation, part, now)
-        actions = [] if status == "ready" else self._apply_effects(self._sums.abort(task, "this device withdrew", now), now)
+        may_continue = status == "ready" or self._ledger_tasks.get_tracker(participation).subtraction is not None
+        actions = [] if may_continue else self._apply_effects(self._sums.abort(task, "this device withdrew", now), now)
         actions += self.ledger.advance(now)
         if records := self._ledger_tasks.get_tracker(participation).update_wait(now):
             actions.append(Persist(tuple(records)))
@@ -327,6 +331,9 @@ class SecAggCoordinator:
             permit = self.ledger.scopes[agreed.task].running
         else:
             actions, permit = self.legacy.commit(participation, part, agreed), None
+        if actions is not None and permit is not None and permit.role == LEAVING and permit.carry is not None:
+            effects = self._ledger_tasks.get_tracker(participation).start_subtraction(self._sums, permit.carry, now)
+            return [*actions, *self._apply_effects(effects, now)]
         if actions is None or part.contributions.own is None:
             return self._apply_effects(self._sums.abort(agreed.task, "its rows changed", now), now)
         is_new = agreed.is_new if permit is None else permit.role == "new"
@@ -345,6 +352,8 @@ class SecAggCoordinator:
         """Handle a completed secure sum by passing it to the next training step or, if it holds evaluation scores, by storing it."""
         participation = self._tasks[TaskId(added.task)]
         participation.exchanges += 1
+        if (subtraction := self._ledger_tasks.get_tracker(participation).subtraction) is not None:
+            return self._apply_effects(subtraction.resume(added.total, now), now)
         if not isinstance(scores := participation.parts.get(added.part), SecureEvaluation):
             return [self._runs[participation.task_id].resume(added.total)]
         try:

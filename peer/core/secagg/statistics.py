@@ -71,6 +71,8 @@ class SecureStatistics(StatisticsPart):
         """Group aggregates that form the result, or will once the other groups' arrive."""
         self.news: list[str] = []
         """Groups with new aggregates to announce to neighbours."""
+        self.carried_through = 0
+        """The number of the last aggregate known to hold this device's rows after it has left. It may have slept through that one."""
         self.attendance = AttendanceRecord(context.task_id, context.states)
         self.transcript = RunTranscript(context.task_id, context.states)
 

@@ -156,12 +156,7 @@ class TaskRun:
     def can_carry(self) -> bool:
         """Return False if the permit needs a total or snapshot that this device no longer has, which would corrupt the new total."""
         carry = self._permit.carry if self._permit is not None else None
-        if carry is None:
-            return True
-        attendance = self._part.attendance.current
-        if carry.holder == self._me and [s.session for s in attendance.total] != [s.session for s in carry.total]:
-            return False
-        return all(snapshot.session in attendance.kept for snapshot in carry.total if snapshot.peer == self._me)
+        return carry is None or self._part.attendance.can_update(carry, self._me)
 
     # Steps
 
@@ -229,7 +224,7 @@ class TaskRun:
             origin = self._origins.get(member, 0) if member in self._permit.protected else 0
             listed[member] = StandingSnapshot(member, self._session[:16], origin, int(now))
         total = np.asarray(result.arrays[TOTAL], dtype=np.int64) if self.is_carried else None
-        return self._part.attendance.complete(self.epoch, tuple(listed[peer] for peer in sorted(listed)), total)
+        return self._part.attendance.complete(self.epoch, tuple(listed[peer] for peer in sorted(self._permit.contributors)), total)
 
 
 def _select_arrays(result: Finished, part: SecurePart) -> Arrays:

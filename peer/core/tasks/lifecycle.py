@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from protocol.compatible_revisions import drop_default_needs, is_helped_by_revision
 from protocol.identity import PeerId
 from protocol.messages import Message
 from protocol.signed_envelopes import card_id, sign_card
@@ -52,6 +53,9 @@ class TaskLifecycle(Extension):
         self._applied = (-1, -1)
         """The numbers of tasks and revocations when all notices were last applied."""
         self._was_paused = False
+        self._link_changes = -1
+        self._consented_successors: set[TaskId] = set()
+        """The successors that this device has signed without its owner, whose consent therefore carries over."""
         self.is_declined: Callable[[str, str], bool] = lambda task, author: False
         """Tells whether the owner has declined a task or blocked its author, given their ids in hexadecimal."""
         self._update_flags()
@@ -197,7 +201,12 @@ class TaskLifecycle(Extension):
         return self._add_notices([(card, me, notice)], None, now)
 
     def advance(self, now: Seconds) -> list[Action]:
-        actions = self.versions.update()
+        actions = self.versions.update(now)
+        if self._link_changes != self.context.links.changes:
+            self._link_changes = self.context.links.changes
+            for participation in list(self._tasks.values()):
+                if self._should_revise_for_older_member(participation, now):
+                    actions += self._revise_for_older_member(participation, now)
         if self._applied != (basis := (len(self._tasks), len(self.context.membership.revocations))):
             self._applied = basis
             actions += merge_persists(self._apply_notices({TaskId(task) for task, _ in self._board.cards}, now))
@@ -211,6 +220,31 @@ class TaskLifecycle(Extension):
             if is_unable or participation.facts:
                 actions += self._excuse(participation, is_unable or not participation.has_rows, now)
         return actions
+
+    def _should_revise_for_older_member(self, participation: Participation, now: Seconds) -> bool:
+        """Return True if this device's own task excludes, only by default, a member that it has met since it created the task."""
+        task = participation.task
+        if task.author != self.context.me or participation.has_ended(now) or participation.is_closed:
+            return False
+        if self.context.gate.paused_since is not None or self._table.is_full:
+            return False
+        links = self.versions.list_met_since(task.created)
+        if not any(link.hello is not None and is_helped_by_revision(task, link.hello.capabilities) for link in links):
+            return False
+        # The successor trains from the beginning, so it would lose the rows of every participant that is offline.
+        return all(partner.links for partner in self.context.view.partners(participation.task_id, with_lost=True))
+
+    def _revise_for_older_member(self, participation: Participation, now: Seconds) -> list[Action]:
+        """Replace a task with a successor that earlier releases can take part in, keeping the owner's consent (SPEC 12.3.3)."""
+        participants = self.list_participants(participation.task_id, now)
+        card = self._sign_task(drop_default_needs(participation.task, participants, int(now)))
+        successor = TaskId(card_id(card))
+        actions = self.context.commands.add_task(card, now)
+        if successor not in self._tasks:
+            return actions
+        self._consented_successors.add(successor)
+        notice = self._sign(participation, now, is_closed=True, successor=successor)
+        return merge_persists([*actions, *self._add_notices([notice], None, now)])
 
     # Effects of notices
 
@@ -284,7 +318,8 @@ class TaskLifecycle(Extension):
             actions += self._declare(successor, task.cluster, now)
             successor = self._tasks[self._lineage.find_newest(successor.task_id)]
         # The author accepts its own revision explicitly, possibly with other data.
-        is_covered = task.author != self.context.me and is_covered_by_consent(task, successor.task)
+        needs_acceptance = task.author == self.context.me and successor_id not in self._consented_successors
+        is_covered = not needs_acceptance and is_covered_by_consent(task, successor.task)
         is_covered &= successor.task.cluster == task.cluster
         return actions + self._supersede(current, successor, now, keeps_consent=is_covered)
 

@@ -450,7 +450,7 @@ class Participation:
         if group is not None:
             return self._on_group_total(group, epoch, arrays)
         if self.decision == "left":
-            return [self._notify("task.forgotten")] if self._unlearning.observe_epoch(epoch) else []
+            return self._observe_unlearning(epoch)
         records = self.parts[part].on_fetched(epoch, arrays, now, is_listening=not self.has_rows)
         return [Persist(tuple(records)), self._notify("result.fetched", epoch=epoch.number, part=part)] if records else []
 
@@ -462,7 +462,13 @@ class Participation:
 
     def on_total_announced(self, group: str, epoch: Epoch) -> list[Action]:
         """Notify the owner that unlearning is complete if a newly announced secure aggregate no longer includes this device's data."""
-        return [self._notify("task.forgotten")] if are_in_group(group, [self._me]) and self._unlearning.observe_epoch(epoch) else []
+        return self._observe_unlearning(epoch) if are_in_group(group, [self._me]) else []
+
+    def _observe_unlearning(self, epoch: Epoch) -> list[Action]:
+        """Notify the owner if the result of `epoch` is the first that excludes this device's data."""
+        if isinstance(self.statistics, SecureStatistics) and epoch.number <= self.statistics.carried_through:
+            return []
+        return [self._notify("task.forgotten")] if self._unlearning.observe_epoch(epoch) else []
 
     # Status
 

@@ -48,14 +48,9 @@ def update_carried_total(task: Task, rows: Rows, settings: Mapping[str, Any], ar
     """
     manifest = secagg_layout(task, "statistics")
     column_sums = encode_column_sums(task, rows)
-    scaling_size = 3 * (len(task.columns) + 1)
+    scaling_size = _count_scaling_words(task)
     first_size = scaling_size + len(column_sums)
-
-    offset = np.zeros(first_size + len(LIMB_UNITS) * manifest.pieces[-1][2], np.int64)
-    if TOTAL in arrays:
-        offset += np.asarray(arrays[TOTAL], np.int64)
-    if SNAPSHOT in arrays:
-        offset[scaling_size:] -= np.asarray(arrays[SNAPSHOT], np.int64)
+    offset = _build_offset(first_size + _count_limbs(task), scaling_size, arrays)
 
     first_input = np.concatenate([np.zeros(scaling_size, np.int64), column_sums])
     first_total = yield Step(first_input + offset[:first_size])
@@ -84,6 +79,39 @@ def update_carried_total(task: Task, rows: Rows, settings: Mapping[str, Any], ar
         raise StepFailed(str(error)) from None
     total = np.concatenate([scaling.ravel().view(np.int64), first_total[scaling_size:], second_total])
     return {TOTAL: total, **{f"statistics/{name}": array for name, array in statistics.items()}}, {}
+
+
+def subtract_snapshot(task: Task, arrays: Mapping[str, Any]) -> Algorithm[None]:
+    """Take part in an update of a carried total with an empty snapshot, which removes this device from it. This needs no rows.
+
+    `arrays` holds `SNAPSHOT`, and `TOTAL` if this device is the holder.
+    """
+    scaling_size = _count_scaling_words(task)
+    offset = _build_offset(scaling_size + len(arrays[SNAPSHOT]), scaling_size, arrays)
+    first_size = len(offset) - _count_limbs(task)
+    first_total = yield Step(offset[:first_size])
+    scaling = first_total[:scaling_size].view(np.float64)
+    yield Step(offset[first_size:], hash_arrays({MOMENTS: scaling.reshape(3, -1)}))
+
+
+def _count_scaling_words(task: Task) -> int:
+    """Count the values of a task's moments: three for each column and for the target."""
+    return 3 * (len(task.columns) + 1)
+
+
+def _count_limbs(task: Task) -> int:
+    _, _, n_values = secagg_layout(task, "statistics").pieces[-1]
+    return len(LIMB_UNITS) * n_values
+
+
+def _build_offset(size: int, scaling_size: int, arrays: Mapping[str, Any]) -> FixedPointVector:
+    """Return the vector that a member adds to its new snapshot: the previous total if it is the holder, minus its standing snapshot."""
+    offset = np.zeros(size, np.int64)
+    if TOTAL in arrays:
+        offset += np.asarray(arrays[TOTAL], np.int64)
+    if SNAPSHOT in arrays:
+        offset[scaling_size:] -= np.asarray(arrays[SNAPSHOT], np.int64)
+    return offset
 
 
 def encode_limbs(values: Floats) -> FixedPointVector:

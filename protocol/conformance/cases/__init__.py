@@ -41,7 +41,7 @@ from . import (  # noqa: F401
     vertical,
     weight_averaging,
 )
-from .secagg import admission, aggregation, groups, iterations, release_ledger, sessions, value_clipping  # noqa: F401
+from .secagg import absent_devices, admission, aggregation, groups, iterations, release_ledger, sessions, value_clipping  # noqa: F401
 
 
 @cache

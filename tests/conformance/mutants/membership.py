@@ -458,7 +458,7 @@ LATER = (
     Mutant(
         "sends-new-cards-to-legacy-peers",
         "peer/core/overlay/connection_table.py",
-        "(LATER_CARDS in self.hello.capabilities or is_legacy_compatible(kind, card))",
+        "is_legacy_compatible(kind, card)",
         "True",
         ("6.4.5",),
     ),

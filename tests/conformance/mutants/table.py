@@ -5,6 +5,7 @@ Each mutant violates the specification in one place. A case for one of its `clau
 
 from __future__ import annotations
 
+from .absent_devices import ABSENT_DEVICE_MUTANTS
 from .membership import MEMBERSHIP_MUTANTS
 from .mutant import Mutant
 from .owner_actions import OWNER_MUTANTS
@@ -453,4 +454,5 @@ MUTANTS = (
     *RELEASE_MUTANTS,
     *STORED_STATISTICS_MUTANTS,
     *SUBMODEL_MUTANTS,
+    *ABSENT_DEVICE_MUTANTS,
 )

@@ -14,7 +14,9 @@ REQUEST = NewTask("risk", (NewColumn("age"),), "lda")
 MEMBERS = {
     "online": {"capabilities": ("per-site", "absent-devices")},
     "offline": {"capabilities": ("per-site", "absent-devices"), "is_online": False},
+    "never met": {"is_online": False},
     "0.3": {"version": "0.3.0"},
+    "0.3 offline": {"version": "0.3.0", "is_online": False},
     "0.2": {"is_current": False},
     "0.1": {"is_current": False, "is_capable": False},
 }
@@ -82,6 +84,12 @@ def test_absent_devices_are_kept_by_default_if_every_member_can():
     assert mixed.warnings[0].endswith("too old on C.")
     explicit = plan("online", "online", "0.3", request=replace(REQUEST, wait_for_absent=0))
     assert (explicit.request.wait_for_absent, explicit.request.expected) == (0, tuple("ABC"))
+
+
+@pytest.mark.parametrize(("members", "is_kept"), [((), True), (("never met",), True), (("never met", "0.3 offline"), False)])
+def test_only_a_member_known_to_be_older_switches_off_the_defaults_for_absent_devices(members, is_kept):
+    assert (plan(*members, privacy="sums").request.wait_for_absent is not None) == is_kept
+    assert bool(plan(*members, privacy="open").request.stores_statistics) == is_kept
 
 
 def test_minimum_version_names_outdated_devices_and_stays_private():

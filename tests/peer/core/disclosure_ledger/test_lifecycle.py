@@ -7,6 +7,7 @@ import pytest
 from peer.consent.grants import DenialReason, Grant
 from peer.core import events as ev
 from protocol.signed_envelopes import card_id, sign_card
+from protocol.task_notices import NOTICES
 from scenarios.sim.secagg_test_network import Consortium
 
 
@@ -186,13 +187,16 @@ def test_first_aggregate_waits_for_expected_devices_for_a_day():
     assert rows(a, task) == 60
 
 
-def test_sleeping_device_is_awaited_briefly_and_asked_on_its_return():
+def test_sleeping_device_that_an_update_has_omitted_is_asked_on_its_return():
     world, task, a, _, _, d = start(4)
     d.power_off(is_silent=False)
     for device in world.online:
         world.edit(device, add=5)
     world.run(12)
     assert (rows(a, task), block(a, task)) == (80, ("offline", "d"))
+    world.run()
+    assert (rows(a, task), block(a, task)) == (80, ("absent", "d"))
+    a.feed(ev.ExtensionCommand(NOTICES, "start", {"task": task}))
     world.run()
     assert rows(a, task) == 75
     world.wake(d)

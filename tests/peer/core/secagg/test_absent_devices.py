@@ -1,5 +1,7 @@
 """Devices that sleep, restart and leave, among simulated devices that run the real core."""
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 
@@ -119,6 +121,24 @@ def test_two_tasks_on_one_dataset_both_carry_a_sleeper():
     assert world.exposure.find_leak() is None
 
 
+def test_each_group_of_a_large_task_carries_its_own_sleepers():
+    world = Consortium(10)
+    for device in world.devices:
+        device.config = replace(device.config, most_together=6)
+    world.skip_days(0)
+    task = world.create_task(world.devices, "per-site", wait_for_absent=WAIT_S)
+    world.run(8)
+    groups = {device.node._tasks[task].statistics.group: device for device in world.devices}
+    assert len(groups) == 2
+    sleepers = groups.values()
+    switch_off(world, *sleepers)
+    append(world, *world.online)
+    assert_pooled(world, world.online[0], task, [device.rows for device in world.devices])
+    wake(world, *sleepers)
+    for sleeper in sleepers:
+        assert_pooled(world, sleeper, task, [device.rows for device in world.devices])
+
+
 def test_corrected_outlier_leaves_no_trace_in_a_carried_total():
     world, task, a, b, _, d = start(4, "immediate")
     switch_off(world, d)
@@ -138,16 +158,85 @@ def test_model_that_depends_on_its_scaling_is_carried_too():
     np.testing.assert_array_equal(predict(world, a, task), predict(world, b, task))
 
 
-@pytest.mark.parametrize("event", ["leave", "pause"])
-def test_leaving_or_pausing_removes_a_device_although_another_sleeps(event):
+@pytest.mark.parametrize("updates", POLICIES)
+def test_leaving_device_subtracts_its_rows_and_the_sleeper_stays(updates):
+    world, task, a, b, c, d, e = start(5, updates)
+    switch_off(world, e)
+    d.feed(ev.LeaveTask(task, erase=False))
+    assert "keep this device on" in d.get_status(task)["coverage"]["summary"]
+    if updates == "batched":
+        world.run(20)
+        assert a.get_status(task)["contributors"] == list("abcde")
+        append(world, a, b, c)
+    world.run(20)
+    assert_pooled(world, a, task, [a.rows, b.rows, c.rows, e.rows])
+    assert "keep this device on" not in d.get_status(task)["coverage"]["summary"]
+
+    append(world, a, b, c)
+    assert_pooled(world, b, task, [a.rows, b.rows, c.rows, e.rows])
+    assert d.get_status(task)["is_forgotten"]
+    assert world.exposure.find_leak() is None
+
+
+def test_leaving_device_completes_a_quorum_and_supplies_the_total_after_a_restart():
+    world, task, a, b, c, d, e = start(5, "per-site")
+    switch_off(world, d, e)
+    append(world, a)
+    switch_off(world, a, b)
+    c.feed(ev.LeaveTask(task, erase=False))
+    switch_off(world, c)
+    wake(world, c, d, e)
+    assert_pooled(world, d, task, [a.rows, b.rows, d.rows, e.rows])
+
+
+def test_carried_device_that_leaves_is_not_told_that_it_is_forgotten_too_early():
+    world, task, a, b, c, d = start(4)
+    switch_off(world, d)
+    append(world, a, b, c)
+    wake(world, d)
+    assert d.get_status(task)["epoch"] == a.get_status(task)["epoch"]
+    d.feed(ev.LeaveTask(task, erase=False))
+    world.run(50)
+    assert a.get_status(task)["contributors"] == list("abcd")
+    assert d.get_status(task)["is_forgotten"] is False
+
+
+@pytest.mark.parametrize("event", ["erase", "leave and pause", "leave and switch off"])
+def test_total_starts_from_zero_if_a_departed_device_cannot_subtract(event):
     world, task, a, b, c, d, e = start(5, "immediate")
     switch_off(world, e)
-    d.feed(ev.LeaveTask(task, erase=False) if event == "leave" else ev.PauseSharing())
-    append(world, a)
+    d.feed(ev.LeaveTask(task, erase=event == "erase"))
+    if event == "leave and pause":
+        d.feed(ev.PauseSharing())
+    world.run(0.1)
+    sums = d.get_status(task)["exchanges"]
+    if event == "leave and switch off":
+        switch_off(world, d)
+    world.run(20)
     assert_pooled(world, a, task, [a.rows, b.rows, c.rows])
-    assert a.get_status(task)["coverage"]["missing"] == ["e"]
-    wake(world, e)
+    assert a.get_status(task)["coverage"]["summary"] == "the model lacks the rows of e (offline); a device is added when it is back"
+    wake(world, d, e)
     assert_pooled(world, a, task, [a.rows, b.rows, c.rows, e.rows])
+    assert d.get_status(task)["exchanges"] <= sums
+
+
+@pytest.mark.parametrize("ending", ["resume", "start"])
+def test_update_waits_for_a_paused_device_rather_than_lose_a_sleeper(ending):
+    world, task, a, b, c, d, e = start(5, "immediate")
+    switch_off(world, e)
+    d.feed(ev.PauseSharing())
+    append(world, a)
+    status = a.get_status(task)
+    assert status["rows_total"] == 100
+    assert status["why"].startswith("an update without d (paused) would also lose the rows of e (offline), so it waits")
+    if ending == "resume":
+        d.feed(ev.ResumeSharing())
+        expected = [device.rows for device in world.devices]
+    else:
+        b.feed(ev.ExtensionCommand(NOTICES, "start", {"task": task}))
+        expected = [a.rows, b.rows, c.rows]
+    world.run(5)
+    assert_pooled(world, a, task, expected)
 
 
 def test_device_that_lost_its_snapshot_is_carried_until_all_are_present():
@@ -162,8 +251,9 @@ def test_device_that_lost_its_snapshot_is_carried_until_all_are_present():
     assert_pooled(world, a, task, [device.rows for device in world.devices])
 
 
-def test_iterative_update_waits_for_a_sleeper_until_any_member_starts_it():
-    world, task, a, b, c, d = start(4, "immediate", "linear-sgd")
+@pytest.mark.parametrize(("model", "wait_s"), [("linear-sgd", WAIT_S), ("ridge", None)], ids=["iterative", "card of 0.3.0"])
+def test_update_waits_for_a_sleeper_until_any_member_starts_it(model, wait_s):
+    world, task, a, b, c, d = start(4, "immediate", model, wait_s)
     switch_off(world, d)
     append(world, a)
     status = b.get_status(task)

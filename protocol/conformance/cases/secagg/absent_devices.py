@@ -1,0 +1,223 @@
+"""Conformance tests for keeping absent devices in a securely aggregated model (SPEC 20)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from itertools import count
+from typing import Any, Final
+
+import numpy as np
+
+from protocol.identity import PeerId
+from protocol.messages import Entry
+from protocol.secagg import masking
+from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S, Attendance, Carry, StandingSnapshot, VersionOrigins, Wait
+from protocol.secagg.cohort import Cohort
+from protocol.secagg.differencing_protection import Plan
+from protocol.secagg.masking import FixedPointVector
+from protocol.secagg.participation_records import Account, Offer, Statements, Version, open_statement
+from protocol.tasks import LEDGER, Thresholds
+
+from ...case import Failed, case
+from ...fixtures import ROWS
+from ...peer_test_harness import Trial
+from ..dissemination import RECORDS
+from ..exchange_fixtures import READY_S
+from ..task_fixtures import OWNER, accept_task, make_manifest
+from .cohort_fixtures import CARD, MIN_ROWS, CohortMember, ScriptedCohort, connect_member, make_cohort
+from .release_ledger import collect_statements, sign_statement
+
+QUORUM: Final = 3
+
+SESSION: Final = bytes(range(16))
+"""The session in which the simulated members claim to have contributed their snapshots."""
+
+SCALING: Final = np.zeros((3, len(CARD["columns"]) + 1))
+"""The `moments` of every total. They are zero, because all columns of the task have declared ranges."""
+
+
+class ScriptedFleet:
+    """A task that carries totals, shared by the tested peer, three simulated members and a sleeper that never connects."""
+
+    def __init__(self, t: Trial) -> None:
+        self._trial = t
+        self._sequence = count(1)
+        self.target = t.kit.target.peer
+        self.sleeper = t.kit.new_member().peer
+        self.members = [connect_member(t, None, LEDGER, ABSENT_DEVICES) for _ in range(QUORUM)]
+        self.partners = tuple(sorted(member.me.peer for member in self.members))
+        # Rows that no earlier case has used form a dataset of their own.
+        shift = int.from_bytes(t.kit.xid()[:4], "big") / 2**33
+        rows = [[value / 2 + shift for value in row] for row in ROWS]
+        fields = {
+            **CARD,
+            "thresholds": Thresholds(MIN_ROWS, QUORUM),
+            "updates": "batched",
+            "wait_for_absent": DEFAULT_WAIT_FOR_ABSENT_S,
+            "needs": (LEDGER, ABSENT_DEVICES),
+        }
+        self.fixture = accept_task(t, rows, **fields)
+        self.scope = self.fixture.id
+        self.latest = 0
+        """The number of the aggregate that `enter_total` has completed."""
+        self.account = Account((self.scope,), "protected", 0, ())
+        self.expect_offer(lambda offer: offer.status == "ready", "a ready offer")
+
+    def declare(self, member: CohortMember, *contents: Account | Offer) -> None:
+        cards = tuple(sign_statement(member.me, content, next(self._sequence)) for content in contents)
+        member.wire.send_messages(Statements(cards))
+
+    def make_offer(self, number: int = 0, total: tuple[StandingSnapshot, ...] = ()) -> Offer:
+        """Return the offer of a member that has fresh rows and holds `total`."""
+        members = tuple(snapshot.peer for snapshot in total)
+        return Offer(self.scope, "ready", number, members, is_fresh=True, attendance=Attendance(total, (SESSION,), ()))
+
+    def declare_all(self, offer: Offer) -> None:
+        """Make every member announce an offer. They are `loading` first, so that the target does not plan with only some of them."""
+        for member in self.members:
+            self.declare(member, self.account, replace(offer, status="loading"))
+            member.wire.expect_alive()
+        for member in self.members:
+            self.declare(member, offer)
+
+    def make_total(self, *others: StandingSnapshot) -> tuple[StandingSnapshot, ...]:
+        """Return a total of the members, the sleeper and any other snapshots."""
+        snapshots = [StandingSnapshot(peer, SESSION, 0, 0) for peer in (*self.partners, self.sleeper)]
+        return tuple(sorted([*snapshots, *others], key=lambda snapshot: snapshot.peer))
+
+    def make_permit(self, previous: int, number: int, fresh: set[PeerId], stale: set[PeerId], carry: Carry | None = None) -> bytes:
+        """Return the permit of the version `number`, whose members are `fresh` and `stale`, after the aggregate `previous`."""
+        members = tuple(sorted(fresh | stale))
+        indices = bytes(index for index, peer in enumerate(members) if peer in fresh)
+        version = Version(self.scope, number, QUORUM, members, indices)
+        return Plan(version, dict.fromkeys(members, "new"), carry=carry).digest(self.scope, previous)
+
+    def expect_offer(self, wanted: Callable[[Offer], object], what: str) -> Offer:
+        """Return the tested peer's next offer for this task that satisfies `wanted`."""
+        while True:
+            message = self.members[0].wire.expect_matching(lambda message: isinstance(message, Statements), what, READY_S)
+            for signer, statement in map(open_statement, message.cards):
+                offer = statement.offer
+                if signer == self.target and offer is not None and offer.scope == self.scope and wanted(offer):
+                    return offer
+
+    def expect_entry(self, permit: bytes) -> Entry:
+        def is_wanted(message: Any) -> bool:
+            return isinstance(message, Entry) and message.permit == permit
+
+        entry: Entry = self.members[0].wire.expect_matching(is_wanted, "ENTRY with the permit", READY_S)
+        return entry
+
+    def run_session(self, permit: bytes) -> tuple[bytes, list[FixedPointVector]]:
+        """Complete the session that the tested peer proposes, with zeros from all members. Return its id and the peer's two inputs."""
+        entry = self.expect_entry(permit)
+        cohort = make_cohort(self._trial, self.fixture, self.members)
+        cohort.roster = Cohort(entry.number, PeerId(entry.starter), cohort.roster.members)
+        cohort.target_entry = entry
+        cohort.send_entries(permit=permit)
+        first = self._complete_step(cohort)
+        second = self._complete_step(replace(cohort, step=1, point=masking.hash_arrays({"moments": SCALING})))
+        return cohort.digest[:16], [first, second]
+
+    def _complete_step(self, cohort: ScriptedCohort) -> FixedPointVector:
+        cohort.expect_contribution()
+        masked_input = cohort.collect(self.members[0])
+        size = len(masked_input) // 8 - masking.CHECK_WORDS
+        cohort.arrays = make_manifest(values=(size,))
+        for member in self.members:
+            member.inputs = {"values": np.zeros(size)}
+        cohort.send_inputs()
+        return cohort.aggregate(masked_input)
+
+    def enter_total(self) -> tuple[tuple[StandingSnapshot, ...], list[FixedPointVector]]:
+        """Make the tested peer contribute a snapshot. Return a total that lists it beside the sleeper's, and its two inputs."""
+        self.declare_all(self.make_offer())
+        session, inputs = self.run_session(self.make_permit(0, 1, {self.target, *self.partners}, set()))
+        self.latest = self.expect_offer(lambda offer: offer.status == "ready" and offer.number, "an offer after the session").number
+        self.account = replace(self.account, highest=1)
+        return self.make_total(StandingSnapshot(self.target, session, 1, 0)), inputs
+
+
+@case("20.1.1", "a statement with attendance is relayed only to peers that can read it", profile=RECORDS)
+def attendance_withheld(t: Trial) -> None:
+    wire = t.handshake(needs=(LEDGER, ABSENT_DEVICES))
+    card = sign_statement(t.kit.new_member(), Offer(bytes(32), "left", 0, (), attendance=Attendance((), (), ())))
+    wire.send_messages(Statements((card,)))
+    wire.expect_alive()
+    if card not in collect_statements(t.handshake(needs=(LEDGER, ABSENT_DEVICES))):
+        raise Failed("the target did not relay the statement to a peer with the capability")
+    if card in collect_statements(t.handshake(needs=(LEDGER,))):
+        raise Failed("the target sent attendance to a peer without the capability")
+
+
+@case("20.1.2", "a plan carries the sleeper of the newest total", profile=OWNER)
+def sleeper_is_carried(t: Trial) -> None:
+    fleet = ScriptedFleet(t)
+    total = fleet.make_total()
+    fleet.declare_all(fleet.make_offer(1, total))
+    carry = Carry(total, fleet.partners[0], frozenset([fleet.sleeper]))
+    entry = fleet.expect_entry(fleet.make_permit(1, 1, {fleet.target, *fleet.partners}, {fleet.sleeper}, carry))
+    if fleet.sleeper in entry.members:
+        raise Failed("the cohort includes the carried peer")
+
+
+@case("20.1.3", "a member whose rows are unchanged adds zeros to a carried total", profile=OWNER)
+def change_is_contributed(t: Trial) -> None:
+    fleet = ScriptedFleet(t)
+    total, _ = fleet.enter_total()
+    number = fleet.latest + 1
+    fleet.declare_all(fleet.make_offer(number, total))
+    carry = Carry(total, fleet.partners[0], frozenset([fleet.sleeper]))
+    _, inputs = fleet.run_session(fleet.make_permit(number, 2, set(fleet.partners), {fleet.target, fleet.sleeper}, carry))
+    if any(values.any() for values in inputs):
+        raise Failed("the target did not subtract its listed snapshot from its input")
+
+
+@case("20.1.4", "a peer that has left contributes the negative of its snapshot", profile=OWNER)
+def snapshot_is_subtracted(t: Trial) -> None:
+    fleet = ScriptedFleet(t)
+    total, snapshot = fleet.enter_total()
+    fleet.fixture.leave()
+    offer = fleet.expect_offer(lambda offer: offer.status == "left", "the offer of a peer that has left")
+    if offer.attendance is None or not offer.attendance.can_subtract:
+        return  # A peer need not offer to subtract its snapshot.
+    number = fleet.latest + 1
+    fleet.declare_all(fleet.make_offer(number, total))
+    carry = Carry(total, fleet.partners[0], frozenset([fleet.sleeper]), frozenset([fleet.target]))
+    _, inputs = fleet.run_session(fleet.make_permit(number, 2, set(fleet.partners), {fleet.sleeper}, carry))
+    if any((before + after).any() for before, after in zip(snapshot, inputs, strict=True)):
+        raise Failed("the target's input does not cancel its snapshot")
+
+
+@case("20.2.2", "a peer does not offer to enter a version that has carried it", profile=OWNER)
+def carried_version_is_not_entered(t: Trial) -> None:
+    fleet = ScriptedFleet(t)
+    members = tuple(sorted([fleet.target, *fleet.partners]))
+    fresh = bytes(index for index, peer in enumerate(members) if peer != fleet.target)
+    carried = Version(fleet.scope, 2, QUORUM, members, fresh)
+    interrupted = Version(fleet.scope, 3, QUORUM, members, fresh)
+    origins = (
+        VersionOrigins(carried.id, tuple(1 if peer == fleet.target else 2 for peer in members)),
+        VersionOrigins(interrupted.id, (3,) * len(members)),
+    )
+    offer = Offer(fleet.scope, "loading", 0, (), attendance=Attendance((), (), origins))
+    fleet.declare(fleet.members[0], offer, replace(fleet.account, highest=3, versions=(carried, interrupted)))
+    answer = fleet.expect_offer(lambda offer: interrupted.id in (offer.unchanged or ()), "an offer to enter the interrupted version")
+    if carried.id in (answer.unchanged or ()):
+        raise Failed("the target offers its present rows for a version that holds earlier ones")
+
+
+@case("20.3.1", "an update that would lose a sleeper waits until a member ends the wait", profile=OWNER)
+def update_waits(t: Trial) -> None:
+    fleet = ScriptedFleet(t)
+    paused = t.kit.new_member()
+    wire = t.handshake(paused, needs=(LEDGER, ABSENT_DEVICES))
+    wire.send_messages(Statements((sign_statement(paused, Offer(fleet.scope, "paused", 0, ())),)))
+    wire.expect_alive()
+    total = fleet.make_total(StandingSnapshot(paused.peer, SESSION, 0, 0))
+    offer = fleet.make_offer(1, total)
+    fleet.declare_all(offer)
+    fleet.expect_offer(lambda offer: offer.attendance is not None and offer.attendance.wait is not None, "an offer that reports a wait")
+    fleet.declare(fleet.members[0], replace(offer, attendance=Attendance(total, (SESSION,), (), Wait(1, 0))))
+    fleet.expect_entry(fleet.make_permit(1, 1, {fleet.target, *fleet.partners}, set()))

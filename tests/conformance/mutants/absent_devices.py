@@ -1,0 +1,29 @@
+"""Mutants of carried totals and of the wait for absent devices (SPEC 20)."""
+
+from .mutant import Mutant
+
+PLANNING = "protocol/secagg/absence_planning.py"
+TOTALS = "peer/learning/secagg/carried_statistics.py"
+
+ABSENT_DEVICE_MUTANTS = (
+    Mutant(
+        "sends-attendance-to-older-peers",
+        "peer/core/disclosure_ledger/replication.py",
+        "return offer is None or offer.attendance is None",
+        "return True",
+        ("20.1.1",),
+    ),
+    Mutant("forgets-sleepers", PLANNING, "if not absent or self._has_departures(staying):", "if True:", ("20.1.2",)),
+    Mutant("adds-its-snapshot-twice", TOTALS, "Step(limbs + offset[first_size:],", "Step(limbs,", ("20.1.3",)),
+    Mutant(
+        "leaves-its-statistics-in-the-total", TOTALS, "yield Step(offset[first_size:],", "yield Step(0 * offset[first_size:],", ("20.1.4",)
+    ),
+    Mutant(
+        "enters-a-version-that-carried-it",
+        "peer/core/secagg/carried_versions.py",
+        "unrecorded.add(version.id)",
+        "pass",
+        ("20.2.2",),
+    ),
+    Mutant("does-not-wait-for-a-pause", PLANNING, "or not is_paused or", "or True or", ("20.3.1",)),
+)
