@@ -1,0 +1,77 @@
+"""Answering a request for a waiver with the per-site policy, through the CLI and the REST API of in-process daemons."""
+
+import asyncio
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from peer.api_client import ControlError, Exit
+from peer.cli import main
+from tests.peer.daemon.test_process_lifecycle import get, post, until
+from tests.peer.web.routes.feature_tours import run_network
+
+CARD = {"name": "dose", "model": "ridge", "columns": [{"name": "age"}], "target": {"name": "dose", "classes": []}}
+
+
+def write_rows(path, seed, count):
+    rows = np.random.default_rng(seed).uniform(20, 90, (count, 2))
+    Path(path).write_text("age,dose\n" + "".join(f"{age:.3f},{dose:.3f}\n" for age, dose in rows))
+
+
+async def wait_for_request(daemon):
+    response = await until(daemon, lambda response: bool(response["approvals"]), "/approvals")
+    return response["approvals"][0]
+
+
+async def wait_for_rows(daemon, count):
+    await until(daemon, lambda status: status["tasks"][0]["rows_total"] == count)
+
+
+async def run_command(home, *words):
+    return await asyncio.to_thread(main, ["--home", str(home), *words])
+
+
+@pytest.mark.slow
+def test_owners_answer_a_waiver_request_with_the_per_site_policy(tmp_path, capsys):
+    sources = [str(tmp_path / f"site{number}.csv") for number in range(3)]
+    for number, source in enumerate(sources):
+        write_rows(source, number, 40)
+
+    async def run_scenario():
+        async with run_network(tmp_path, "north", "south", "west") as daemons:
+            north, south, west = daemons
+            plan = await post(north, "/tasks/plan", {"card": CARD})
+            task = (await post(north, "/tasks", plan["card"]))["id"]
+            for daemon, source in zip(daemons, sources, strict=True):
+                await until(daemon, lambda status: bool(status["tasks"]))
+                await post(daemon, f"/tasks/{task}/accept", {"source": source, "holdout": 0.0})
+            await wait_for_rows(north, 120)
+
+            # One site replaces all its rows, which would expose the totals of all three.
+            write_rows(sources[2], 9, 50)
+            await post(west, f"/tasks/{task}/accept")
+            requests = [await wait_for_request(daemon) for daemon in daemons]
+            assert [request["kind"] for request in requests] == ["waiver"] * 3
+            with pytest.raises(ControlError, match="has changed"):
+                await post(north, "/approvals/dose", {"exposes": requests[0]["per_site"]})
+            await post(north, "/approvals/dose", {"exposes": requests[0]["per_site"], "per_site": True})
+            await post(south, "/approvals/dose")
+            assert await run_command(tmp_path / "west", "approve", "dose", "--per-site", "--yes") == 0
+            assert "Approved per-site updates for dose." in capsys.readouterr().out
+            await wait_for_rows(north, 130)
+            policies = [(await get(daemon))["tasks"][0]["snapshot"]["policy"] for daemon in daemons]
+            assert policies == ["per-site", "immediate", "per-site"]
+
+            # A single edit is still protected, and the option does not apply to a correction.
+            write_rows(sources[2], 9, 49)
+            await post(west, f"/tasks/{task}/accept")
+            request = await wait_for_request(west)
+            assert (request["kind"], request["rows"]) == ("correction", 1)
+            with pytest.raises(ControlError, match="Only a request for a waiver"):
+                await post(west, "/approvals/dose", {"per_site": True})
+            assert await run_command(tmp_path / "west", "approve", "dose", "--per-site", "--yes") == Exit.REFUSED
+            assert await run_command(tmp_path / "west", "approve", "--per-site") == Exit.USAGE
+            assert (await get(north))["tasks"][0]["rows_total"] == 130
+
+    asyncio.run(run_scenario())
