@@ -94,7 +94,8 @@ def sum_contributions(values: Floats, cells: Ints, size: int, persons: Ints | No
     size : int
         The number of cells.
     persons : ndarray of shape (n_rows,) or None
-        Each row's person. The rows of one person share a total weight of 1.
+        Each row's person. The rows of one person share a total weight of 1. Clipping their combined vector would bound the
+        sensitivity too, but counts would then have no meaning.
     """
     if persons is None:
         encoded = clip_rows(values)
