@@ -36,6 +36,8 @@ class DatasetUse(NamedTuple):
     source: str
     mapping: Mapping[str, str] = {}
     columns: Sequence[str] = ()
+    reads_copy: bool = False
+    """True if the activity has its own copy of `source`, which may therefore be deleted."""
 
 
 class DatasetCatalog:
@@ -73,10 +75,10 @@ class DatasetCatalog:
         for vertical in node.extensions.get(VerticalCoordinator).tasks.values():
             if vertical.decision != "accepted":
                 continue
-            source = vertical.table.source
+            use = DatasetUse(vertical.id.hex(), vertical.card.name, "vertical", vertical.table.source)
             if vertical.table.original and self.registry.find(vertical.table.original) is not None:
-                source = vertical.table.original
-            uses.append(DatasetUse(vertical.id.hex(), vertical.card.name, "vertical", source))
+                use = use._replace(source=vertical.table.original, reads_copy=True)
+            uses.append(use)
         return uses
 
     def describe(self) -> list[dict[str, Any]]:
@@ -166,7 +168,7 @@ class DatasetCatalog:
         """Remove a dataset that nothing uses from the list, and forget its settings. Its privacy budget stays."""
         dataset = self.require(reference)
         for use in self.list_uses():
-            if find_by_source([dataset], use.source):
+            if find_by_source([dataset], use.source) and not use.reads_copy:
                 command = "chinwag study leave" if use.kind == "study" else "chinwag leave"
                 kind = "study" if use.kind == "study" else "task"
                 raise ControlError(f"The {kind} {use.name} still reads {dataset.name}.", f"{command} {use.id[:16]}", Exit.REFUSED)

@@ -186,7 +186,7 @@ class DataFile:
                 if reads_file(self._rows.table(task, name), source):
                     raise ControlError(f"The task {name} still reads this copy.", "stop that task under Sharing first", Exit.REFUSED)
             for use in self._datasets.list_uses():
-                if use.kind == "study" and split_sheet_source(use.source)[0] == split_sheet_source(source)[0]:
+                if use.kind != "task" and not use.reads_copy and split_sheet_source(use.source)[0] == split_sheet_source(source)[0]:
                     raise ControlError(f"{use.name} still reads this copy.", "leave it first", Exit.REFUSED)
             self._rows.forget(source)
             if (dataset := self._datasets.registry.find(source)) is not None:
