@@ -161,3 +161,11 @@ def test_queue_sends_every_cell_in_order_within_the_rate_limit():
     assert [cell for message in messages for cell in message.cells] == cells
     assert len(messages) < 120
     assert max(len(message.encode()) for message in messages) <= 64 * 1024
+
+
+def test_analyst_that_restarts_opens_its_circuits_again():
+    world, study = start(4, updates="per-site")
+    study.analyst.power_off(is_silent=True)
+    world.run(2.0)
+    world.wake(study.analyst)
+    assert_pooled_mean(study.wait(study.ask(**MEAN), 120.0), world.devices)
