@@ -58,7 +58,7 @@ class Halving(FedAvg):
     output = run_app()
     assert "masked mode" in output
     assert "the sample is widened" in output
-    assert "anything that it logs or saves about single nodes needs --open" in output
+    assert "anything that they log or save about single nodes needs --open" in output
     weights = np.load("final.npy")
     assert weights == pytest.approx(0.75 * MEAN_STEP, abs=1e-5)
     assert read_status(peers[1], tmp_path.name)["history"][1]["metrics"] == pytest.approx({"step": MEAN_STEP, "eval_step": MEAN_STEP})

@@ -147,8 +147,8 @@ class ReplicatedGrid(BaseGrid):
         if not is_known_to_average(driver.aggregator):
             # The dry run compares what the strategy returns and keeps. It cannot see what the strategy prints or writes.
             self._session.reporter.warn(
-                f"{driver.name} reads replies with the app's own code, and under masks each reply holds the mean; "
-                "anything that it logs or saves about single nodes needs --open"
+                "the app's own aggregation or metric functions read the replies, and under masks each reply holds the mean; "
+                "anything that they log or save about single nodes needs --open"
             )
         return driver
 
