@@ -38,6 +38,9 @@ WAIT_FOR_ABSENT_S: Final = int(2 * DAY_S)
 
 LONGEST_WAIT_DAYS: Final = 3.1
 
+CORRECTION_SENTENCES: Final = (CORRECTION_EXPOSURE, "the statistics of the rows that were changed, added or removed")
+"""The words with which this release and 0.3.0 ask for a correction. A request about a lost device can include one."""
+
 LEGACY_EVERY: Final = 5
 """One seed in this many runs a card of version 0.2.0, whose only way out of a block is new rows."""
 
@@ -161,7 +164,7 @@ class Month:
             for task in self.world.tasks:
                 if (approval := device.get_status(task).get("approval")) and self._random.random() < probability:
                     self._consents[approval["kind"]].add(device.number)
-                    if CORRECTION_EXPOSURE in approval["exposes"]:  # One request can cover a lost device and a correction.
+                    if any(sentence in approval["exposes"] for sentence in CORRECTION_SENTENCES):
                         self._consents["correction"].add(device.number)
                     self._give_approval(device, task)
 
