@@ -45,6 +45,13 @@ class CarriedExposureChecker(ExposureChecker):
         """The number of sessions that carried an absent device."""
         return len(self._carries)
 
+    def count_devices(self, session: ObservedSession) -> int:
+        """Return the size of a session's cohort or the number of devices in its total, whichever is smaller."""
+        carry = self._carries.get(id(session))
+        if carry is None:
+            return len(session.members)
+        return len(session.members) + min(len(carry.leaving), len(carry.absent))
+
     def find_session(self, task: TaskId, epoch: Epoch) -> ObservedSession | None:
         session = super().find_session(task, epoch)
         return None if session is None else self._add_carried(session)

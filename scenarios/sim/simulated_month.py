@@ -204,7 +204,7 @@ class Month:
             raise InvariantViolation(f"safety: devices {sorted(unasked)} gave up protection without approval")
         if exposure.abandoned and self.world.queue.now < LOST_AFTER_S:
             raise InvariantViolation("safety: a device was given up before 30 days had passed")
-        if any(len(session.members) < QUORUM for session in exposure.sessions.values()):
+        if any(exposure.count_devices(session) < QUORUM for session in exposure.sessions.values()):
             raise InvariantViolation("safety: fewer devices than the quorum were aggregated")
         if leak := exposure.find_leak(waivers if self._is_legacy else ()):
             raise InvariantViolation(f"safety: {leak}")
