@@ -107,11 +107,12 @@ def detect_encoding(path: Path, end: int, converted: ConvertedText | None = None
                     raise DataError(f"{path.name} is {kind}, not a text table; export it as CSV.", remedy)
             if b"\0" in first and 2 * len(BINARY_RUN.findall(first)) > max(first.count(b"\n"), first.count(b"\r")):
                 raise DataError(f"{path.name} is a binary file, not a text table; export it as CSV.")
-            decoder = codecs.getincrementaldecoder("utf-8-sig")()
+            decoder = codecs.getincrementaldecoder("utf-8")()
             block, is_utf8, sample = first, True, EncodingSample()
             while True:
                 sample.add(block)
-                if is_utf8:
+                is_mid_character = bool(decoder.getstate()[0])
+                if is_utf8 and (is_mid_character or not block.isascii()):
                     try:
                         decoder.decode(block, final=not block)
                     except UnicodeDecodeError:

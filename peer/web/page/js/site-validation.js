@@ -40,7 +40,7 @@ function renderStatus({ state, why, table, footnotes, result }, card, route) {
 	return [
 		renderTable(TITLE, header, rows),
 		notes,
-		h("img", { src: url, alt: "Forest plot of the values in the table above" }),
+		h("img", { src: url, style: { "max-width": "100%" }, alt: "Forest plot of the values in the table above" }),
 		h("p", {}, h("a", { href: url, download: `${card.name}-validation.svg` }, "Download the plot")),
 	];
 }
