@@ -348,6 +348,11 @@ class Task(Structure):
         return self.has_private_sums and KINDS[self.model].is_one_sum and not self.is_evaluated
 
     @property
+    def has_group_runs(self) -> bool:
+        """True if more devices than fit one cohort train the model together, by adding their groups' totals at every step (SPEC 5.11)."""
+        return self.wait_for_absent is not None and not self.may_have_groups and not self.is_validated
+
+    @property
     def carries_totals(self) -> bool:
         """True if the model is fitted from one secure sum, in which the statistics of absent devices stay."""
         if self.wait_for_absent is None or self.epsilon is not None or self.is_validated:

@@ -13,6 +13,7 @@ PART_DESCRIPTIONS: Final = {
     "weights": "weights trained on its rows",
     "update": "its script's weights, example count and metrics",
     "total": "a total of several devices' updates",
+    "group totals": "a total over one or more groups of devices",
     "checkpoint": "the shared weights of a custom model, or a stored step of an app",
     "reply": "its app's reply, or in a masked task the reply's names and shapes",
     "drift": "gradient corrections from its rows",

@@ -14,6 +14,7 @@ from .events import Action, ExtensionCommand, Seconds, Trained
 from .overlay.connection_table import Link
 from .persisted_records import Saved
 from .protocol_extension import Extension, NodeContext
+from .secagg.group_runs import GroupRuns
 from .software_distribution import Releases
 from .statistics_forwarding import StatisticsForwarding
 from .studies.coordinator import Studies
@@ -24,6 +25,7 @@ EXTENSIONS: Final[list[type[Extension]]] = [
     # Every node creates one instance of each class.
     TaskLifecycle,
     LedgerCoordinator,
+    GroupRuns,
     Studies,
     VerticalCoordinator,
     CustomModels,

@@ -72,6 +72,8 @@ EVENT_TEMPLATES: Final[Mapping[str, str]] = {
     "round.aborted": "{task}: round {round} starts again: {reason}",
     "round.missed": "{task}: the round closed without this device, which now catches up",
     "run.finished": "{task}: finished after round {round}",
+    "groups.called": "{task}: called all groups of devices to train",
+    "groups.finished": "{task}: the groups finished a model of {devices} devices",
     "exchange.committed": "exchange with {name} committed ({task}, {part}, {seconds} s)",
     "exchange.dropped": "an exchange of {task} was dropped: {reason}",
     "result.published": "{task}: agreed on a result of epoch {epoch}, {peers} peers",

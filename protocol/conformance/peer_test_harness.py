@@ -37,6 +37,7 @@ from protocol.messages import (
     Witness,
     decode_message,
 )
+from protocol.secagg.group_run_messages import RunCall, RunOutcome
 from protocol.secagg.participation_records import Statements
 from protocol.stored_statistics import StatisticsIndex
 from protocol.task_notices import Notices
@@ -45,7 +46,22 @@ from protocol.wire import WireError
 from .case import Failed, Hung, Unclean, Unimplemented, WrongCode
 from .fixtures import Kit
 
-UNSOLICITED: Final = (Entry, Notices, Ping, Records, Renew, Resolve, Revocation, Statements, StatisticsIndex, TaskCard, Total, Witness)
+UNSOLICITED: Final = (
+    Entry,
+    Notices,
+    Ping,
+    Records,
+    Renew,
+    Resolve,
+    Revocation,
+    RunCall,
+    RunOutcome,
+    Statements,
+    StatisticsIndex,
+    TaskCard,
+    Total,
+    Witness,
+)
 """Messages that a target may send at any time."""
 
 M = TypeVar("M", bound=Message)

@@ -62,6 +62,8 @@ class Terms:
     absence: AbsenceTerms | None = None
     sums_subsets: bool = False
     """True if the scope also sums over subsets of its members. The inputs must then be all fresh or all waived (SPEC 10.2.6)."""
+    is_called: bool = False
+    """True if a run over several groups needs this group, so that an aggregate is due even if no input has changed (SPEC 5.11)."""
 
     @property
     def is_batched(self) -> bool:
@@ -149,7 +151,7 @@ class ReleasePlanner:
         If a full update must wait, for example for an offline device, the returned decision gives the reason and any permitted partial
         update.
         """
-        if self._terms.is_exempt and self.latest:
+        if self._terms.is_exempt and self.latest and not self._terms.is_called:
             return Decision()
         if (wait := self._find_reason_to_wait(now)) is not None:
             return wait
@@ -178,7 +180,7 @@ class ReleasePlanner:
                 return Decision(cause="start", peers=absent)
         if busy := tuple(peer for peer in active if peer in online and self._offers[peer].status != "ready"):
             return Decision(cause="loading", peers=busy)
-        if self.latest and self._current == self._inputs.keys() and not self._has_departures:
+        if self.latest and self._current == self._inputs.keys() and not self._has_departures and not terms.is_called:
             return Decision()
         if len(self._inputs) < terms.floor:
             away = tuple(peer for peer in self._offers if peer not in self._inputs and peer not in self._left)
@@ -287,7 +289,8 @@ class ReleasePlanner:
         included = self._inputs.keys() & self._included
         if not (current >= self._current and roles.keys() >= included):
             return None
-        return plan if current > self._current or roles.keys() > included or self._has_departures else None
+        is_useful = current > self._current or roles.keys() > included or self._has_departures or self._terms.is_called
+        return plan if is_useful else None
 
     def _is_approved(self, peer: PeerId, role: str) -> bool:
         """Return True if a device's planned contribution to a secure aggregation needs no further consent to the risk of a differencing

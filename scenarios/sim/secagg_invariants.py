@@ -64,7 +64,8 @@ class SecAggChecker:
         self._numbers = {host.peer: host.number for host in hosts}
         self._aggregates: dict[int, dict[Epoch, Arrays]] = {}
         """The aggregates that each device has obtained, by epoch."""
-        self._masked_inputs: dict[tuple[int, bytes], np.ndarray[Any, Any]] = {}
+        self._masked_inputs: dict[int, dict[bytes, np.ndarray[Any, Any]]] = {host.number: {} for host in hosts}
+        """Each device's masked inputs by round id."""
 
     def check_transaction(self, host: int, records: Iterable[Any]) -> None:
         """Inspect a simulated device's storage transaction: record its secure aggregation inputs, and verify its aggregates against the
@@ -102,7 +103,7 @@ class SecAggChecker:
                 continue
             self._members[run.digest] = {self._numbers[peer] for peer in run.roster.members}
             for sum_id, state in run.masked_inputs.items():
-                now, before = np.frombuffer(state, WORD_DTYPE), self._masked_inputs.get((host.number, sum_id))
+                now, before = np.frombuffer(state, WORD_DTYPE), self._masked_inputs[host.number].get(sum_id)
                 if before is None:
                     self._check_masked(host.number, sum_id, now)
                 elif not np.array_equal(before, now):
@@ -123,6 +124,9 @@ class SecAggChecker:
     def _check_aggregate(self, host: int, epoch: Epoch, arrays: Arrays) -> None:
         if self._card.carries_totals:
             return  # `find_wrong_total` checks it on the devices that computed it.
+        if self._card.has_group_runs and self._exposure.find_session(self._task, epoch) is None and self._is_grouped(host):
+            self._check_run_over_groups(host, epoch, arrays)
+            return
         inputs = list(self._inputs.get(epoch, {}).values())
         if len(inputs) != round(1.0 / float(arrays["starter"])):
             claimed = 1.0 / float(arrays["starter"])
@@ -147,6 +151,21 @@ class SecAggChecker:
             expected = sum(own[name] for own in inputs) / len(inputs)
             if not float(np.abs(arrays[name] - expected).max()) <= ROUNDING_TOLERANCE * (1.0 + float(np.abs(expected).max())):
                 self._on_violation("summed", f"{name} in the aggregate of device {host} does not match the cohort's inputs")
+
+    def _is_grouped(self, host: int) -> bool:
+        """Return True if a device knows of more participants than one cohort holds, or has not yet learned who they are."""
+        node = self._hosts[host].node
+        return node is not None and len(self._hosts) > node._exchanges.secagg.grouping.max_cohort_size
+
+    def _check_run_over_groups(self, host: int, epoch: Epoch, arrays: Arrays) -> None:
+        """Check that all devices hold the same result of a run over groups, and that it counts no device that did not start."""
+        claimed = round(1.0 / float(arrays["starter"]))
+        started = len(self._inputs.get(epoch, {}))
+        if claimed > started:
+            self._on_violation("summed", f"device {host} uses a result of {claimed} devices, but {started} contributed")
+        other = next((held[epoch] for held in self._aggregates.values() if epoch in held), arrays)
+        if any(not np.array_equal(other[name], arrays[name]) for name in arrays):
+            self._on_violation("summed", f"device {host} disagrees with another about the result of a run")
 
     def _check_combined_aggregate(self, host: int, arrays: Arrays) -> None:
         """Check a result merged from the secure aggregates of several device groups: the row counts must add up and no device may count
@@ -177,15 +196,10 @@ class SecAggChecker:
             self._on_violation("summed", f"device {host} uses a result that does not match its {len(totals)} group totals")
 
     def _check_masked(self, host: int, sum_id: bytes, state: np.ndarray[Any, Any]) -> None:
-        before = [
-            contributed for (other, _), contributed in self._masked_inputs.items() if other == host and len(contributed) == len(state)
-        ]
-        if any(
-            _is_plaintext(vector)
-            for vector in (state, *(state - contributed for contributed in before), *(state + contributed for contributed in before))
-        ):
+        earlier = [other for other in self._masked_inputs[host].values() if len(other) == len(state)]
+        if reveals_plaintext(state, earlier):
             self._on_violation("masked", f"device {host} sent an input that its masks do not hide")
-        self._masked_inputs[host, sum_id] = state
+        self._masked_inputs[host][sum_id] = state
 
     def _find_exposed_devices(self, curious: int) -> set[int]:
         """Return the devices whose input, or change of input, the device `curious` can derive from all obtainable aggregates."""
@@ -199,6 +213,13 @@ class SecAggChecker:
         solved = {u[0] for u in unknowns if not compute_residual(rows, {u: 1})}
         pairs = (pair for pair in combinations(sorted(unknowns), 2) if pair[0][0] == pair[1][0])
         return solved | {a[0] for a, b in pairs if not compute_residual(rows, {a: 1, b: PRIME - 1})}
+
+
+def reveals_plaintext(masked_input: np.ndarray[Any, Any], earlier: Sequence[np.ndarray[Any, Any]]) -> bool:
+    """Return True if a masked input, or its sum with or difference from an earlier one, looks like an unmasked vector."""
+    if _is_plaintext(masked_input):
+        return True
+    return any(_is_plaintext(masked_input - other) or _is_plaintext(masked_input + other) for other in earlier)
 
 
 def _is_plaintext(state: np.ndarray[Any, Any]) -> bool:

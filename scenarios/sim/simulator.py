@@ -48,7 +48,7 @@ OFFER_EVERY_S: Final = 10.0
 
 LARGE_NETWORK_PEERS: Final = 64
 SMALL_VIEW: Final = 16
-"""The network size above which peers use a reduced view, and the size of that view (see `World.view`)."""
+"""The network size above which the peers of an open task use a reduced view, and the size of that view (see `World.view`)."""
 
 __all__ = [
     "ATTACK_KINDS",
@@ -131,7 +131,9 @@ class Simulation:
 
     def _create_host(self, number: int, plan: PeerPlan) -> SimulatedHost:
         world = self.world
-        view = world.view or (MAX_NEIGHBOURS if len(world.peers) <= LARGE_NETWORK_PEERS else SMALL_VIEW)
+        # Secure aggregation derives its groups from the view, so it needs the daemon's full one.
+        is_reduced = len(world.peers) > LARGE_NETWORK_PEERS and not self.task.has_private_sums
+        view = world.view or (SMALL_VIEW if is_reduced else MAX_NEIGHBOURS)
         config = NodeConfig(
             plan.name, period_s=world.period_s, lost_after_s=world.lost_after_s, max_neighbours=view, most_together=world.most_together
         )

@@ -32,6 +32,7 @@ from protocol.wire import decode as decode_structure
 from .connections import fuzz_connection
 from .custom_models import fuzz_custom_models
 from .exchanges import fuzz_exchange
+from .group_runs import fuzz_group_runs
 from .input_provider import InputProvider
 from .ledger import fuzz_release_rule
 from .node import fuzz_node, kit
@@ -320,5 +321,6 @@ TARGETS: dict[str, Callable[[bytes], None]] = {
     "vertical": fuzz_vertical,
     "releases": fuzz_releases,
     "statistics": fuzz_stored_statistics,
+    "groups": fuzz_group_runs,
 }
 """Fuzz targets by name. Each corpus file is named after its target."""

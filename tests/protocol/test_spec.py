@@ -38,7 +38,7 @@ from protocol.custom_models import app_steps
 from protocol.custom_models import messages as custom_messages
 from protocol.custom_models import task_definition as custom_cards
 from protocol.messages import MESSAGES, OPTIONAL, CloseCode, Message
-from protocol.secagg import attendance, participation_records
+from protocol.secagg import attendance, group_run_messages, participation_records
 from protocol.secagg.fixed_cohort_sessions import SumKey
 from protocol.studies import circuits, credentials, queries, star_sum
 from protocol.studies import messages as study_messages
@@ -56,6 +56,7 @@ STRUCTURES: dict[str, type[Structure]] = {
     **{m.__name__: m for m in (*MESSAGES.values(), *OPTIONAL.values())},
     "Signed": signed_envelopes.Signed,
     "SumKey": SumKey,
+    **{name: getattr(group_run_messages, name) for name in ("RunCall", "RunOutcome", "GroupReport", "GroupTotal", "RunStep")},
     **{name: getattr(attendance, name) for name in ("Attendance", "StandingSnapshot", "VersionOrigins", "Wait")},
     **{name: getattr(stored_statistics, name) for name in ("DeviceStatistics", "IndexEntry")},
     **{name: getattr(stored_statistics, name) for name in ("StatisticsIndex", "StatisticsRequest", "StatisticsCard")},

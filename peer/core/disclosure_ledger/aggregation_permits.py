@@ -280,10 +280,19 @@ class LedgerCoordinator(StatementGossip):
         self._issue_permits(planned, now)
         if before != [state.permit for state in self.scopes.values()]:
             self._due = now  # Clients that have already run for this event must see the new permit.
-        self._wanted = {peer for state in planned for peer in state.decision.peers} - self.graph.online - self.absences.revoked
+        self._wanted = {peer for state in planned for peer in self._list_needed(state)} - self.graph.online - self.absences.revoked
         writes = self.datasets.take_writes()
         statements = self.publish(now, self._release_account)
         return [*([Persist(tuple(writes))] if writes else []), *statements, *self._request_comparisons(now), *self._find_approvals()]
+
+    def _list_needed(self, state: ScopeState) -> Iterable[PeerId]:
+        """Return the devices to connect to for a task's or study's next aggregate."""
+        terms = state.terms
+        if state.decision.cause != "start" or terms.noun != "task" or len(terms.expected) <= terms.max_members:
+            return state.decision.peers
+        # No device can stay connected to that many, so dialling those that have yet to accept would only evict other connections.
+        accepted = {partner.peer for partner in self.context.view.partners(terms.scope)}
+        return accepted.intersection(state.decision.peers)
 
     def _release_account(self, account: Account, now: Seconds) -> bool:
         """Return True if a dataset's aggregation history may be announced now, and log any new disclosure in the audit log."""

@@ -126,7 +126,8 @@ class StatementGossip(Extension):
     def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
         self._graph, self.is_dirty = None, True
         self._schedule_save(now)
-        relayed = [card for peer, held in self._statements.items() if peer not in self.graph.online for _, card in held.values()]
+        absent = [peer for peer in self._statements if peer not in self.graph.online and self._should_relay(peer, link)]
+        relayed = [card for peer in absent for _, card in self._statements[peer].values()]
         own = [card for _, card in sorted(self._own_cards.items())]
         # The peer's own statements come first, so that it notices a restore from a backup before it can plan with this device.
         assert link.peer is not None
@@ -139,7 +140,8 @@ class StatementGossip(Extension):
             return []
         self._contacts[link.peer] = now
         self._schedule_save(now)
-        return self._send_cards(self.links.values(), [card for _, card in self._statements[link.peer].values()])
+        recipients = [other for other in self.links.values() if self._should_relay(link.peer, other)]
+        return self._send_cards(recipients, [card for _, card in self._statements[link.peer].values()])
 
     def on_message(self, link: Link, message: Message, now: Seconds) -> list[Action]:
         assert isinstance(message, Statements)
@@ -159,11 +161,19 @@ class StatementGossip(Extension):
                 newer += [held_card] if signer == link.peer and held_card != card else []
             elif size <= MAX_BYTES_PER_SENDER:
                 self._sizes[link.peer], self._unsaved[(signer + subject).hex()] = size, card
-                relayed += [card] if signer != link.peer and signer not in self.graph.online else []
+                relayed += [(signer, card)] if signer != link.peer and signer not in self.graph.online else []
                 self._store(signer, statement, card)
                 self._schedule_save(now)
-        others = [other for other in self.links.values() if other is not link]
-        return actions + self._send_cards([link], newer) + self._send_cards(others, relayed)
+        actions += self._send_cards([link], newer)
+        for other in self.links.values():
+            if relayed and other is not link:
+                actions += self._send_cards([other], [card for signer, card in relayed if self._should_relay(signer, other)])
+        return actions
+
+    def _should_relay(self, signer: PeerId, link: Link) -> bool:
+        assert link.peer is not None
+        offer_counts = {scope: len(offers) for scope, offers in self.offers.items() if signer in offers}
+        return self.context.exchanges.secagg.grouping.may_need_statements(link.peer, signer, offer_counts)
 
     def on_own_statement(self, statement: Statement, now: Seconds) -> list[Action]:
         """Handle a statement of this device that a member has returned."""

@@ -52,14 +52,23 @@ class LedgerTasks:
         return {peer for tracker in self._trackers.values() for peer in tracker.partners}
 
     def report(
-        self, participation: Participation, part: SecureStatistics, floor: int, max_members: int, status: str, absence: AbsenceTerms
+        self,
+        participation: Participation,
+        part: SecureStatistics,
+        floor: int,
+        max_members: int,
+        status: str,
+        absence: AbsenceTerms,
+        *,
+        is_called: bool = False,
     ) -> None:
         """Pass a task's thresholds, status and consent to the differencing attack check, and schedule a download of any newer model.
 
-        `floor` and `max_members` are the minimum and maximum number of devices in an aggregate.
+        `floor` and `max_members` are the minimum and maximum number of devices in an aggregate. `is_called` is True if a run over
+        groups needs this group's rows. Its starter has already waited for the expected devices.
         """
         task, scope = participation.task, participation.task_id
-        expected = () if participation.is_started else self._list_expected(participation)
+        expected = () if participation.is_started or is_called else self._list_expected(participation)
         terms = Terms(
             scope,
             task.name,
@@ -74,6 +83,7 @@ class LedgerTasks:
             is_exempt=task.epsilon is not None,
             absence=absence,
             sums_subsets=task.has_submodels,
+            is_called=is_called,
         )
         state = self._ledger.update(terms, status, participation.facts.get("view"), self._ledger.context.gate.get_consent(participation))
         if state.latest > max(self._announced.get(scope, 0), state.record.number) and state.running is None:

@@ -6,12 +6,14 @@ The selection is needed on every event, so it is cached until connections or pee
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
 from protocol.identity import PeerId
 from protocol.secagg.cohort import MAX_COHORT_SIZE, min_group_size
 from protocol.secagg.groups import GROUPS, ROOT_GROUP, are_in_group, assign_group
+from protocol.tasks import Task
 
 from ..events import Seconds, TaskId
 from ..overlay.connection_table import Links
@@ -24,6 +26,9 @@ REFRESH_INTERVAL_S: Final = 5.0
 
 MIN_REFRESH_INTERVAL_S: Final = 0.1
 """Minimum seconds between group recomputations while the membership of a large task is changing."""
+
+MAX_DEVICES_IN_SMALL_GROUPS: Final = 288
+"""The most devices that a run divides into groups of about 16. Such groups have 12 members on average, and a run has at most 32."""
 
 ABSENCE_TIMEOUT_S: Final = 10.0
 """Seconds of silence after which a disconnected device is left out of the next cohort. It may join a later one."""
@@ -86,6 +91,34 @@ class GroupAssigner:
         """Return True if `peer` is in this device's secure aggregation group in any task that is split into several groups."""
         return any(peer in group.peers for group in self._get_split_groups())
 
+    def may_need_statements(self, recipient: PeerId, signer: PeerId, offer_counts: Mapping[bytes, int]) -> bool:
+        """Return False if a device's ledger statements are not worth relaying to `recipient`.
+
+        `offer_counts` holds the number of known offers for each task or study in which `signer` takes part.
+        In a task with several groups, most devices are online without being connected to this one. Relaying all their statements would
+        flood the network, so only a group's own members relay them, and only to each other.
+        """
+        for scope, offer_count in offer_counts.items():
+            devices = 1 + len(self._view.partners(scope, with_lost=True))
+            assignment = self._groups.get(TaskId(scope))
+            group = assignment.part.group if assignment is not None else ROOT_GROUP
+            if assignment is not None:
+                devices = max(devices, offer_count)  # Offers can arrive before the records that list the task.
+            if devices <= self.max_cohort_size or (group != ROOT_GROUP and are_in_group(group, (recipient, signer))):
+                return True
+        return not offer_counts
+
+    def _get_max_group_size(self, task: Task, devices: int) -> int:
+        """Return the size above which a group of a task with `devices` participants is split.
+
+        A run over groups loses a whole group with each device that drops out, so it uses smaller ones. It does not if each group adds
+        noise or must hide subsets of its members, or if there would be more groups than a run can have.
+        """
+        prefers_large_groups = not task.has_group_runs or task.epsilon is not None or task.has_submodels
+        if prefers_large_groups or not self.max_cohort_size < devices <= MAX_DEVICES_IN_SMALL_GROUPS:
+            return self.max_cohort_size
+        return min(2 * min_group_size(task.colluders, self.max_cohort_size), self.max_cohort_size)
+
     def _get_split_groups(self) -> list[_Group]:
         return [group for group in self._groups.values() if group.part.group != ROOT_GROUP and group.part.is_taking_part]
 
@@ -101,15 +134,14 @@ class GroupAssigner:
                 return cached
         before, part.group = part.group, ROOT_GROUP
         task = participation.task
-        if task.may_have_groups:
+        if task.may_have_groups or task.has_group_runs:
             responsive = [n.peer for n in partners if n.links or not is_unresponsive(n)]
             if task.wait_for_absent is not None:
                 # Sleeping devices count too. Otherwise groups would merge every night, and each merge starts their totals from zero.
                 responsive = [n.peer for n in self._view.partners(participation.task_id, with_lost=True)]
-            part.group = assign_group(
-                self._me, responsive, self.max_cohort_size, min_group_size(participation.task.colluders, self.max_cohort_size)
-            )
-        if before == ROOT_GROUP != part.group:
+            min_size = min_group_size(task.colluders, self.max_cohort_size)
+            part.group = assign_group(self._me, responsive, self._get_max_group_size(task, len(responsive) + 1), min_size)
+        if before == ROOT_GROUP != part.group and task.may_have_groups:
             part.news += part.group_totals.epochs  # Aggregates were not announced while there was only one group.
         near = [n for n in partners if are_in_group(part.group, [n.peer])]
         self._groups[participation.task_id] = assignment = _Group(part, partners, len(partners), now, near, frozenset(n.peer for n in near))

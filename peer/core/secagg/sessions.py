@@ -8,16 +8,18 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, assert_never
 
-from protocol.exchange import Epoch, Refusal, SendMessage, SendPayload, Subject
+from protocol.exchange import Refusal, SendMessage, SendPayload, Subject
 from protocol.identity import PeerId
 from protocol.messages import Message
 from protocol.model_registry import KINDS
 from protocol.secagg.attendance import LEAVING
 from protocol.secagg.cohort import Cohort, ParticipantState
-from protocol.secagg.masking import hash_arrays
+from protocol.secagg.groups import ROOT_GROUP
+from protocol.secagg.masking import FixedPointVector, hash_arrays
 from protocol.secagg.session import SUMS, AggregateReady, CohortReady, Effect, SecureAggregation, SessionAborted
 from protocol.tensors import BadTensor
 
@@ -32,15 +34,18 @@ from ..tasks.participation import CATCH_UP_FETCHES, EPOCH_SLACK_S, Participation
 from .differencing_checks import NO_LEDGER_STATUS, LedgerTasks, get_scope_status
 from .differential_privacy import NoisyTasks
 from .group_assignment import GroupAssigner
+from .group_run_status import describe_group_runs
 from .legacy_task_status import describe_legacy_task
 from .legacy_tasks import LegacyTasks
 from .session_frames import choose_link, encode_sends, has_capability
 from .statistics import SecureEvaluation, SecureStatistics
 from .trainer_jobs import Failed, Finished
-from .training_run import TaskRun
+from .training_run import Roster, TaskRun
 
 if TYPE_CHECKING:
     from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
+    from .group_run_schedule import RunSchedule
+    from .group_runs import GroupRuns
 
 UNFINISHED_AFTER_S: Final = 20.0
 """Seconds after an interruption until the model so far is served. A device that merely restarts is back by then."""
@@ -65,6 +70,34 @@ class SecAggCoordinator:
         """Set the ledger, the component that checks each aggregation for differencing attacks. Call this before the first event."""
         self.ledger, self._ledger_tasks = ledger, LedgerTasks(ledger, self._tasks)
         self.legacy = LegacyTasks(ledger, self._tasks, saved)
+
+    def attach_group_runs(self, group_runs: GroupRuns) -> None:
+        """Set the component that adds the totals of several groups. Call this before the first event."""
+        self._group_runs = group_runs
+
+    # Interface for runs over groups
+
+    def start_in_groups(self, task: TaskId, roster: Roster) -> list[Action]:
+        """Start or restart the algorithm of a task's running session, together with the other groups in `roster`."""
+        records, job = self._runs[task].start_in_groups(roster, self._gate.budgets.get_spent(task))
+        return [Persist(records), job] if records else [job]
+
+    def use_total(self, task: TaskId, total: FixedPointVector, now: Seconds) -> list[Action]:
+        """Pass the total of all devices to a task's next training step or, if it holds evaluation scores, store it."""
+        participation = self._tasks[task]
+        run = self._runs[task]
+        scores = participation.parts.get("evaluation")
+        if not run.is_scoring or not isinstance(scores, SecureEvaluation):
+            return [run.resume(total)]
+        try:
+            records = run.store_scores(scores, total)
+        except StateRefused as error:
+            return self.abort(task, str(error), now)
+        return self._publish(participation, run, scores.name, records, now)
+
+    def abort(self, task: TaskId, reason: str, now: Seconds) -> list[Action]:
+        """Abort a task's running session, if there is one."""
+        return self._apply_effects(self._sums.abort(task, reason, now), now)
 
     # Interface for the exchange coordinator
 
@@ -186,6 +219,9 @@ class SecAggCoordinator:
         if participation is None or not participation.task.uses_ledger:
             return []
         records = self._ledger_tasks.get_tracker(participation).end_wait()
+        schedule = self._get_schedule(participation)
+        if schedule is not None and schedule.force_update(has_waited=bool(records)):
+            return [Persist(tuple(records)), Notify("task.changed", {"id": task.hex()})]
         return [Persist(tuple(records))] if records else []
 
     def leave(self, task: TaskId, now: Seconds) -> list[Action]:
@@ -207,6 +243,9 @@ class SecAggCoordinator:
             status["warning"] = self._ledger_tasks.warn_about_open_tasks(participation)
         if participation.task.uses_ledger:
             status |= self._ledger_tasks.describe(participation, status, now)
+            schedule = self._get_schedule(participation)
+            if schedule is not None:
+                status |= describe_group_runs(self.ledger.context, schedule, status, now)
             if not participation.has_ended(now) and (block := self._noisy_tasks.find_block(participation)) is not None:
                 status |= {"state": "blocked", "blocked": block, "why": block["why"], "next": block["next"]}
             return status
@@ -244,8 +283,26 @@ class SecAggCoordinator:
         if status == "ready":
             actions += self._request_unfinished(participation, part, now)
         state = self._ledger_tasks.build_state(participation, part, _get_highest_number(participation, now))
+        if state is not None and state.permit is not None and not self._may_form_session(participation, now):
+            state = replace(state, permit=None, is_owed=False)
         actions += self._apply_effects(self._sums.update_participant(task, state, now), now)
         return actions + self._submit_scores(participation, part, now)
+
+    def _get_schedule(self, participation: Participation) -> RunSchedule | None:
+        """Return the state of a task's runs over groups, or None unless the task is large enough to need them."""
+        part = participation.statistics
+        if not isinstance(part, SecureStatistics) or part.group == ROOT_GROUP:
+            return None
+        return self._group_runs.get_schedule(participation.task_id)
+
+    def _may_form_session(self, participation: Participation, now: Seconds) -> bool:
+        """Return False while a permitted session must wait for other groups, or for it to become clear whether there are any."""
+        schedule = self._group_runs.get_schedule(participation.task_id)
+        if schedule is None or self.get_run(participation.task_id) is not None:
+            return True
+        if self._get_schedule(participation) is None:
+            return now >= schedule.readiness.settled_at and not schedule.is_final
+        return schedule.may_form_session(now)
 
     def _report(self, participation: Participation, part: SecureStatistics, now: Seconds) -> str:
         """Pass a task's current state to the ledger, and return this device's readiness, such as "ready"."""
@@ -253,11 +310,18 @@ class SecAggCoordinator:
         status = "left" if self._ledger_tasks.has_changed_cluster(participation) else get_scope_status(participation, now)
         if status == "ready" and self._noisy_tasks.find_block(participation) is not None:
             status = "paused"
-        if status == "ready" and task.may_have_groups:
+        if status == "ready" and (task.may_have_groups or task.has_group_runs):
             self.grouping.members(participation, part, now)  # This assigns the group.
         max_members = self.grouping.max_cohort_size
         absence = self._ledger_tasks.get_tracker(participation).build_terms(max_members, now, is_ready=status == "ready")
-        self._ledger_tasks.report(participation, part, self._get_floor(participation, part), max_members, status, absence)
+        is_called = False
+        schedule = self._get_schedule(participation)
+        if schedule is not None:
+            is_called = schedule.needs_rows
+            # The starter of a run decides for all groups whether it may omit absent devices.
+            absence = replace(absence, carries_totals=False, is_wait_over=absence.is_wait_over or is_called)
+        floor = self._get_floor(participation, part)
+        self._ledger_tasks.report(participation, part, floor, max_members, status, absence, is_called=is_called)
         return status
 
     def _request_unfinished(self, participation: Participation, part: SecureStatistics, now: Seconds) -> list[Action]:
@@ -346,21 +410,20 @@ class SecAggCoordinator:
         actions = merge_persists([*actions, contribution, Persist(tuple(run.enter(self.ledger.offers))), Notify("sum.entered", facts)])
         if not run.can_carry():
             return [*actions, *self._apply_effects(self._sums.abort(agreed.task, "its copy of the total is missing", now), now)]
+        if run.is_grouped:
+            return actions  # The run's starter gives the order to start.
         return [*actions, run.start(part.contributions.own)]
 
     def _on_aggregate(self, added: AggregateReady, now: Seconds) -> list[Action]:
-        """Handle a completed secure sum by passing it to the next training step or, if it holds evaluation scores, by storing it."""
-        participation = self._tasks[TaskId(added.task)]
-        participation.exchanges += 1
-        if (subtraction := self._ledger_tasks.get_tracker(participation).subtraction) is not None:
+        """Use a completed secure sum, unless the totals of other groups must be added first."""
+        task = TaskId(added.task)
+        self._tasks[task].exchanges += 1
+        subtraction = self._ledger_tasks.get_tracker(self._tasks[task]).subtraction
+        if subtraction is not None:
             return self._apply_effects(subtraction.resume(added.total, now), now)
-        if not isinstance(scores := participation.parts.get(added.part), SecureEvaluation):
-            return [self._runs[participation.task_id].resume(added.total)]
-        try:
-            records = scores.store_aggregate(added.roster, scores.decode_scores(added.roster, added.total))
-        except StateRefused as error:
-            return self._apply_effects(self._sums.abort(added.task, str(error), now), now)
-        return self._publish(participation, self._runs[participation.task_id], scores.name, records, now)
+        if self._runs[task].hold_group_total(added):
+            return []
+        return self.use_total(task, added.total, now)
 
     def _publish(self, participation: Participation, run: TaskRun, part: str, records: list[Any], now: Seconds) -> list[Action]:
         """Persist a securely aggregated result and notify the user.
@@ -368,23 +431,26 @@ class SecAggCoordinator:
         The aggregation session ends unless model evaluation is still to come.
         """
         participation.schedule_catch_up(CATCH_UP_FETCHES)
-        facts = {"task": participation.task.name, "part": part, "number": run.cohort.number, "devices": len(run.list_contributors())}
+        devices = run.remaining_devices if run.is_grouped else len(run.list_contributors())
+        facts = {"task": participation.task.name, "part": part, "number": run.epoch.number, "devices": devices}
         actions: list[Action] = [Persist(tuple(records)), Notify("sum.added", facts)]
         if part != "evaluation" and "evaluation" in participation.parts:
             return actions
+        run.is_complete = True
         return merge_persists([*actions, *self._apply_effects(self._sums.finish(participation.task_id, now), now)])
 
     def _submit_scores(self, participation: Participation, part: SecureStatistics, now: Seconds) -> list[Action]:
         """Submit this device's held-out scores of the newly trained model to secure aggregation, if they are ready."""
         task, scores, result = participation.task_id, participation.parts.get("evaluation"), part.result
-        if not isinstance(scores, SecureEvaluation) or part.is_aggregating or (cohort := self._sums.get_running_cohort(task)) is None:
+        if not isinstance(scores, SecureEvaluation) or part.is_aggregating or (run := self.get_run(task)) is None:
             return []
-        if result is None or result.epoch != Epoch(cohort.number, cohort.starter) or (own := scores.take_scores(result)) is None:
+        if result is None or result.epoch != run.epoch or (own := scores.take_scores(result)) is None:
             return []
         try:
-            values = scores.encode_scores(cohort, own)
+            values = scores.encode_scores(run.roster.devices, own)
         except (BadTensor, StepFailed) as error:
             return self._apply_effects(self._sums.abort(task, str(error), now), now)
+        run.is_scoring = True
         return self._apply_effects(self._sums.contribute(task, scores.name, 0, hash_arrays(scores.given), values, now), now)
 
 

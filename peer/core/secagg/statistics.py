@@ -157,7 +157,9 @@ class SecureStatistics(StatisticsPart):
 
     @property
     def has_groups(self) -> bool:
-        """True if the task is split into groups because it exceeds the cohort size limit."""
+        """True if the task exceeds the cohort size limit, and its result combines separate aggregates of several groups."""
+        if self._task.has_group_runs:
+            return False
         return self.group != ROOT_GROUP or any(self.group_totals.epochs)
 
     def store_group_total(self, group: str, epoch: Epoch, mean: Arrays) -> list[Any]:
@@ -248,26 +250,25 @@ class SecureEvaluation(EvaluationPart):
         (_, sums), self._ready = self._ready, None
         return sums or {spec.name: np.zeros(spec.shape) for spec in self.manifest.tensors}
 
-    def encode_scores(self, cohort: Cohort, scores: Arrays) -> FixedPointVector:
+    def encode_scores(self, devices: int, scores: Arrays) -> FixedPointVector:
         """Encode local evaluation scores as integers for secure aggregation, using a wide encoding if the task's values are unbounded."""
         if uses_moments(self._task):
             return encode_wide(value for spec in self.totals.tensors for value in np.ravel(scores[spec.name]).tolist())
-        return masking.quantize(self.totals, scores, self._count_fractional_bits(cohort))
+        return masking.quantize(self.totals, scores, self._count_fractional_bits(devices))
 
-    def decode_scores(self, cohort: Cohort, total: FixedPointVector) -> Arrays:
-        """Decode the cohort's summed evaluation scores into the mean per device. Raises StateRefused if they are impossible."""
-        devices = len(cohort.members)
+    def decode_scores(self, devices: int, total: FixedPointVector) -> Arrays:
+        """Decode the summed evaluation scores into the mean per device. Raises StateRefused if they are impossible."""
         if uses_moments(self._task):
             values = np.array(decode_wide(total), dtype=np.float64) / devices
             mean = {spec.name: values[start:end].reshape(spec.shape) for spec, start, end in self.totals.pieces}
         else:
-            mean = masking.dequantize_mean(self.totals, total, self._count_fractional_bits(cohort), devices)
+            mean = masking.dequantize_mean(self.totals, total, self._count_fractional_bits(devices), devices)
         mean["starter"] = np.array(1.0 / devices)
         validate(self._task, self.name, mean)
         return mean
 
-    def _count_fractional_bits(self, cohort: Cohort) -> int:
-        return masking.fractional_bits(self.name, len(cohort.members), self._task.thresholds.max_rows or DEFAULT_MAX_ROWS)
+    def _count_fractional_bits(self, devices: int) -> int:
+        return masking.fractional_bits(self.name, devices, self._task.thresholds.max_rows or DEFAULT_MAX_ROWS)
 
     def store_aggregate(self, cohort: Cohort, mean: Arrays) -> list[Any]:
         """Store the cohort's aggregated scores and return the record to persist."""

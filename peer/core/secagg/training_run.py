@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 
@@ -12,9 +12,11 @@ from protocol.exchange import Epoch
 from protocol.identity import PeerId
 from protocol.secagg.absence_planning import find_origins
 from protocol.secagg.attendance import StandingSnapshot, VersionOrigins
-from protocol.secagg.cohort import Cohort
-from protocol.secagg.masking import FixedPointVector
+from protocol.secagg.cohort import Cohort, ReleaseBasis
+from protocol.secagg.groups import ROOT_GROUP
+from protocol.secagg.masking import NO_POINT, FixedPointVector
 from protocol.secagg.participation_records import Offer
+from protocol.secagg.session import AggregateReady
 from protocol.tensors import Arrays
 
 from ...learning.secagg.carried_statistics import SNAPSHOT, TOTAL
@@ -36,6 +38,18 @@ SecurePart = SecureStatistics | SecureWeights | SecureEvaluation
 OffersByScope = Mapping[bytes, Mapping[PeerId, Offer]]
 
 
+class Roster(NamedTuple):
+    """The devices that train a model together: those of one cohort, or those of all groups in a run.
+
+    `epoch` identifies the model, and `position` is this device's zero-based index among the `devices`.
+    """
+
+    epoch: Epoch
+    devices: int
+    position: int
+    groups: int = 1
+
+
 class TaskRun:
     """One training run under secure aggregation. It passes each sum to the worker process and persists only the final model."""
 
@@ -52,8 +66,22 @@ class TaskRun:
         self._origins: dict[PeerId, int] = {}
         self._is_replayable = False
         """True if the total of the current step belongs in the transcript."""
+        self._step: Step | None = None
+        """The algorithm's current step. It is None before the first one and after the last."""
+        self._group_total: AggregateReady | None = None
+        self._starts = 0
+        """The number of times that the algorithm has started in this session. A run over groups restarts it after some dropouts."""
+        self._may_cluster = permit is not None and permit.role == "new"
+        """False if these rows may already have been summed by clusters, whose difference from new clusters could expose a device."""
         self.cohort = cohort
-        self.epoch = Epoch(cohort.number, cohort.starter)
+        self.is_grouped = participation.task.has_group_runs and cohort.group != ROOT_GROUP
+        """True if the cohort is one of several groups, whose totals are added at every step."""
+        self.roster = Roster(Epoch(cohort.number, cohort.starter), len(cohort.members), cohort.members.index(me))
+        self.remaining_devices = len(cohort.members)
+        """The number of devices in the latest total, which is below `roster.devices` after a group has dropped out."""
+        self.is_scoring = False
+        """True once the model is trained and its scores are being summed."""
+        self.is_complete = False
         self.is_finishing_early = False
         self.is_computing = True
         """True while the trainer works on the next step or on the result."""
@@ -61,15 +89,24 @@ class TaskRun:
         """The number of completed sums, and whatever else the algorithm reports."""
 
     @property
+    def epoch(self) -> Epoch:
+        return self.roster.epoch
+
+    @property
+    def result_cohort(self) -> Cohort:
+        """The cohort under the epoch of the model, which differs from that of the session in a run over groups."""
+        return self.cohort._replace(number=self.epoch.number, starter=self.epoch.starter)
+
+    @property
     def is_carried(self) -> bool:
         """True if the run produces a carried total."""
-        return self._participation.task.carries_totals
+        return self._participation.task.carries_totals and not self.is_grouped
 
     @property
     def is_resumable(self) -> bool:
         """True if a later session can replay the run's totals. A private run cannot, as its interrupted step would cost budget twice."""
         task = self._participation.task
-        return task.wait_for_absent is not None and task.epsilon is None and not self.is_carried
+        return task.wait_for_absent is not None and task.epsilon is None and not self.is_carried and not self.is_grouped
 
     @property
     def has_total(self) -> bool:
@@ -90,7 +127,7 @@ class TaskRun:
     def _determine_origins(self, permit: Permit, offers: OffersByScope) -> VersionOrigins | None:
         """Determine the origin of each protected snapshot. Return the origins if this task must publish them."""
         version = permit.version
-        if version is None or not self._participation.task.carries_totals:
+        if version is None or not self.is_carried:
             return None
         origins = dict.fromkeys(version.members, version.number)
         if permit.carry is not None:
@@ -118,6 +155,32 @@ class TaskRun:
         self._jobs = StepJobs(self._participation.task_id, AGGREGATE_JOB, self._session, settings)
         return self._jobs.start(arrays)
 
+    def start_in_groups(self, roster: Roster, spent: float) -> tuple[tuple[Any, ...], Train]:
+        """Start the algorithm together with other groups, or start it again without one that has dropped out.
+
+        `spent` is the privacy budget that the task has used so far. Return the records to persist and the worker job.
+        """
+        records: tuple[Any, ...] = ()
+        self.roster = roster
+        self.remaining_devices = roster.devices
+        self.is_computing = True
+        if not self._starts:
+            # The model's epoch tells this device whether a later model still holds its rows.
+            records = self._part.contributions.record_contribution(self.result_cohort, ReleaseBasis.PERMITTED)
+        self._starts += 1
+        self._spent = spent
+        # Waivers differ between groups, but all groups must take the same steps.
+        is_protected = self._participation.task.updates == "batched"
+        settings = self._get_settings() | {
+            "groups": roster.groups,
+            "group_size": len(self.cohort.members),
+            "is_protected": is_protected,
+            "may_cluster": self._may_cluster or not is_protected,
+        }
+        name = self._session + self._starts.to_bytes(4, "big")
+        self._jobs = StepJobs(self._participation.task_id, AGGREGATE_JOB, name, settings)
+        return records, self._jobs.start()
+
     def finish_early(self) -> Train:
         """Return the worker job that builds an unfinished model from the totals of this run, which was interrupted."""
         self.is_finishing_early = True
@@ -126,10 +189,9 @@ class TaskRun:
         return self._jobs.start(self._part.transcript.get_arrays())
 
     def _get_settings(self) -> dict[str, Any]:
-        members = self.cohort.members
         settings: dict[str, Any] = {
-            "size": len(members),
-            "index": members.index(self._me),
+            "size": self.roster.devices,
+            "index": self.roster.position,
             "peer": bytes(self._me),
             "view": None,
             "spent": self._spent,
@@ -160,6 +222,34 @@ class TaskRun:
 
     # Steps
 
+    @property
+    def point(self) -> bytes:
+        """The digest of the state from which the current step's input was computed."""
+        return self._step.point if self._step is not None else NO_POINT
+
+    @property
+    def tolerates_dropouts(self) -> bool:
+        """True if the current step can use a total without some groups.
+
+        The scores that follow the last step always can. So must a private step, because a restart would cost budget again.
+        """
+        return self._step is None or self._step.tolerates_dropouts or self._step.rho is not None
+
+    def hold_group_total(self, added: AggregateReady) -> bool:
+        """Keep the cohort's total of the current step and return True if the totals of other groups must be added to it."""
+        if not self.is_grouped:
+            return False
+        if self._step is not None and self._step.is_within_group:
+            self._may_cluster = False  # Sums over subsets may follow, so a restart must not choose other subsets.
+            return False
+        self._group_total = added
+        return True
+
+    def take_group_total(self) -> AggregateReady | None:
+        added = self._group_total
+        self._group_total = None
+        return added
+
     def resume(self, total: FixedPointVector) -> Train:
         """Return the worker job that continues training from the latest secure sum."""
         self.is_computing = True
@@ -171,7 +261,10 @@ class TaskRun:
         """Convert a worker job's output to the next input to sum, the trained model or a failure. Return None for a stale job."""
         output = self._jobs.read(event)
         self.is_computing &= output is None
+        if isinstance(output, Finished):
+            self._step = None
         if isinstance(output, Step):
+            self._step = output
             self.progress = {"sums": self._jobs.completed, **output.progress}
             self._is_replayable = self.is_resumable and output.is_replayable
         return output
@@ -204,7 +297,9 @@ class TaskRun:
         facts: dict[str, Any] = {"contributors": [peer.hex() for peer in self.list_contributors()], "at": int(now)}
         if is_unfinished:
             facts["unfinished_after"] = len(self._part.transcript)
-        records = self._part.store_aggregate(self.cohort, _select_arrays(result, self._part), facts)
+        if self.is_grouped:
+            facts["peers"] = float(self.roster.devices)
+        records = self._part.store_aggregate(self.result_cohort, _select_arrays(result, self._part), facts)
         if not is_unfinished:
             self._part.transcript.clear()
             records += self._record_snapshots(result, now)
@@ -213,10 +308,19 @@ class TaskRun:
             return weights.name, [*records, weights.store_weights(_select_arrays(result, weights))]
         return self._part.name, records
 
+    def store_scores(self, scores: SecureEvaluation, total: FixedPointVector) -> list[Any]:
+        """Adopt the summed scores and return the records to persist. Raises StateRefused if they are impossible."""
+        mean = scores.decode_scores(self.roster.devices, total)
+        # The encoding assumes all devices that began the run, whereas the mean is over those that remain.
+        factor = self.roster.devices / self.remaining_devices
+        return scores.store_aggregate(self.result_cohort, {name: np.asarray(array * factor) for name, array in mean.items()})
+
     def _record_snapshots(self, result: Finished, now: float) -> list[HoldState]:
         """Record whose snapshots the finished aggregate holds, and its total if that is carried."""
         if self._permit is None or self._participation.task.wait_for_absent is None:
             return []
+        if self.is_grouped:
+            return self._part.attendance.complete(self.epoch, (), None)  # The run's outcome lists the devices instead.
         listed = {}
         if self._permit.carry is not None:
             listed = {snapshot.peer: snapshot for snapshot in self._permit.carry.total}

@@ -18,7 +18,7 @@ def describe_training(participation: Participation, run: TaskRun | None, status:
         return {}
     if run is not None and part.is_aggregating and run.has_total and not status["why"]:
         position = "round {round} of at most {rounds}" if "round" in run.progress else "step {sums}"
-        changes["why"] = f"training with {len(run.cohort.members)} devices: {position.format_map(run.progress)}"
+        changes["why"] = f"training with {run.remaining_devices} devices: {position.format_map(run.progress)}"
     if part.own is not None and part.result is not None and part.is_counted and task.epsilon is None:
         mismatch = describe_unit_mismatch(task, part.own, part.result.arrays)
         if mismatch and task.updates == "batched":

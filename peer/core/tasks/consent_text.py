@@ -73,7 +73,7 @@ def disclosure_summary(task: Task) -> dict[str, Any]:
 def list_disclosures(task: Task) -> list[str]:
     """Return the sentences that tell an owner which data the device sends and how far it is protected."""
     if task.epsilon is not None:
-        return _list_noisy_disclosures(task)
+        return [*_list_noisy_disclosures(task), *_list_group_run_disclosures(task)]
     summary = disclosure_summary(task)
     sentences = _list_secure_disclosures(task, summary) if task.has_private_sums else _list_open_disclosures(summary)
     if uses_stored_statistics(task):
@@ -85,7 +85,17 @@ def list_disclosures(task: Task) -> list[str]:
         )
     for edit in DISCLOSURE_EDITORS:
         sentences = edit(task, sentences)
-    return sentences
+    return [*sentences, *_list_group_run_disclosures(task)]
+
+
+def _list_group_run_disclosures(task: Task) -> list[str]:
+    if not task.has_group_runs:
+        return []
+    total = "total" if task.epsilon is None else "total, with the full noise,"
+    return [
+        f"With more than 32 devices, sums are formed in groups of {min_group_size(task.colluders)} or more, and participants see each "
+        f"group's {total} at every training step. If some devices are offline, a group's total may cover as few as {task.quorum}."
+    ]
 
 
 def describe_disclosure(task: Task) -> str:

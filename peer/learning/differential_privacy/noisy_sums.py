@@ -5,6 +5,7 @@ Each sum declares its privacy cost; `peer.core` adds the noise and charges the b
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final
@@ -26,6 +27,8 @@ class Allowance:
     rho: float
     devices: int
     colluders: int = 1
+    groups: int = 1
+    """The number of groups among which the devices are divided. Each adds the full noise, because members can see its total."""
 
     def take(self, fraction: float) -> Allowance:
         """Return a fraction of this privacy budget. The fractions that a caller takes must not add up to more than 1."""
@@ -34,7 +37,8 @@ class Allowance:
     @property
     def deviation(self) -> float:
         """The standard deviation of the Gaussian noise in one sum that spends this entire privacy budget."""
-        return GaussianMechanism(self.rho, self.devices, self.colluders).deviation
+        group_noise = GaussianMechanism(self.rho, self.devices // self.groups, self.colluders)
+        return group_noise.deviation * math.sqrt(self.groups)
 
     def sum_rows(self, n_rows: int, contribute: Callable[[slice], Floats]) -> Algorithm[Floats]:
         """Return the differentially private sum of one vector per row over all devices, spending this entire privacy budget.

@@ -89,7 +89,7 @@ def _agree_on_allowance(task: Task, cohort: CohortInfo, spent: float) -> Algorit
     left = 100 - max(own, int((yield Step(percentages)).max()))
     if left < MIN_PERCENT_LEFT:
         raise StepFailed("interrupted attempts have used up the task's privacy budget")
-    return Allowance(rho * left / 100, cohort.size, min(task.colluders, cohort.size - 1))
+    return Allowance(rho * left / 100, cohort.size, min(task.colluders, cohort.size - 1), cohort.groups)
 
 
 def _summarize(task: Task, synthetic: Rows, cohort: CohortInfo) -> dict[str, Floats]:

@@ -34,6 +34,12 @@ class CohortInfo(NamedTuple):
     position: int
     is_protected: bool = False
     """True if the devices keep their protection against differencing, which limits the subsets of them that may be summed."""
+    groups: int = 1
+    """The number of groups whose totals are added at every step. Members can see each group's total."""
+    group_size: int | None = None
+    """The number of devices in this device's group, or None if the task has no groups."""
+    may_cluster: bool = True
+    """False if this device's group must stay out of the sums over clusters."""
 
 
 class Kind(ABC):

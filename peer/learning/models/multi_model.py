@@ -16,7 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from protocol.multi_model_tasks import list_submodel_tasks
-from protocol.secagg.cohort import MAX_COHORT_SIZE
+from protocol.secagg.group_run_messages import MAX_RUN_DEVICES
 from protocol.tasks import Task
 from protocol.tensors import Arrays
 
@@ -75,7 +75,7 @@ class SecureComposite(Composite):
         return train_submodels(task, rows, cohort)
 
     def objection(self, task: Task, arrays: Arrays) -> str | None:
-        if not np.isin(arrays["devices"], range(MAX_COHORT_SIZE + 1)).all() or not np.isin(arrays["trained"], (0, 1)).all():
+        if not np.isin(arrays["devices"], range(MAX_RUN_DEVICES + 1)).all() or not np.isin(arrays["trained"], (0, 1)).all():
             return "a device count or indicator is out of range"
         return super().objection(task, arrays)
 

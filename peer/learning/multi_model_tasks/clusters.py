@@ -53,18 +53,27 @@ def train_clusters(
     fitting, validation = criteria.split_validation_rows(task, rows)
     scales = yield from _pool_scales(overall, fitting)
     cell, cells = yield from _locate_devices(criteria.compute_signature(overall, fitting, scales), cohort)
-    levels = yield from _admit_levels(build_hierarchy(cells, task.clusters or 1, task.quorum), cell, partition)
+    hierarchy = build_hierarchy(cells, task.clusters or 1, task.quorum)
+    admitted = yield from _admit_levels(hierarchy if cohort.may_cluster else hierarchy[:1], cell, partition)
+    levels = admitted
+    if cohort.group_size is not None:
+        # Each group admits the levels that its own totals can hide, and adds zeros to the clusters of deeper ones.
+        admissions = yield from count_devices([depth < len(admitted) for depth in range(len(hierarchy))])
+        levels = hierarchy[: np.count_nonzero(admissions)]
+    joined = [each for level in admitted for each in level if cell in each.cells]
     best = len(levels) - 1
     if task.prunes_clusters and best:
-        candidates = yield from _fit_candidates(task, fitting, cohort, levels, cell, scales)
+        candidates = yield from _fit_candidates(task, fitting, cohort, levels, cell, joined, scales)
         losses = [criteria.compute_validation_losses(overall | models, centroid, validation, scales) for models, centroid in candidates]
-        best = yield from _choose_level(losses, validation.weights)
-    trained = yield from _train_each(task, rows, cohort, levels[best] if best else [], cell)
+        best = yield from _choose_level(losses, validation.weights, len(admitted))
+    trained = yield from _train_each(task, rows, cohort, levels[best] if best else [], joined)
     return [submodel for cluster in trained for submodel in cluster]
 
 
-def _train_each(task: Task, rows: Rows, cohort: CohortInfo, clusters: list[Cluster], cell: int) -> Algorithm[list[list[Submodel]]]:
-    return gather([train_targets(task, rows if cell in each.cells else rows.take(np.arange(0)), cohort) for each in clusters])
+def _train_each(
+    task: Task, rows: Rows, cohort: CohortInfo, clusters: list[Cluster], joined: list[Cluster]
+) -> Algorithm[list[list[Submodel]]]:
+    return gather([train_targets(task, rows if each in joined else rows.take(np.arange(0)), cohort) for each in clusters])
 
 
 def _pool_scales(models: criteria.TargetModels, rows: Rows) -> Algorithm[criteria.PooledScales]:
@@ -107,24 +116,28 @@ def _admit_levels(levels: Partitions, cell: int, partition: DevicePartition) -> 
 
 
 def _fit_candidates(
-    task: Task, rows: Rows, cohort: CohortInfo, levels: Partitions, cell: int, scales: criteria.PooledScales
+    task: Task, rows: Rows, cohort: CohortInfo, levels: Partitions, cell: int, joined: list[Cluster], scales: criteria.PooledScales
 ) -> Algorithm[list[tuple[dict[int, Model], Floats]]]:
     """Train models for every candidate cluster of devices.
 
     For each clustering in `levels`, return the models and the feature centroid of the cluster that contains this device.
     """
     clusters = list(dict.fromkeys(each for level in levels for each in level))
-    trained = yield from _train_each(task, rows, cohort, clusters, cell)
+    trained = yield from _train_each(task, rows, cohort, clusters, joined)
     sums = np.append(rows.weights @ scales.standardize(rows.X), rows.weights.sum())
-    totals = yield from _average(np.outer([cell in each.cells for each in clusters], sums), cohort)
+    totals = yield from _average(np.outer([each in joined for each in clusters], sums), cohort)
     own = [clusters.index(each) for level in levels for each in level if cell in each.cells]
     return [(fit_targets(task, trained[k]), totals[k, :-1] / (totals[k, -1] or 1.0)) for k in own]
 
 
-def _choose_level(losses: list[Floats], weights: Floats) -> Algorithm[int]:
-    """Return the index of the best clustering, by paired comparisons of the validation losses from the coarsest to the finest."""
+def _choose_level(losses: list[Floats], weights: Floats, admitted_levels: int) -> Algorithm[int]:
+    """Return the index of the best clustering, by paired comparisons of the validation losses from the coarsest to the finest.
+
+    This device's rows count only for the first `admitted_levels` clusterings.
+    """
     best = 0
     for level in range(1, len(losses)):
-        if criteria.is_split_useful((yield from pool_moments(losses[best] - losses[level], weights))):
+        level_weights = weights * (level < admitted_levels)
+        if criteria.is_split_useful((yield from pool_moments(losses[best] - losses[level], level_weights))):
             best = level
     return best

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from ..secagg.multi_step_algorithm import Algorithm, sum_arrays
+from ..secagg.multi_step_algorithm import Algorithm, sum_arrays, sum_within_group
 
 
 @dataclass(slots=True)
@@ -30,13 +30,14 @@ class DevicePartition:
         """Record a new subset of devices to sum over and return True, or return False if its sum would allow a differencing attack.
 
         `is_member` says whether this device is in the subset. A group of fewer than `min_size` devices may be isolated only if each of
-        them `approves`. The check itself sums only device counts.
+        them `approves`. The check itself sums only device counts. In a run over groups each group decides for itself,
+        because its totals are visible.
         """
         if self.min_size == 1:
             return True
         flags = np.zeros((self._parts, 2, 1 + len(self.row_kinds)), dtype=np.int64)
         flags[self._own, int(is_member)] = [True, *self.row_kinds]
-        counts, objections = yield from sum_arrays([flags, flags * (not approves)])
+        counts, objections = yield from sum_within_group(sum_arrays([flags, flags * (not approves)]))
         is_divided = (counts > 0).all(axis=1, keepdims=True)
         if (is_divided & (counts < self.min_size) & (objections > 0)).any():
             return False

@@ -14,7 +14,7 @@ from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
 from ..models.base import CohortInfo
-from ..secagg.multi_step_algorithm import Algorithm
+from ..secagg.multi_step_algorithm import Algorithm, sum_within_group
 from ..stats.sufficient_statistics import Floats, nullable_columns, pack_triangle
 from .device_subset_training import count_devices, get_quorum
 from .differencing_protection import DevicePartition
@@ -39,15 +39,19 @@ def admit_columns(task: Task, rows: Rows, cohort: CohortInfo, partition: DeviceP
     """Replace with missing values the features whose secure sums could reveal an individual device's data.
 
     This applies if too few devices have a feature, or too few lack it, unless those devices consent. Return the updated rows and a 0/1
-    mask of the features kept.
+    mask of the features kept. In a run over groups each group decides for itself, and the mask covers what any of them keeps.
     """
     is_held = find_observed_columns(task, rows)
-    holders, approvals = np.reshape((yield from count_devices([*is_held, *(is_held & rows.share_rare_columns)])), (2, -1))
+    counts = yield from sum_within_group(count_devices([*is_held, *(is_held & rows.share_rare_columns)]))
+    holders, approvals = np.reshape(counts, (2, -1))
     is_summed = (holders >= get_quorum(task, cohort)) | (approvals == np.maximum(holders, 1))
-    for source in list_sources(task, is_summed & (holders < cohort.size)):
+    for source in list_sources(task, is_summed & (holders < (cohort.group_size or cohort.size))):
         features = [k for k, column in enumerate(task.columns) if column.origin == source]
         is_summed[features] = yield from partition.try_split(is_member=bool(is_held[features[0]]), approves=rows.share_rare_columns)
-    return replace(rows, X=np.where(is_summed, rows.X, _encode_missing_row(task))), is_summed.astype(np.float64)
+    rows = replace(rows, X=np.where(is_summed, rows.X, _encode_missing_row(task)))
+    if cohort.group_size is not None:
+        is_summed = np.array((yield from count_devices(is_summed.tolist()))) > 0
+    return rows, is_summed.astype(np.float64)
 
 
 def restrict_statistics(task: Task, statistics: Arrays, is_held: NDArray[np.bool_]) -> dict[str, Floats]:

@@ -23,7 +23,7 @@ from ..models import kind_of, learner_of
 from ..models.base import CohortInfo, TrainedParts
 from ..secagg.lbfgs import FederatedLBFGS, prepare_objective
 from ..secagg.lockstep import gather
-from ..secagg.multi_step_algorithm import Algorithm
+from ..secagg.multi_step_algorithm import Algorithm, sum_within_group
 from ..secagg.training import FixedPointSums
 from ..stats.pooled_moments import Scaling, compute_scaling
 from ..stats.standardization import pool_column_moments
@@ -70,7 +70,7 @@ def admit_targets(task: Task, rows: Rows, cohort: CohortInfo, partition: DeviceP
         rows = yield from _remove_exposing_targets(rows, replace(partition))
         patterns = _find_labels(rows) @ 2 ** np.arange(len(holders))
         is_held = np.bincount(patterns, minlength=2 ** len(holders)) > 0
-        is_common = np.array((yield from count_devices(is_held.tolist()))) >= task.quorum
+        is_common = np.array((yield from sum_within_group(count_devices(is_held.tolist())))) >= task.quorum
         rows = yield from _remove_exposing_targets(rows.take(np.flatnonzero(is_common[patterns])), partition)
         partition.row_kinds = tuple(is_held[is_common].tolist())
     return rows, holders

@@ -160,12 +160,21 @@ class FederatedLBFGS:
         Raises NothingLearned if the sums cover no rows.
         """
         self._rounds += 1
-        self._rows = mean_row_count(aggregate)
+        rows = mean_row_count(aggregate)
+        # After a dropout the objective is another one, so this point cannot be compared with the previous one. The older curvature
+        # pairs still approximate it well.
+        has_lost_rows = rows < self._rows
+        self._rows = rows
         point = self._weights + self._step
         gradient = _flatten({name: aggregate[f"slope/{name}"] for name in self._shapes}) / self._rows + self._penalty * point
         loss = float(aggregate["loss"]) / self._rows + _dot(self._penalty * point, point) / 2.0
         before, after = _dot(self._gradient, self._step), _dot(gradient, self._step)
-        if loss <= self._loss + ARMIJO_CONSTANT * before or (loss <= self._loss + LOSS_TOLERANCE and after <= -before):
+        if has_lost_rows:
+            self._weights = point
+            self._loss = loss
+            self._gradient = gradient
+            self._step = self._compute_step()
+        elif loss <= self._loss + ARMIJO_CONSTANT * before or (loss <= self._loss + LOSS_TOLERANCE and after <= -before):
             gradient_change = gradient - self._gradient
             if (curvature := _dot(self._step, gradient_change)) > 0.0:
                 self._pairs.append((self._step, gradient_change, curvature))

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
-from .multi_step_algorithm import Algorithm, sum_arrays
+from .multi_step_algorithm import Algorithm, sum_arrays, sum_within_group, tolerate_dropouts
 
 R = TypeVar("R")
 
@@ -25,5 +25,11 @@ def gather(algorithms: Sequence[Algorithm[R]]) -> Algorithm[list[R]]:
         if not steps:
             return [results[index] for index in range(len(algorithms))]
         point = hashlib.sha256(b"".join(step.point for step in steps.values())).digest()
-        sums = yield from sum_arrays([step.values for step in steps.values()], point, steps[min(steps)].progress)
+        shared_sum = sum_arrays([step.values for step in steps.values()], point, steps[min(steps)].progress)
+        if all(step.tolerates_dropouts for step in steps.values()):
+            shared_sum = tolerate_dropouts(shared_sum)
+        if any(step.is_within_group for step in steps.values()):
+            assert len(steps) == 1, "a sum within a group cannot be shared"
+            shared_sum = sum_within_group(shared_sum)
+        sums = yield from shared_sum
         totals = dict(zip(steps, sums, strict=True))

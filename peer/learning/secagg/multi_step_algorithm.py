@@ -14,7 +14,7 @@ next step: whatever decides the length or meaning of a vector must follow from e
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import accumulate
 from typing import Any, Final, TypeVar
 
@@ -55,6 +55,11 @@ class Step:
         Integer arrays for the core to retain before it sends the vector. They stay on the device.
     is_replayable
         False for a sum that is no part of the algorithm, so that a resumed run does not replay its total.
+    tolerates_dropouts
+        True if the algorithm can use a total that covers fewer devices than earlier ones. Otherwise a run that has lost a group
+        starts the algorithm again.
+    is_within_group
+        True if a run over groups returns the total of this device's group only. Other groups may take other such steps meanwhile.
     """
 
     values: FixedPointVector
@@ -64,6 +69,8 @@ class Step:
     rho: float | None = None
     keep: Mapping[str, FixedPointVector] = field(default_factory=dict)
     is_replayable: bool = True
+    tolerates_dropouts: bool = False
+    is_within_group: bool = False
 
 
 R = TypeVar("R")
@@ -80,6 +87,31 @@ def sum_arrays(
     total = yield Step(np.concatenate([array.ravel() for array in arrays], dtype=np.int64), point, progress=progress or {})
     ends = accumulate(array.size for array in arrays)
     return [total[end - array.size : end].reshape(array.shape) for array, end in zip(arrays, ends, strict=True)]
+
+
+def tolerate_dropouts(algorithm: Algorithm[R]) -> Algorithm[R]:
+    """Run an algorithm whose every step can use a total over fewer devices than the step before."""
+    return _mark_steps(algorithm, tolerates_dropouts=True)
+
+
+def sum_within_group(algorithm: Algorithm[R]) -> Algorithm[R]:
+    """Run an algorithm among the members of this device's group only. Its result can differ between groups."""
+    return _mark_steps(algorithm, is_within_group=True)
+
+
+def _mark_steps(algorithm: Algorithm[R], **fields: Any) -> Algorithm[R]:
+    try:
+        step = next(algorithm)
+        while True:
+            try:
+                total = yield replace(step, **fields)
+            except Interrupted as error:
+                step = algorithm.throw(error)
+            else:
+                step = algorithm.send(total)
+    except StopIteration as stop:
+        result: R = stop.value
+        return result
 
 
 def run_locally(algorithms: Sequence[Algorithm[R]]) -> list[R]:
@@ -135,5 +167,7 @@ class AlgorithmRuns:
             "progress": dict(step.progress),
             "rho": step.rho,
             "is_replayable": step.is_replayable,
+            "tolerates_dropouts": step.tolerates_dropouts,
+            "is_within_group": step.is_within_group,
         }
         return {"values": step.values, **step.keep}, {"session": session, "step": fields}

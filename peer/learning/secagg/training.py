@@ -32,7 +32,7 @@ from ..stats.sufficient_statistics import MOMENTS, Floats, uses_moments
 from .carried_statistics import update_carried_total
 from .lbfgs import FederatedLBFGS, initial_iterate, prepare_objective
 from .leave_one_site_out import train_and_validate
-from .multi_step_algorithm import Algorithm, Interrupted, JobOutput, Step, StepFailed
+from .multi_step_algorithm import Algorithm, Interrupted, JobOutput, Step, StepFailed, tolerate_dropouts
 from .resumption import finish_early, resume
 
 
@@ -43,6 +43,8 @@ def run_training_job(task: Task, rows: Rows, settings: Mapping[str, Any], arrays
     Return the model's arrays under names such as "weights/coef", and empty metadata.
     """
     cohort = CohortInfo(settings["size"], settings["index"], settings.get("is_protected", False))
+    if "groups" in settings:
+        cohort = cohort._replace(groups=settings["groups"], group_size=settings["group_size"], may_cluster=settings["may_cluster"])
     if "carry" in settings:
         return (yield from update_carried_total(task, rows, settings["carry"], arrays))
     algorithm = train(task, rows, cohort)
@@ -97,7 +99,7 @@ def _train_from_statistics(task: Task, rows: Rows, cohort: CohortInfo, committed
     while True:
         point = optimizer.point
         try:
-            gradient = yield from sums.add("slopes", evaluate(point), point)
+            gradient = yield from tolerate_dropouts(sums.add("slopes", evaluate(point), point))
         except Interrupted:
             if not optimizer.has_moved:
                 raise

@@ -21,7 +21,7 @@ from protocol.tasks import Task
 from protocol.tree_settings import TreeSettings, count_outputs
 
 from ..encoded_dataset import Rows
-from ..secagg.multi_step_algorithm import Algorithm, Interrupted, sum_arrays
+from ..secagg.multi_step_algorithm import Algorithm, Interrupted, sum_arrays, tolerate_dropouts
 from ..stats.sufficient_statistics import Floats
 from .binning import BinnedRows, Ints, bin_rows
 from .features import list_features
@@ -113,7 +113,9 @@ class _Booster:
             layouts = [HistogramLayout(self._binned, sample_features(self._binned.sizes, settings, label)) for label in labels]
             progress = {"round": min(number + 1, settings.size), "rounds": settings.size}
             try:
-                loss, *totals = yield from sum_arrays(self._compute_inputs(trees, layouts), self._history.digest(), progress)
+                # Each level's histograms stand alone, so a round can go on with the devices that remain.
+                round_sum = sum_arrays(self._compute_inputs(trees, layouts), self._history.digest(), progress)
+                loss, *totals = yield from tolerate_dropouts(round_sum)
             except Interrupted:
                 if not self._splits:
                     raise

@@ -41,7 +41,17 @@ from . import (  # noqa: F401
     vertical,
     weight_averaging,
 )
-from .secagg import absent_devices, admission, aggregation, groups, iterations, release_ledger, sessions, value_clipping  # noqa: F401
+from .secagg import (  # noqa: F401
+    absent_devices,
+    admission,
+    aggregation,
+    group_runs,
+    groups,
+    iterations,
+    release_ledger,
+    sessions,
+    value_clipping,
+)
 
 
 @cache

@@ -6,6 +6,7 @@ Each mutant violates the specification in one place. A case for one of its `clau
 from __future__ import annotations
 
 from .absent_devices import ABSENT_DEVICE_MUTANTS
+from .group_runs import GROUP_RUN_MUTANTS
 from .membership import MEMBERSHIP_MUTANTS
 from .mutant import Mutant
 from .owner_actions import OWNER_MUTANTS
@@ -453,6 +454,7 @@ MUTANTS = (
     *VERTICAL_MUTANTS,
     *RELEASE_MUTANTS,
     *STORED_STATISTICS_MUTANTS,
+    *GROUP_RUN_MUTANTS,
     *SUBMODEL_MUTANTS,
     *ABSENT_DEVICE_MUTANTS,
 )
