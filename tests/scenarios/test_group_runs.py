@@ -221,7 +221,7 @@ def test_each_group_adds_the_full_noise_and_trains_once(monkeypatch):
 @pytest.mark.slow
 def test_group_withholds_a_column_that_its_total_would_expose():
     card = make_card("lda")
-    columns = tuple(replace(column, is_gappy=True) for column in card.columns)
+    columns = tuple(Column(column.name, True) for column in card.columns)
     card = draft_submodels(replace_task(card, columns=columns), privacy="sums", optional_columns=True)
     rows = [generate_rows(k, 40, "lda") for k in range(DEVICES)]
     halves = [[k for k in range(DEVICES) if make_member_identity(k).peer[0] >> 7 == bit] for bit in (0, 1)]
