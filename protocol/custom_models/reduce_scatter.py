@@ -26,7 +26,7 @@ CHECK_WORDS: Final = 4
 WINDOW_CHUNKS: Final = 16
 """The number of chunks in flight. Their 4 MiB fill a gigabit link with a round trip of 30 ms."""
 
-MASK_BLOCK_BYTES: Final = 128 * 1024
+_MASK_BLOCK_BYTES: Final = 128 * 1024
 """The size of the blocks in which a chunk is masked, so that the block and its key stream stay in the cache."""
 
 
@@ -51,8 +51,8 @@ class MaskStream:
     def __init__(self, keys: PairwiseKeys, session: bytes) -> None:
         ciphers = {other: Cipher(algorithms.ChaCha20(keys.derive_key(other, session), bytes(16)), None) for other in keys.secrets}
         self._streams = [(np.add if keys.me < other else np.subtract, cipher.encryptor()) for other, cipher in ciphers.items()]
-        self._zeros = memoryview(bytes(MASK_BLOCK_BYTES))
-        self._buffer = bytearray(MASK_BLOCK_BYTES)
+        self._zeros = memoryview(bytes(_MASK_BLOCK_BYTES))
+        self._buffer = bytearray(_MASK_BLOCK_BYTES)
 
     def mask(self, values: Words) -> Words:
         """Return the next chunk of this peer's vector with its pairwise secure aggregation masks applied.
