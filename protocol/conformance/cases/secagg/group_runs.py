@@ -146,10 +146,11 @@ def calls_are_flooded(t: Trial) -> None:
     listener.wire.expect_alive()
     latest = RunCall(fixture.id, 7, sender.me.peer, FORMING)
     sender.wire.send_messages(replace(latest, number=2**40), latest, replace(latest, number=6), replace(latest, phase=CALLING))
-    if listener.wire.expect(RunCall, task=fixture.id) != latest:
+    if listener.wire.expect_matching(lambda message: isinstance(message, RunCall) and message.task == fixture.id, "a call") != latest:
         raise Failed("the target forwarded a call that is not the latest plausible one")
     sender.wire.send_messages(replace(latest, phase=ENDED))
-    listener.wire.expect(RunCall, task=fixture.id, number=latest.number, phase=ENDED)
+    if expect_call(listener.wire, fixture, ENDED).number != latest.number:
+        raise Failed("the target forwarded the end of another run")
 
 
 @case("5.11.4", "a group begins no session before a run is forming", profile=OWNER, is_early=True)
