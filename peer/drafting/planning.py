@@ -53,7 +53,8 @@ def plan_task(request: NewTask, options: TaskOptions, network: NetworkView) -> T
     open_reason = None
     if privacy is None:
         devices = _count_capable_devices(network.members)
-        open_reason = find_secagg_blocker(request.model, devices, options.min_peers, None, is_evaluated=request.is_evaluated)
+        open_reason = find_secagg_blocker(request.model, devices, options.min_peers, None)
+        open_reason = open_reason or _find_size_blocker(request, devices, options, network.members)
 
     warnings = []
     outdated = [member for member in network.members if _is_outdated(member, request.min_version)]
@@ -74,9 +75,7 @@ def plan_task(request: NewTask, options: TaskOptions, network: NetworkView) -> T
     return TaskPlan(plan.request, (*warnings, *plan.warnings), open_reason)
 
 
-def find_secagg_blocker(
-    model: str, devices: int, min_peers: int | None, colluders: int | None, *, is_evaluated: bool = False
-) -> str | None:
+def find_secagg_blocker(model: str, devices: int, min_peers: int | None, colluders: int | None) -> str | None:
     """Return the reason why a task cannot default to secure aggregation, as a sentence fragment, or None if it can.
 
     `devices` counts the capable members, including this one. `min_peers` and `colluders` are the author's options, or None.
@@ -89,9 +88,23 @@ def find_secagg_blocker(
         return f"secure aggregation needs {minimum} devices or more, and --min-peers is {min_peers}"
     if devices < minimum:
         return f"secure aggregation needs {minimum} devices or more, and the network has {devices} that can take part"
-    if devices > MAX_COHORT_SIZE and (is_evaluated or not kind.is_one_sum):
-        condition = "with --evaluate" if is_evaluated else f"for {kind.title}"
-        return f"secure aggregation {condition} supports at most {MAX_COHORT_SIZE} devices, and {devices} are here now"
+    return None
+
+
+def _find_size_blocker(request: NewTask, devices: int, options: TaskOptions, members: Sequence[Member]) -> str | None:
+    """Return the reason why a task on more devices than fit one cohort defaults to open, or None if it does not.
+
+    A task that needs several sums trains over groups there. Prompts and the page propose that, but scripts keep the open task that
+    earlier releases gave them.
+    """
+    if devices <= MAX_COHORT_SIZE or (KINDS[request.model].is_one_sum and not request.is_evaluated):
+        return None
+    # Only a card that keeps absent devices is trained over groups.
+    secure_request, _ = _keep_absent_devices(request, members)
+    if secure_request.wait_for_absent is None:
+        return f"a member may be too old for secure aggregation on more than {MAX_COHORT_SIZE} devices, and {devices} are here now"
+    if not options.is_interactive:
+        return f"that is the default of scripts with more than {MAX_COHORT_SIZE} devices; add --privacy secure to change it"
     return None
 
 
