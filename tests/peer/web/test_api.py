@@ -218,12 +218,13 @@ def test_oversized_body_is_rejected_even_when_chunked(tmp_path: Path) -> None:
     run_with_stub(tmp_path, act)
 
 
-def test_grant_resolves_peer_names_and_is_listed_with_task(tmp_path: Path) -> None:
+def test_grant_resolves_peer_names_and_is_listed_with_task(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("peer.web.routes.activities.list_daemon_activities", lambda daemon: [])  # The stub has no node.
     away = "44" * 32
     terms = {"hours": ["22:00", "6:05"], "every_s": 60, "only": ["laptop", away], "until": NOON, "not_metered": True}
 
     def act(stub: Stub, control: Control) -> None:
-        assert control.get("/grants") == {"grants": []}
+        assert control.get("/grants") == {"grants": [], "activities": []}
         control.post("/tasks/digits/grant", terms)
         given = Grant(NOON, (1320, 365), 60.0, (bytes.fromhex(LAPTOP), bytes.fromhex(away)), not_metered=True)
         assert stub.asked == [SetGrant(TaskId(b"\xab" * 32), given)]
