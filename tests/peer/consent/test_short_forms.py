@@ -184,6 +184,12 @@ def test_form_avoids_undefined_terms(kind):
     assert ("epsilon" in text) == ("lower is safer" in text)
 
 
+@pytest.mark.parametrize("model", ["lda", "logistic", "boosted-classifier"])
+def test_details_say_that_the_totals_of_groups_are_visible(model):
+    description, _ = describe_task(replace_task(make_task(model, "batched"), wait_for_absent=60))
+    assert sum("groups of 8 or more" in sentence for sentence in description["form"]["details"]) == 1
+
+
 def test_private_custom_model_states_its_epsilon():
     form = REQUESTS["custom model, private"][0]["form"]
     [epsilon] = re.findall(r"epsilon [\d.]+", form["sends"])
