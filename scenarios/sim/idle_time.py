@@ -11,7 +11,7 @@ import math
 from typing import Final
 
 from protocol.connection import ConnectionState
-from protocol.frames import encode_frame
+from protocol.frames import message_frame
 from protocol.messages import Pong
 
 from .host import SimulatedHost
@@ -53,7 +53,7 @@ def _find_delay(device: SimulatedHost) -> float:
 def _jump(world: Consortium, seconds: float) -> None:
     """Advance the clock, and tell each open connection that its peer has just answered a keepalive."""
     world.queue.jump(world.queue.now + seconds)
-    pong = encode_frame(Pong.TYPE, Pong().encode())
+    pong = message_frame(Pong())
     for device in world.online:
         assert device.node is not None
         for link in device.node._links:
