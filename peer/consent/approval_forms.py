@@ -93,7 +93,7 @@ def _describe_further_risk(approval: Mapping[str, Any]) -> str:
     if approval["kind"] == "lost-device" and _CHANGED_ROWS in exposes:
         return "It also exposes the rows that have changed here."
     if _UNCHANGED_ROWS in exposes:
-        return "It also exposes some rows that were shared together with them."
+        return "It also exposes your unchanged rows from the same earlier update."
     return ""
 
 

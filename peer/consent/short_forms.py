@@ -93,7 +93,7 @@ def build_task_form(task: Task, details: Sequence[str]) -> ShortForm:
     if len(targets) > 1:
         purpose = f"To train models that predict {len(targets)} targets."
     elif task.is_validated:
-        purpose = f"To predict {targets[0]}, and show the others each site's scores by name."
+        purpose = f"To predict {targets[0]}, and show the others how accurate the model is at each named site."
     elif targets:
         purpose = f"To train a model that predicts {targets[0]}."
     else:
@@ -121,7 +121,7 @@ def _describe_task_traffic(task: Task) -> str:
     if task.epsilon is not None:
         return f"{_describe_noisy_sums(task.epsilon)} Everyone in the task sees only the model and noisy totals."
     if not task.has_private_sums and task.stores_statistics:
-        return "Sums over your rows. Everyone in the network can read your own sums, which stay in the model while this device is off."
+        return "Sums over your rows. Everyone who has joined your Chinwag network can read your own sums, even while this device is off."
     if not task.has_private_sums:
         weights = ", and weights trained on them" if KINDS[task.model].is_trained else ""
         return f"Sums over your rows{weights}. Everyone in the task sees the model and can read your own sums."
@@ -165,16 +165,16 @@ def _describe_task_stop(task: Task) -> str:
 
 def build_custom_form(task: CustomTask, details: Sequence[str]) -> ShortForm:
     """Build the short form of a task that trains a user-defined model."""
-    risk = "Trained weights can reveal training examples, and Chinwag cannot check what the script puts into them."
+    risk = "A model can reveal your training examples, and Chinwag cannot check what the script puts into it."
     if task.app is not None and not task.is_masked:
-        risk = "A reply can contain anything that the app puts there, including raw rows. Chinwag cannot check it."
+        risk = "The script can return anything, including raw rows. Chinwag cannot check it."
     return ShortForm(
         kind="custom",
         name=task.name,
         request=f"join the task {task.name}",
-        purpose="To train a custom model.",
+        purpose="To train a custom model." if task.app is None else "To train a model with a Flower app, a script that you run.",
         about=_shorten(task.about),
-        reads="No dataset. A training script that you run yourself loads its own data.",
+        reads="Only the files that your own training script opens when you run it.",
         sends=_describe_custom_traffic(task),
         risk=risk,
         stop="What the model has learned stays in it.",
@@ -184,13 +184,13 @@ def build_custom_form(task: CustomTask, details: Sequence[str]) -> ShortForm:
 
 def _describe_custom_traffic(task: CustomTask) -> str:
     if task.app is not None and not task.is_masked:
-        return "Every reply of your Flower app. Everyone in the task can read it, including devices that join later."
-    content = "Each round, the script's trained weights, example count and metrics"
+        return "Whatever your script returns, such as a model trained on your data. Everyone in the task can read it, even if they join later."
+    content = "Each round, the model trained on your data, your row count and scores"
     if not task.is_masked:
         return f"{content}. Everyone in the task can read them."
     sends = f"{content}, encrypted. Everyone in the task sees only totals over {task.quorum} or more devices."
     if task.training.is_private:
-        sends += f" The weights get random noise (privacy loss epsilon {compute_epsilon(task):.3g}; lower is safer)."
+        sends += f" The model gets random noise (privacy loss epsilon {compute_epsilon(task):.3g}; lower is safer)."
     return sends
 
 
@@ -246,11 +246,11 @@ def build_vertical_form(card: VerticalCard, position: int, lead: str, join_on: s
     """Build the short form of a vertical task for the party at `position`, which matches rows on its column `join_on`."""
     is_lead = position == 0
     if is_lead:
-        sends = "The partners learn which rows you both have, and the model's weights for their columns, which partly predict the target."
+        sends = "The others learn which rows you both have, and enough of the model to guess your target roughly from their own columns."
     else:
         sends = (
-            f"{lead} learns which rows you both have, how your columns relate to each other and to the rest and, if you allow "
-            "predictions, a score per row."
+            f"{lead} learns which rows you both have, and how each of your columns correlates with every other column in the task. "
+            "If you allow predictions, it also gets a score per row."
         )
     goal = f"predict {card.target}" if card.target else "find patterns"
     return ShortForm(

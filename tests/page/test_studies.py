@@ -70,6 +70,7 @@ def test_study_from_creation_to_export(windows, tmp_path, capsys):
         page.get_by_role("button", name="Decline").click()
         assert run(1, "study", "start")[1]["state"] == "running"
         assert run(1, "ask", "mean", "age", "--by", "sex", "--timeout", "0")[0] == 8
+        window.wait_for_text("answer question")
         page.get_by_role("button", name="Accept", exact=True).click()
         window.wait_for_text("3 devices; 600 rows")
         page.get_by_role("link", name="Home", exact=True).click()
