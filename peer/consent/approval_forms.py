@@ -91,9 +91,9 @@ def _describe_further_risk(approval: Mapping[str, Any]) -> str:
     if approval["kind"] == "waiver" and _ABSENT_DEVICES in exposes:
         return "It also exposes an absent device's totals."
     if approval["kind"] == "lost-device" and _CHANGED_ROWS in exposes:
-        return "It also exposes the rows that have changed here."
+        return "They can do the same for your changed rows, and get exact values if these are few."
     if _UNCHANGED_ROWS in exposes:
-        return "It also exposes your unchanged rows from the same earlier update."
+        return "The same holds for your unchanged rows that were first shared with those rows."
     return ""
 
 
@@ -101,13 +101,14 @@ def _build_form(name: str, approval: Mapping[str, Any], subject: ShortForm | Non
     details = [*exposures, "An approval is signed and logged."]
     if approval["devices"] and approval["kind"] != "lost-device":
         details.append(f"Also asked: {', '.join(approval['devices'])}.")
+    dataset = f" from {approval['dataset']}" if approval.get("dataset") else ""
     form = ShortForm(
         kind="approval",
         name=name,
         requester=name,
         request=wording.request,
         purpose=wording.purpose,
-        reads="Nothing new. This concerns rows that you have already shared.",
+        reads=f"Nothing new. This concerns the rows that you have already shared{dataset}.",
         sends="Your approval. The others can then compare new totals with earlier ones that hold your rows.",
         risk=f"{wording.risk} {_describe_further_risk(approval)}".strip(),
         stop="If you decline, the update waits. An approval cannot be undone.",

@@ -184,11 +184,13 @@ def build_custom_form(task: CustomTask, details: Sequence[str]) -> ShortForm:
 
 def _describe_custom_traffic(task: CustomTask) -> str:
     if task.app is not None and not task.is_masked:
-        return "Whatever your script returns, such as a model trained on your data. Everyone in the task can read it, even if they join later."
+        return (
+            "Whatever your script returns, such as a model trained on your data. Everyone in the task can read it, even if they join later."
+        )
     content = "Each round, the model trained on your data, your row count and scores"
     if not task.is_masked:
         return f"{content}. Everyone in the task can read them."
-    sends = f"{content}, encrypted. Everyone in the task sees only totals over {task.quorum} or more devices."
+    sends = f"{content}, encrypted. Everyone in the task sees only their average over {task.quorum} or more devices."
     if task.training.is_private:
         sends += f" The model gets random noise (privacy loss epsilon {compute_epsilon(task):.3g}; lower is safer)."
     return sends

@@ -132,11 +132,13 @@ def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[dict[s
 def _describe_forms(daemon: Daemon, scope: bytes, name: str, approval: Mapping[str, Any]) -> dict[str, Any]:
     """Return the short forms of an approval request, and the name of the dataset that it concerns."""
     subject = _find_subject(daemon, scope)
+    dataset = _find_dataset_name(daemon, scope)
+    approval = {**approval, "dataset": dataset}
     per_site_form = build_per_site_form(name, approval, subject)
     return {
         "form": build_approval_form(name, approval, subject).to_dict(),
         "per_site_form": per_site_form.to_dict() if per_site_form else None,
-        "dataset": _find_dataset_name(daemon, scope),
+        "dataset": dataset,
     }
 
 

@@ -89,7 +89,7 @@ def list_approvals(about):
     }
     requests = {}
     for kind, (fields, subject) in examples.items():
-        approval = {"devices": ["south"], "per_site": None} | fields
+        approval = {"devices": ["south"], "per_site": None, "dataset": "patients"} | fields
         name = subject.name if subject else "mortality"
         form = approval_forms.build_approval_form(name, approval, subject)
         requests[kind] = {"form": form.to_dict()}, [approval["exposes"]]
@@ -206,9 +206,16 @@ def test_correction_names_the_change_the_columns_and_how_to_leave():
     assert "chinwag study leave cohort" in text
 
 
-@pytest.mark.parametrize("kind", ["correction in a study", "waiver with an absent device", "absent device with a correction"])
-def test_approval_with_two_exposures_states_both(kind):
-    assert "It also exposes" in REQUESTS[kind][0]["form"]["risk"]
+@pytest.mark.parametrize(
+    ("kind", "second_exposure"),
+    [
+        ("correction in a study", "your unchanged rows"),
+        ("waiver with an absent device", "an absent device's totals"),
+        ("absent device with a correction", "your changed rows"),
+    ],
+)
+def test_approval_with_two_exposures_states_both(kind, second_exposure):
+    assert second_exposure in REQUESTS[kind][0]["form"]["risk"]
 
 
 def test_long_description_is_cut_and_kept_in_the_details():
