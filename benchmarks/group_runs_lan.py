@@ -91,6 +91,7 @@ def _compare_with_pooled(model: Any, frame: Any) -> float:
     X = frame[[column.name for column in model.task.columns]].to_numpy()
     y = [model.task.target.classes.index(label) for label in frame["diagnosis"]]
     standardized = StandardScaler().fit_transform(X)
+    standardized *= 4 / np.sqrt(FEATURES)  # Chinwag scales rows to a norm of about 4.
     # The model has one column of weights per class, which halves the penalty on their difference.
     reference = LogisticRegression(C=2 / (model.task.alpha * len(X)), tol=1e-10, max_iter=10_000).fit(standardized, y)
     return float(np.abs(model.predict_proba(X) - reference.predict_proba(standardized)).max())

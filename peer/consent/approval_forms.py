@@ -115,7 +115,7 @@ def _build_form(name: str, approval: Mapping[str, Any], subject: ShortForm | Non
         details=details,
     )
     if subject is None:
-        return form
+        return replace(form, stop=f"{form.stop} Pausing this device stops all further sharing.")
     return replace(
         form,
         subject=subject.kind,

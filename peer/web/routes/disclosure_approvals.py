@@ -154,7 +154,14 @@ def _find_subject(daemon: Daemon, scope: bytes) -> ShortForm | None:
 
 
 def _find_dataset_name(daemon: Daemon, scope: bytes) -> str | None:
+    """Return the dataset that a request concerns. For a task that the device takes no part in, it is the one asked to waive."""
+    scopes = {scope.hex()}
+    if (pending := daemon.node.ledger.pending.get(scope)) is not None:
+        waived_ids = {own[32:] for own in pending.waivers}
+        for history in daemon.node.ledger.datasets.all:
+            if waived_ids.intersection(history.record.scopes):
+                scopes.update(key.hex() for key in history.record.scopes)
     for dataset in daemon.datasets.describe():
-        if any(use["id"] == scope.hex() for use in dataset["used_by"]):
+        if any(use["id"] in scopes for use in dataset["used_by"]):
             return str(dataset["name"])
     return None

@@ -75,3 +75,30 @@ def test_owners_answer_a_waiver_request_with_the_per_site_policy(tmp_path, capsy
             assert (await get(north))["tasks"][0]["rows_total"] == 130
 
     asyncio.run(run_scenario())
+
+
+@pytest.mark.slow
+def test_request_from_a_task_of_other_devices_names_the_dataset(tmp_path):
+    sources = [str(tmp_path / f"site{number}.csv") for number in range(4)]
+    for number, source in enumerate(sources):
+        write_rows(source, number, 40)
+
+    async def start_task(daemons, name, numbers):
+        plan = await post(daemons[0], "/tasks/plan", {"card": {**CARD, "name": name}})
+        task = (await post(daemons[0], "/tasks", plan["card"]))["id"]
+        for number in numbers:
+            await until(daemons[number], lambda status: any(listed["id"] == task for listed in status["tasks"]))
+            await post(daemons[number], f"/tasks/{task}/accept", {"source": sources[number], "holdout": 0.0})
+        await post(daemons[0], f"/tasks/{task}/start")
+
+    async def run_scenario():
+        async with run_network(tmp_path, "north", "south", "west", "east") as daemons:
+            await start_task(daemons, "dose", (0, 1, 2))
+            await wait_for_rows(daemons[0], 120)
+            # The difference between the two tasks would expose west, which takes no part in the second.
+            await start_task(daemons, "again", (0, 1, 3))
+            request = await wait_for_request(daemons[2])
+            assert (request["name"], request["dataset"]) == ("again", "site2")
+            assert "from site2" in request["form"]["reads"]
+
+    asyncio.run(run_scenario())
