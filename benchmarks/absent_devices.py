@@ -7,7 +7,7 @@
     restarts    8 devices train trees over slow links, while one restarts every minute
 
 Online periods are log-normal with a median of 30 minutes. The simulator skips idle time, and checks every carried total against its
-snapshots. `chinwag sim shifts` measures open tasks, and `benchmarks.release_rule` the cost of a long history.
+snapshots. `chinwag scenario run shifts` measures open tasks, and `benchmarks.release_rule` the cost of a long history.
 """
 
 from __future__ import annotations

@@ -676,7 +676,7 @@ REMEMBERED = (
         CONNECTION,
         "frame.payload))\n        except WireError:\n            return None\n",
         "frame.payload))\n        except WireError:\n            raise\n",
-        ("4.22.1", "15.1.1", "18.3.1", "19.2.1"),
+        ("4.22.1", "5.11.1", "15.1.1", "18.3.1", "19.2.1"),
     ),
 )
 
