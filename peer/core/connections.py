@@ -172,6 +172,19 @@ class ConnectionManager:
         actions = self._membership.sign_record(tasks, now)
         return actions + self._links.broadcast_card(RECORD, self._membership.record) if actions else []
 
+    def maintain(self, now: Seconds) -> list[Action]:
+        """Close redundant relayed connections, and send the renewal requests and checkpoints that are due on the others."""
+        actions: list[Action] = []
+        for link in self._links.get_established():
+            assert link.hello is not None
+            assert link.peer is not None
+            if link.is_relayed and link in self._links.find_duplicates(link.peer, self._me, self._exchanges.is_busy):
+                actions += self.close(link, CloseCode.DUPLICATE_CONNECTION, now)
+                continue
+            actions += self.request_renewal(link, link.hello, now)
+            actions += self.send_checkpoint(link, now)
+        return actions
+
     def request_renewal(self, link: Link, hello: Hello, now: Seconds) -> list[Action]:
         """Ask a neighbour that can issue certificates to renew this peer's membership certificate, if it is nearing expiry."""
         if INVITER not in hello.capabilities or not self._membership.wants_renewal(now):

@@ -425,13 +425,7 @@ class Node:
             for participation in self._tasks.values():
                 if neighbour.takes_part_in(participation.task_id):
                     participation.request_epoch(now, neighbour.silent_since)
-        for link in self._links.get_established():
-            assert link.hello is not None
-            assert link.peer is not None
-            if link.is_relayed and link in self._links.find_duplicates(link.peer, self._me, self._exchanges.is_busy):
-                actions += self._connections.close(link, CloseCode.DUPLICATE_CONNECTION, now)
-                continue
-            actions += self._connections.request_renewal(link, link.hello, now) + self._connections.send_checkpoint(link, now)
+        actions += self._connections.maintain(now)
         return actions
 
     def _advance(self, now: Seconds) -> list[Action]:
