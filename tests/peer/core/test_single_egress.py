@@ -90,7 +90,9 @@ def test_only_egress_serializes_arrays() -> None:
     stored_only = {("peer/core/privacy_budgets.py", "dumps"), ("peer/core/studies/query_session.py", "tobytes")}
     # So are the totals of an app's step. A stored step is read back as bytes, which pass the gate before they are sent.
     stored_only |= {(f"peer/core/custom_models/{name}.py", "tobytes") for name in ("step_aggregation", "step_transfers")}
-    assert find_serializers(sources("peer/core", "peer/links")) - stored_only == {
+    # A group's total becomes the payload of a delivery, which group_run_transport.py passes through the gate.
+    gated_later = {("peer/core/secagg/group_run_membership.py", "tobytes")}
+    assert find_serializers(sources("peer/core", "peer/links")) - stored_only - gated_later == {
         ("peer/core/egress.py", word) for word in ("encode", "dumps")
     }
     for planted in ("from protocol.tensors import encode", "part.mixed['sum'].tobytes()", "np.save(file, array)"):
