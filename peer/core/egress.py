@@ -351,7 +351,14 @@ class EgressGate:
             if records := self.budgets.mark_exact(*self._exact_datasets.popitem()):
                 actions.append(Persist(records))
         for index, action in enumerate(actions):
-            # An app's steps are written without a flush, and adding entries would cause one in every step.
-            if self._lines and isinstance(action, Persist) and not all(isinstance(record, StoreStep) for record in action.records):
+            if self._lines and isinstance(action, Persist) and not _stores_only_steps(action):
                 actions[index] = Persist((*action.records, *self.take_audit_entries()))
         return actions
+
+
+def _stores_only_steps(action: Persist) -> bool:
+    """Return True for a write of an app's steps. It needs no flush, and audit entries would cause one in every step.
+
+    An empty write is not one of these: it asks for the queued entries to be saved before the next message is sent.
+    """
+    return bool(action.records) and all(isinstance(record, StoreStep) for record in action.records)

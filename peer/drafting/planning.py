@@ -71,7 +71,7 @@ def plan_task(request: NewTask, options: TaskOptions, network: NetworkView) -> T
         plan = _plan_secure_task(request, options, propose, network, members)
     unknown = [member for member in members if member.is_unknown]
     if unknown and _needs_current_release(plan.request):
-        warnings.append(f"This device has never met {_join(unknown)}. Chinwag must be 0.4.0 or newer there to take part in this task.")
+        warnings.append(f"This device has never met {_join(unknown)}. Chinwag must be up to date there to take part in this task.")
     return TaskPlan(plan.request, (*warnings, *plan.warnings), open_reason)
 
 

@@ -74,7 +74,7 @@ def lacks_extension(outcome: CaseOutcome) -> bool:
     return outcome.behaviour is Behaviour.UNIMPLEMENTED and int(outcome.case.clause.partition(".")[0]) >= 10
 
 
-GROUP_CLAUSES = {"5.9.13", "5.10.1", "5.10.2", "5.10.3", "5.10.4", "5.10.5"}
+GROUP_CLAUSES = {"5.9.13", "5.10.1", "5.10.2", "5.10.3", "5.10.4", "5.10.5", "5.11.1", "5.11.2", "5.11.4", "5.11.6", "5.11.7"}
 UNIMPLEMENTED_CLAUSES = GROUP_CLAUSES | {
     "3.9.2",
     "5.2.8",
