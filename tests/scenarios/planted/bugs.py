@@ -146,10 +146,10 @@ def raise_on_closed_link(patch: pytest.MonkeyPatch) -> None:
 
 
 BUGS = (
-    Bug("data from a closed link raises an exception", "total", 9, raise_on_closed_link),
+    Bug("data from a closed link raises an exception", "total", 69, raise_on_closed_link),
     Bug("prepared updates are dropped before the next epoch is durable", "once", 3, split_epoch_transaction),
     Bug("DONE is sent before the responder's update is durable", "once", 3, send_done_before_persisting),
-    Bug("applied exchanges are forgotten on RESOLVE", "once", 22, forget_applied_exchanges),
+    Bug("applied exchanges are forgotten on RESOLVE", "once", 364, forget_applied_exchanges),
     Bug("ABORTED is taken for DONE", "once", 14, treat_aborted_as_done),
     Bug("an initiator takes a thousandth less than its partner gives", "conserved", 0, apply_asymmetric_update),
     Bug("changed rows replace what was mixed", "conserved", 0, replace_changed_rows),
