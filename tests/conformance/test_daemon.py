@@ -37,14 +37,28 @@ def list_failures(outcomes: list[CaseOutcome]) -> list[str]:
     return [f"{o.case.id} {o.case.name}: {o.behaviour.value} {o.ending.value} {o.says}" for o in outcomes if not o.is_passed]
 
 
+CROWDED_SECTIONS = (("5.9",), ("5.10",), ("5.11", "20"))
+"""Sections whose cases add many members and tasks. Each group gets a new daemon, because a crowded one answers too slowly under load."""
+
+
+def run_against_new_daemon(folder, picked):
+    folder.mkdir()
+    kit = prepare_kit(folder)
+    with Daemon(make_target_home(folder, folder / "home")) as daemon:
+        kit.invites, kit.owner = daemon.invite, daemon.owner
+        return list(run(picked, kit, TcpConnector("127.0.0.1", daemon.port), timeout_s=5.0, is_strict=True))
+
+
 @pytest.mark.timeout(1800)
 def test_daemon_conforms_as_listener(tmp_path: Path) -> None:
-    kit = prepare_kit(tmp_path)
-    with Daemon(make_target_home(tmp_path, tmp_path / "home")) as daemon:
-        kit.invites, kit.owner = daemon.invite, daemon.owner
-        picked = select_cases(cases(), PROFILES, Role.LISTENER)
-        outcomes = list(run(picked, kit, TcpConnector("127.0.0.1", daemon.port), timeout_s=5.0, is_strict=True))
-    assert len(outcomes) > 250
+    picked = select_cases(cases(), PROFILES, Role.LISTENER)
+    batches = [select_cases(picked, PROFILES, Role.LISTENER, sections) for sections in CROWDED_SECTIONS]
+    crowded_ids = {case.id for batch in batches for case in batch}
+    batches.append([case for case in picked if case.id not in crowded_ids])
+    outcomes = []
+    for number, batch in enumerate(batches):
+        outcomes += run_against_new_daemon(tmp_path / f"daemon{number}", batch)
+    assert len(outcomes) == len(picked) > 250
     save_run(outcomes, "Python")
     assert list_failures(outcomes) == []
 
