@@ -36,6 +36,7 @@ from protocol.tasks import LEDGER, Thresholds
 from ...case import Failed, case
 from ...fixtures import ROWS
 from ...peer_test_harness import Trial, Wire
+from ..dissemination import revoke_by_root, send_revocations
 from ..exchange_fixtures import READY_S
 from ..task_fixtures import OWNER, TaskFixture, accept_task
 from .cohort_fixtures import CARD, MIN_ROWS, CohortMember, connect_member
@@ -84,17 +85,26 @@ def declare_offer(member: CohortMember, fixture: TaskFixture, status: str, seque
     member.wire.send_messages(Statements((sign_statement(member.me, account, sequence), sign_statement(member.me, offer, sequence))))
 
 
-def make_target_a_leader(t: Trial) -> tuple[TaskFixture, list[CohortMember]]:
-    """Give the tested peer a task with two groups, in which it leads two ready members. Return the task and those members."""
+def make_target_a_leader(t: Trial) -> tuple[TaskFixture, list[CohortMember], list[Identity]]:
+    """Give the tested peer a task with two groups, in which it leads two ready members.
+
+    Return the task, those members, and the members of the other group.
+    """
     fixture = accept_evaluated_task(t)
     identities = create_members(t, target_group(t), GROUP_SIZE - 1, above=t.kit.target.peer)
     members = [connect_member(t, identity, LEDGER, GROUPS, GROUP_RUNS) for identity in identities]
-    for other in create_members(t, sibling_group(t), MAX_COHORT_SIZE + 1):
+    others = create_members(t, sibling_group(t), MAX_COHORT_SIZE + 1)
+    for other in others:
         members[0].wire.send_messages(Records(cards=(t.kit.record(other, takes_part=False, tasks=(fixture.id,)),)))
     members[0].wire.expect_alive()
     for member in members:
         declare_offer(member, fixture, "ready", 1)
-    return fixture, members
+    return fixture, members, others
+
+
+def remove_members(t: Trial, members: list[Identity]) -> None:
+    """Revoke simulated members, so that later cases find room in the tested peer's table of peers."""
+    send_revocations(t, *(revoke_by_root(t, member.peer) for member in members))
 
 
 class ScriptedLeader:
@@ -155,7 +165,7 @@ def calls_are_flooded(t: Trial) -> None:
 
 @case("5.11.4", "a group begins no session before a run is forming", profile=OWNER, is_early=True)
 def session_waits_for_run(t: Trial) -> None:
-    fixture, members = make_target_a_leader(t)
+    fixture, members, others = make_target_a_leader(t)
     wire = members[0].wire
     first = wire.expect_matching(lambda message: isinstance(message, Entry | RunCall) and message.task == fixture.id, "a call", READY_S)
     if isinstance(first, Entry):
@@ -163,11 +173,12 @@ def session_waits_for_run(t: Trial) -> None:
     wire.send_messages(RunCall(fixture.id, first.number + 1, members[0].me.peer, FORMING))
     wire.expect(Entry, READY_S, task=fixture.id, group=target_group(t))
     fixture.leave()
+    remove_members(t, others)
 
 
 @case("5.11.6", "the starter adds the groups' totals and goes on without a group that drops out", profile=OWNER, is_early=True)
 def starter_adds_totals(t: Trial) -> None:
-    fixture, members = make_target_a_leader(t)
+    fixture, members, others = make_target_a_leader(t)
     call = expect_call(members[0].wire, fixture, CALLING)
     declare_offer(members[0], fixture, "left", 2)  # The tested peer's own group stays out, so that the case knows every total.
     members[0].wire.expect_alive()
@@ -190,6 +201,7 @@ def starter_adds_totals(t: Trial) -> None:
     first.send_total([7, 8])
     first.expect_step(START, GROUP_SIZE)
     fixture.leave()
+    remove_members(t, others)
 
 
 @case("5.11.7", "a group that reports to an unknown run is told to stop", profile=OWNER)
