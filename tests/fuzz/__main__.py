@@ -1,25 +1,22 @@
 """Coverage-guided fuzzing with atheris: `python -m tests.fuzz [--keep] MINUTES [TARGET …]`.
 
-MINUTES is the total CPU time, divided among the targets, which run one per processor. Fuzzing starts from the committed corpus; `--keep`
+MINUTES is the total CPU time, divided among the targets, which run one after the other. Fuzzing starts from the committed corpus; `--keep`
 adds a minimized set of the inputs that increase coverage. Crashing inputs are reported and saved in tests/fuzz/crashers. Commit them
 with the fix, and test_corpus.py replays them as regression tests.
 """
 
 from __future__ import annotations
 
+import multiprocessing
 import os
 import re
-import subprocess
 import sys
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
 from .corpus_files import CORPUS, CRASHERS, add_crasher, load_inputs, save_inputs, select_new_coverage, unpack
-
-ROOT = Path(__file__).parents[2]
 
 RSS_MIB = 2048
 """Memory limit per target; exceeding it is a failure. The instrumented interpreter with NumPy uses 200 MiB."""
@@ -48,24 +45,23 @@ class FuzzResult:
 
 
 def main(argv: list[str]) -> int:
-    if argv[:1] == ["--target"]:
-        fuzz(argv[1], argv[2:])
-    from .targets import TARGETS
+    try:
+        import atheris
+    except ImportError:
+        print("atheris is not installed: pip install '.[fuzz]' (it has wheels for Linux on x86-64).", file=sys.stderr)
+        return 2
+    # Instrumenting takes longer than a short run of a target, so it is done once, before the targets' processes are forked.
+    with atheris.instrument_imports(include=["protocol", "peer"]):
+        from .targets import TARGETS
 
     update_corpus, argv = "--keep" in argv, [w for w in argv if w != "--keep"]
     minutes, names = float(argv[0]) if argv else 1.0, argv[1:] or list(TARGETS)
     if unknown := [n for n in names if n not in TARGETS]:
         print(f"unknown target {unknown[0]}; choose from: {', '.join(TARGETS)}", file=sys.stderr)
         return 2
-    try:
-        import atheris  # noqa: F401
-    except ImportError:
-        print("atheris is not installed: pip install '.[fuzz]' (it has wheels for Linux on x86-64).", file=sys.stderr)
-        return 2
-    workers = min(len(names), os.cpu_count() or 1)
     seconds = 60 * minutes / len(names)
-    with tempfile.TemporaryDirectory(prefix="chinwag-fuzz-") as folder, ThreadPoolExecutor(workers) as pool:
-        results = list(pool.map(lambda name: run(name, seconds, Path(folder) / name, update_corpus=update_corpus), names))
+    with tempfile.TemporaryDirectory(prefix="chinwag-fuzz-") as folder:
+        results = [run(name, seconds, Path(folder) / name, update_corpus=update_corpus) for name in names]
     print(*(result.output for result in results if result.crashers), *results, sep="\n")
     print(f"{'all':13} {sum(f.cases for f in results):>11,} cases, {sum(f.crashers for f in results)} findings")
     return int(any(f.crashers for f in results))
@@ -97,17 +93,22 @@ def run(name: str, seconds: float, folder: Path, *, update_corpus: bool) -> Fuzz
 
 
 def _atheris(name: str, *options: str) -> tuple[int, str]:
-    argv = [sys.executable, "-m", "tests.fuzz", "--target", name, *options]
-    result = subprocess.run(argv, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    return result.returncode, re.sub(r"^INFO: Instrumenting .*\n", "", result.stdout, flags=re.M)
+    with tempfile.TemporaryFile() as log:
+        process = multiprocessing.get_context("fork").Process(target=fuzz, args=(name, list(options), log.fileno()))
+        process.start()
+        process.join()
+        log.seek(0)
+        return process.exitcode, log.read().decode(errors="replace")
 
 
-def fuzz(name: str, options: list[str]) -> None:
+def fuzz(name: str, options: list[str], output_fd: int) -> None:
     """Run atheris on a target in this process. This function never returns, because atheris exits."""
     import atheris
 
-    with atheris.instrument_imports(include=["protocol", "peer"]):
-        from .targets import TARGETS
+    from .targets import TARGETS
+
+    os.dup2(output_fd, sys.stdout.fileno())
+    os.dup2(output_fd, sys.stderr.fileno())
     target = TARGETS[name]
     atheris.Setup([sys.argv[0], *options], lambda data: target(bytes(data)))
     atheris.Fuzz()
