@@ -26,14 +26,15 @@ from peer.drafting.rules import apply_rules
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import kind_of
 from peer.learning.training.model_adapters import Adapter, LocalGossipTrainer
+from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.secagg.cohort import MAX_COHORT_SIZE
 from protocol.task_drafts import replace_task
-from protocol.tasks import UPDATE_POLICIES, Task, Thresholds
+from protocol.tasks import MAX_EXPECTED, UPDATE_POLICIES, Task, Thresholds
 from protocol.tree_settings import ALTERNATIVES
 from scenarios.datasets import concatenate_rows
 from scenarios.partition import MIN_ROWS_PER_PEER, partition_rows
 from scenarios.sim.inputs_and_results import PeerPlan, World
-from scenarios.sim.simulator import Simulation
+from scenarios.sim.simulator import Simulation, make_member_identity
 
 from .caller_warnings import warn_caller
 from .daemon_backend import DEFAULT_WEIGHT_EXCHANGES, TaskNetwork
@@ -44,6 +45,9 @@ __all__ = ["GossipClassifier", "GossipClusterer", "GossipRegressor", "GossipTran
 
 SHARDS: Final = 2
 """Shards of sorted rows per peer in the "shards" partition; this is the customary value."""
+
+MAX_SECURE_PEERS: Final = 256
+"""The most simulated peers under secure aggregation. The time of a simulation grows faster than their number."""
 
 PERIOD_S: Final = 0.25
 """Virtual seconds between the exchanges that a peer starts. A fixed period spaces the learning curve evenly."""
@@ -148,16 +152,9 @@ class LocalNetwork:
         self, task: Task, plans: tuple[PeerPlan, ...], rows: Rows, criteria: StoppingCriteria, on_progress: ProgressCallback
     ) -> TrainingResult:
         task = self._apply_update_policy(task, len(plans))
-        if task.has_submodels and not (required := task.thresholds.min_peers) <= len(plans) <= MAX_COHORT_SIZE:
-            raise ValueError(
-                f"these {'clusters' if task.clusters else 'targets'} need {required} to {MAX_COHORT_SIZE} peers, not {len(plans)}"
-            )
-        if task.epsilon is not None and not (task.epsilon <= DEFAULT_CAP and task.quorum <= len(plans) <= MAX_COHORT_SIZE):
-            raise ValueError(f"a private simulation needs {task.quorum} to {MAX_COHORT_SIZE} peers and epsilon at most {DEFAULT_CAP:g}")
+        _check_peer_count(task, len(plans))
         if task.has_private_sums:
-            if not task.quorum <= len(plans) <= MAX_COHORT_SIZE:
-                raise ValueError(f"{task.model} needs {task.quorum} to {MAX_COHORT_SIZE} peers, not {len(plans)}. {ALTERNATIVES}.")
-            task = replace(task, thresholds=Thresholds(1, len(plans)))
+            task = _include_all_peers(task, len(plans))
         world = World(
             peers=plans,
             test=rows, model=task.model, classes=task.target.classes, card=task,
@@ -233,6 +230,28 @@ class SiteNetwork(LocalNetwork):
 
     def _partition_rows(self, rows: Rows) -> list[Rows]:
         raise ValueError(f"site={self.site!r} needs fit with a built-in model and a data frame that has this column")
+
+
+def _check_peer_count(task: Task, peers: int) -> None:
+    """Raise ValueError if the task cannot be simulated with this many peers."""
+    most = MAX_SECURE_PEERS if task.has_private_sums else MAX_COHORT_SIZE
+    if task.has_submodels and not task.thresholds.min_peers <= peers <= most:
+        feature = "clusters" if task.clusters else "targets"
+        raise ValueError(f"these {feature} need {task.thresholds.min_peers} to {most} peers, not {peers}")
+    if task.epsilon is not None and not (task.epsilon <= DEFAULT_CAP and task.quorum <= peers <= most):
+        raise ValueError(f"a private simulation needs {task.quorum} to {most} peers and epsilon at most {DEFAULT_CAP:g}")
+    if task.has_private_sums and not task.quorum <= peers <= most:
+        raise ValueError(f"{task.model} needs {task.quorum} to {most} peers, not {peers}. {ALTERNATIVES}.")
+
+
+def _include_all_peers(task: Task, peers: int) -> Task:
+    """Return a securely aggregated task that trains only once all simulated peers are present."""
+    if peers <= MAX_COHORT_SIZE:
+        return replace(task, thresholds=Thresholds(1, peers))
+    # The minimum applies to each group, so a larger network names the peers to wait for. The wait for absent devices enables groups.
+    expected = sorted(make_member_identity(number).peer for number in range(min(peers, MAX_EXPECTED)))
+    thresholds = replace(task.thresholds, min_rows=1)
+    return replace_task(task, thresholds=thresholds, expected=tuple(expected), wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S)
 
 
 def _restore_network(network: LocalNetwork, state: list[Any]) -> None:
