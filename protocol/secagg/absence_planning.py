@@ -17,7 +17,7 @@ from typing import Final
 from ..identity import PeerId
 from .attendance import AbsenceTerms, Attendance, Carry, StandingSnapshot
 from .differencing_protection import ACTIVE, Absences, Decision, ReleasePlanner, Terms, find_latest
-from .groups import are_in_group
+from .groups import are_in_group, is_in_group
 from .participation_records import Offer, Version
 from .privacy_waivers import WaiverGraph
 
@@ -54,7 +54,7 @@ def rank_devices(offers: Offers, group: str) -> list[PeerId]:
     If they exceed the size of a cohort, no device can stay connected to all of them. The order must therefore not depend on who is
     connected to whom. It favours the contributors of the latest aggregate, and then the lowest ids.
     """
-    in_group = {peer: offer for peer, offer in offers.items() if are_in_group(group, [peer])}
+    in_group = {peer: offer for peer, offer in offers.items() if is_in_group(group, peer)}
     included = set(find_latest(in_group.values())[1])
     active = [peer for peer, offer in in_group.items() if offer.status in ACTIVE]
     return sorted(active, key=lambda peer: (peer not in included, peer))
@@ -73,7 +73,7 @@ class _AbsencePlanner:
         self._offers = {peer: offer for peer, offer in offers[terms.scope].items() if peer not in local.surplus}
         self._terms = replace(terms, expected=tuple(peer for peer in terms.expected if peer not in local.surplus))
         self._group = {
-            peer: offer for peer, offer in self._offers.items() if are_in_group(terms.group, [peer]) and peer not in absences.revoked
+            peer: offer for peer, offer in self._offers.items() if is_in_group(terms.group, peer) and peer not in absences.revoked
         }
         self._latest, self._included = find_latest(self._group.values())
         if any(offer.attendance is not None and offer.attendance.has_started for offer in self._group.values()):

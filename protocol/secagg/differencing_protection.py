@@ -20,7 +20,7 @@ from typing import Final
 from ..identity import PeerId
 from .attendance import AbsenceTerms, Carry
 from .cohort import MAX_COHORT_SIZE
-from .groups import ROOT_GROUP, are_in_group
+from .groups import ROOT_GROUP, are_in_group, is_in_group
 from .participation_records import MAX_LISTED, MAX_NUMBER, Input, Offer, Request, Version, get_owner
 from .privacy_waivers import WaiverGraph
 
@@ -136,7 +136,8 @@ class ReleasePlanner:
         self, terms: Terms, offers: Mapping[PeerId, Offer], graph: WaiverGraph, absences: Absences, carried: Set[PeerId] = frozenset()
     ) -> None:
         self._terms, self._graph, self._absences = terms, graph, absences
-        self._offers = {p: offer for p, offer in sorted(offers.items()) if are_in_group(terms.group, [p]) and p not in absences.revoked}
+        in_group = [peer for peer in offers if is_in_group(terms.group, peer) and peer not in absences.revoked]
+        self._offers = {peer: offers[peer] for peer in sorted(in_group)}
         self.latest, self._included = find_latest(self._offers.values())
         ready = [peer for peer, offer in self._offers.items() if offer.status == "ready" and (peer in graph.online or peer in carried)]
         ready.sort(key=lambda peer: peer not in self._included)
@@ -176,7 +177,7 @@ class ReleasePlanner:
         active = [peer for peer, offer in self._offers.items() if offer.status in ACTIVE]
         if not self.latest and now < terms.start_by:
             expected = (PeerId(peer) for peer in terms.expected if peer not in self._left)
-            if absent := tuple(p for p in expected if are_in_group(terms.group, [p]) and not (p in active and p in online)):
+            if absent := tuple(p for p in expected if is_in_group(terms.group, p) and not (p in active and p in online)):
                 return Decision(cause="start", peers=absent)
         if busy := tuple(peer for peer in active if peer in online and self._offers[peer].status != "ready"):
             return Decision(cause="loading", peers=busy)

@@ -37,7 +37,7 @@ from .group_run_messages import (
     make_stop,
     shorten_id,
 )
-from .groups import are_in_group
+from .groups import is_in_group
 from .masking import sum_masked_inputs
 
 ANSWER_TIMEOUT_S: Final = 30.0
@@ -127,7 +127,7 @@ class RunStarter:
 
     def receive_report(self, leader: PeerId, report: GroupReport) -> None:
         """Record the state of a leader's group."""
-        if not are_in_group(report.group, [leader]):
+        if not is_in_group(report.group, leader):
             return
         if report.state == UNABLE:
             self._answered[leader] = report.group
@@ -206,7 +206,7 @@ class RunStarter:
 
     def _have_all_answered(self, participants: Collection[PeerId]) -> bool:
         groups = set(self._answered.values())
-        return all(any(are_in_group(group, [peer]) for group in groups) for peer in participants)
+        return all(any(is_in_group(group, peer) for group in groups) for peer in participants)
 
     def _close_call(self, now: float) -> None:
         if not self._terms.allow(self._list_members(), has_departure=self._has_departure):

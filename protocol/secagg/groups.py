@@ -30,8 +30,12 @@ def id_prefix_bits(peer: PeerId) -> str:
     return f"{int.from_bytes(peer[: MAX_BITS // 8], 'big'):0{MAX_BITS}b}"
 
 
+def is_in_group(group: str, peer: PeerId) -> bool:
+    return not group or id_prefix_bits(peer).startswith(group)
+
+
 def are_in_group(group: str, peers: Iterable[PeerId]) -> bool:
-    return not group or all(id_prefix_bits(peer).startswith(group) for peer in peers)
+    return not group or all(is_in_group(group, peer) for peer in peers)
 
 
 def assign_group(me: PeerId, others: Collection[PeerId], max_size: int, min_size: int) -> str:

@@ -15,7 +15,7 @@ from protocol.identity import PeerId
 from protocol.secagg.absence_planning import plan_aggregate
 from protocol.secagg.attendance import LEAVING
 from protocol.secagg.differencing_protection import ACTIVE, UNPLANNED, Absences, Decision, Terms, find_latest
-from protocol.secagg.groups import are_in_group
+from protocol.secagg.groups import is_in_group
 from protocol.secagg.participation_records import Account, Offer, Statement, Version, get_owner
 from protocol.tasks import PER_SITE
 
@@ -97,7 +97,7 @@ class LedgerCoordinator(StatementGossip):
         """Return the session number and contributors of a task's or study's latest aggregate in this device's aggregation group."""
         group = self.scopes[scope].terms.group if scope in self.scopes else ""
         offers = self.offers.get(scope, {}).items()
-        return find_latest(o for peer, o in offers if peer not in self.absences.revoked and are_in_group(group, [peer]))
+        return find_latest(o for peer, o in offers if peer not in self.absences.revoked and is_in_group(group, peer))
 
     def commit(self, scope: bytes, digest: bytes) -> list[Action] | None:
         """Record that local rows are about to enter a secure aggregate, so that later aggregates cannot expose them by differencing.

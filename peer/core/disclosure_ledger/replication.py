@@ -76,7 +76,8 @@ class StatementGossip(Extension):
 
     def get_absences(self, now: Seconds) -> tuple[Absences, float]:
         """Classify offline members as briefly disconnected, long absent or revoked. Also return the time at which that next changes."""
-        since = {peer: self._contacts.setdefault(peer, now) for peer in self._statements if peer not in self.graph.online}
+        online = self.graph.online
+        since = {peer: self._contacts.setdefault(peer, now) for peer in self._statements if peer not in online}
         grace = {peer: max(at, self.context.gate.started_at) + OFFLINE_GRACE_S for peer, at in since.items()}
         lost = {peer: at + LOST_AFTER_S for peer, at in since.items()}
         revoked = {peer for peer in since if self.context.membership.is_barred(peer)}

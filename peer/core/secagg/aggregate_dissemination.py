@@ -14,7 +14,7 @@ from typing import Final
 from protocol.exchange import Epoch
 from protocol.identity import PeerId
 from protocol.messages import Total
-from protocol.secagg.groups import GROUPS, are_in_group
+from protocol.secagg.groups import GROUPS, is_in_group
 
 from ..events import Action, LinkId, Seconds, TaskId
 from ..overlay.connection_table import Link, Links
@@ -62,7 +62,7 @@ class GroupSync:
     def receive_announcement(self, link: Link, total: Total, now: Seconds) -> list[Action]:
         """Record a neighbour's announcement that it holds a group's aggregate, and fetch that aggregate if it is needed."""
         participation, epoch = self._tasks.get(TaskId(total.task)), Epoch(total.number, PeerId(total.starter))
-        if participation is None or not participation.is_plausible_epoch(epoch, now) or not are_in_group(total.group, [epoch.starter]):
+        if participation is None or not participation.is_plausible_epoch(epoch, now) or not is_in_group(total.group, epoch.starter):
             return []
         offers, key = self._offers.setdefault(link.id, {}), (participation.task_id, total.group)
         if key in offers or len(offers) < MAX_OFFERS:

@@ -12,7 +12,7 @@ from typing import Final
 
 from protocol.identity import PeerId
 from protocol.secagg.cohort import MAX_COHORT_SIZE, min_group_size
-from protocol.secagg.groups import GROUPS, ROOT_GROUP, are_in_group, assign_group
+from protocol.secagg.groups import GROUPS, ROOT_GROUP, are_in_group, assign_group, is_in_group
 from protocol.tasks import Task
 
 from ..events import Seconds, TaskId
@@ -26,6 +26,9 @@ REFRESH_INTERVAL_S: Final = 5.0
 
 MIN_REFRESH_INTERVAL_S: Final = 0.1
 """Minimum seconds between group recomputations while the membership of a large task is changing."""
+
+MAX_LAGGING_GROWTH: Final = 1.25
+"""The factor by which a large task can grow before its groups are recomputed at once."""
 
 MAX_DEVICES_IN_SMALL_GROUPS: Final = 288
 """The most devices that a run divides into groups of about 16. Such groups have 12 members on average, and a run has at most 32."""
@@ -122,15 +125,22 @@ class GroupAssigner:
     def _get_split_groups(self) -> list[_Group]:
         return [group for group in self._groups.values() if group.part.group != ROOT_GROUP and group.part.is_taking_part]
 
+    def _may_lag(self, known: int, current: int) -> bool:
+        """Return True if a group that was computed from `known` partners may briefly stay in use although there are now `current`.
+
+        A device dials every member of its group, so a group that should have split would make it evict its own connections.
+        """
+        return min(known, current) >= self.max_cohort_size and current <= MAX_LAGGING_GROWTH * known
+
     def _group(self, participation: Participation, part: SecureStatistics, now: Seconds) -> _Group:
         """Return this device's secure aggregation group for a task, recomputing it if the cached one is stale."""
         partners, cached = self._view.partners(participation.task_id), self._groups.get(participation.task_id)
         if cached is not None:
             is_current = cached.partners is partners and cached.count == len(partners)
-            if now < cached.at + (
-                REFRESH_INTERVAL_S if is_current else MIN_REFRESH_INTERVAL_S if len(partners) >= self.max_cohort_size else 0.0
-            ):
-                self.refresh_at = min(self.refresh_at, math.inf if is_current else cached.at + MIN_REFRESH_INTERVAL_S)
+            if is_current and now < cached.at + REFRESH_INTERVAL_S:
+                return cached
+            if not is_current and now < cached.at + MIN_REFRESH_INTERVAL_S and self._may_lag(cached.count, len(partners)):
+                self.refresh_at = min(self.refresh_at, cached.at + MIN_REFRESH_INTERVAL_S)
                 return cached
         before, part.group = part.group, ROOT_GROUP
         task = participation.task
@@ -143,6 +153,6 @@ class GroupAssigner:
             part.group = assign_group(self._me, responsive, self._get_max_group_size(task, len(responsive) + 1), min_size)
         if before == ROOT_GROUP != part.group and task.may_have_groups:
             part.news += part.group_totals.epochs  # Aggregates were not announced while there was only one group.
-        near = [n for n in partners if are_in_group(part.group, [n.peer])]
+        near = [n for n in partners if is_in_group(part.group, n.peer)]
         self._groups[participation.task_id] = assignment = _Group(part, partners, len(partners), now, near, frozenset(n.peer for n in near))
         return assignment

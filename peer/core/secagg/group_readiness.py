@@ -8,7 +8,7 @@ from typing import Final
 from protocol.identity import PeerId
 from protocol.secagg.differencing_protection import OFFLINE_GRACE_S
 from protocol.secagg.group_run_messages import READY, UNABLE, URGENT
-from protocol.secagg.groups import are_in_group
+from protocol.secagg.groups import is_in_group
 
 from ..overlay.neighbour import is_unresponsive
 from ..protocol_extension import NodeContext
@@ -63,7 +63,7 @@ class GroupReadiness:
         lower = (
             peer for peer, offer in self._ledger.offers.get(self._task, {}).items() if peer < self._context.me and offer.status == "ready"
         )
-        return not any(peer in online and are_in_group(self._part.group, [peer]) for peer in lower)
+        return not any(peer in online and is_in_group(self._part.group, peer) for peer in lower)
 
     def get_state(self, now: float) -> str | None:
         """Return READY, URGENT or UNABLE, or None if the answer will be known shortly."""
@@ -92,7 +92,7 @@ class GroupReadiness:
         offers = self._ledger.offers.get(self._task, {})
         online = self._ledger.graph.online
         unheard = [peer for peer in self.list_participants() if peer not in online or peer not in offers]
-        members = [peer for peer in unheard if are_in_group(self._part.group, [peer])]
+        members = [peer for peer in unheard if is_in_group(self._part.group, peer)]
         self._unheard_since = {peer: self._unheard_since.get(peer, now) for peer in members}
         return all(now >= since + OFFLINE_GRACE_S for since in self._unheard_since.values())
 

@@ -26,7 +26,7 @@ from protocol.secagg.group_run_messages import (
     shorten_id,
 )
 from protocol.secagg.group_run_starter import ANSWER_TIMEOUT_S, RunStarter, RunTerms
-from protocol.secagg.groups import ROOT_GROUP, are_in_group
+from protocol.secagg.groups import ROOT_GROUP, are_in_group, is_in_group
 
 from ..events import Action, Notify, Seconds
 from ..protocol_extension import NodeContext
@@ -116,7 +116,7 @@ class RunSchedule:
         """True if the latest run went without this device's group."""
         if not self.is_outcome_current or shorten_id(self._context.me) in self.contributors:
             return False
-        return not any(are_in_group(self._part.group, [PeerId(short_id)]) for short_id in self.contributors)
+        return not any(is_in_group(self._part.group, PeerId(short_id)) for short_id in self.contributors)
 
     @property
     def needs_rows(self) -> bool:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from protocol.identity import PeerId
 from protocol.secagg.absence_planning import ABSENT
 from protocol.secagg.differencing_protection import ACTIVE
-from protocol.secagg.groups import are_in_group
+from protocol.secagg.groups import is_in_group
 
 from ..disclosure_ledger.blocking_reasons import join_names
 from ..tasks.activity import Blocker
@@ -94,7 +94,7 @@ class CoverageReporter:
     def _find_missing(self, contributors: Mapping[PeerId, int | None]) -> set[PeerId]:
         """Return the devices that take part in the task but whose rows the model lacks."""
         taking_part = {peer for peer, offer in self._offers.items() if offer.status in ACTIVE}
-        taking_part = {peer for peer in taking_part if are_in_group(self._part.group, [peer])}
+        taking_part = {peer for peer in taking_part if is_in_group(self._part.group, peer)}
         return taking_part - contributors.keys() - set(self._ledger.absences.revoked)
 
     def _summarize(self, offline: Mapping[PeerId, int | None], missing: set[PeerId]) -> str | None:

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from protocol.identity import PeerId
-from protocol.secagg.groups import are_in_group, assign_group, id_prefix_bits
+from protocol.secagg.groups import assign_group, id_prefix_bits, is_in_group
 from protocol.studies.messages import StudyReport
 from protocol.studies.study_definition import StudyCard
 
@@ -29,7 +29,7 @@ def find_release_group(card: StudyCard, me: PeerId, enrolled: Iterable[bytes]) -
 
 def list_group_members(group: str, me: PeerId, enrolled: Iterable[bytes]) -> list[PeerId]:
     """Return the other devices of a group. The list is cut to the largest possible group, whatever the analyst claims."""
-    members = [PeerId(peer) for peer in enrolled if peer != me and are_in_group(group, [PeerId(peer)])]
+    members = [PeerId(peer) for peer in enrolled if peer != me and is_in_group(group, PeerId(peer))]
     return members[: 2 * GROUP_SIZE]
 
 

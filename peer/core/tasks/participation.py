@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from protocol.exchange import Epoch, Subject
 from protocol.identity import PeerId
-from protocol.secagg.groups import are_in_group
+from protocol.secagg.groups import is_in_group
 from protocol.tasks import Task
 from protocol.tensors import Arrays
 
@@ -462,7 +462,7 @@ class Participation:
 
     def on_total_announced(self, group: str, epoch: Epoch) -> list[Action]:
         """Notify the owner that unlearning is complete if a newly announced secure aggregate no longer includes this device's data."""
-        return self._observe_unlearning(epoch) if are_in_group(group, [self._me]) else []
+        return self._observe_unlearning(epoch) if is_in_group(group, self._me) else []
 
     def _observe_unlearning(self, epoch: Epoch) -> list[Action]:
         """Notify the owner if the result of `epoch` is the first that excludes this device's data."""

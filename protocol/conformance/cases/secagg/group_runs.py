@@ -29,7 +29,7 @@ from protocol.secagg.group_run_messages import (
     RunOutcome,
     RunStep,
 )
-from protocol.secagg.groups import GROUPS, are_in_group
+from protocol.secagg.groups import GROUPS, is_in_group
 from protocol.secagg.participation_records import Account, Offer, Statements
 from protocol.tasks import LEDGER, Thresholds
 
@@ -67,7 +67,7 @@ def create_members(t: Trial, group: str, count: int, above: bytes = b"") -> list
     members: list[Identity] = []
     while len(members) < count:
         member = t.kit.new_member()
-        if are_in_group(group, [member.peer]) and member.peer > above:
+        if is_in_group(group, member.peer) and member.peer > above:
             members.append(member)
     return sorted(members, key=lambda member: member.peer)
 

@@ -9,7 +9,7 @@ import numpy as np
 from protocol.frames import encode_frame
 from protocol.messages import CHUNK_TYPE, Entry, Fetch, Records, Refuse, Result, Total
 from protocol.secagg.cohort import MAX_COHORT_SIZE
-from protocol.secagg.groups import GROUPS, ROOT_GROUP, are_in_group, id_prefix_bits
+from protocol.secagg.groups import GROUPS, ROOT_GROUP, are_in_group, id_prefix_bits, is_in_group
 from protocol.tensors import chunks, decode, digest, encode
 
 from ...case import Failed, Level, case
@@ -113,7 +113,7 @@ def group_cohort_started(t: Trial) -> None:
     for cohort in found:
         cohort.wire.send_messages(Records(cards=(t.kit.record(cohort.me, takes_part=False, tasks=(fixture.id,)),)))
     message = found[0].wire.expect(Entry, READY_S)
-    if not message.group or not are_in_group(message.group, [t.kit.target.peer]):
+    if not message.group or not is_in_group(message.group, t.kit.target.peer):
         raise Failed(f"the target joined a cohort of {'all' if not message.group else f'group {message.group}'}")
 
 
