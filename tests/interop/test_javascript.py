@@ -298,6 +298,16 @@ def await_weight_exchanges(js_peers: list[JavaScriptPeer]) -> None:
     )
 
 
+def await_accuracy(home: Home, js_peers: list[JavaScriptPeer], pooled: float) -> None:
+    """Wait until all peers are close to the pooled accuracy at the same time. Each local update moves a peer's score a little."""
+
+    def list_scores() -> list[float]:
+        return [score_daemon(home), *map(score_js_peer, js_peers)]
+
+    await_weight_exchanges(js_peers)
+    wait_until(lambda: min(list_scores()) > pooled - ACCURACY_TOLERANCE, lambda: (list_scores(), pooled))
+
+
 def pooled_score(kit: Kit, *rows: LabeledRows) -> float:
     """Return the centralized baseline's accuracy, and check that it clearly exceeds every local baseline."""
     everything = LabeledRows(np.concatenate([r.X for r in rows]), np.concatenate([r.y for r in rows]))
@@ -314,8 +324,7 @@ def test_gossip_sgd_matches_pooled_accuracy_under_label_skew(tmp_path: Path) -> 
     home = make_target_home(prepare_folder(kit, tmp_path / "ours", "ours", to_csv_rows(COLD)), tmp_path / "home")
     folder = prepare_folder(kit, tmp_path / "second", "second", to_csv_rows(WARM))
     with Daemon(home) as daemon, JavaScriptPeer(folder, "--period", "0.2", "--dial", f"127.0.0.1:{daemon.port}") as js_peer:
-        await_weight_exchanges([js_peer])
-        assert min(score_daemon(home), score_js_peer(js_peer)) > pooled_score(kit, COLD, WARM) - ACCURACY_TOLERANCE
+        await_accuracy(home, [js_peer], pooled_score(kit, COLD, WARM))
 
 
 def test_fetched_model_keeps_accuracy_after_newcomer_shifts_statistics(tmp_path: Path) -> None:
@@ -404,9 +413,7 @@ def test_gossip_sgd_matches_pooled_accuracy_on_lan(tmp_path: Path) -> None:
     kit = make_logistic_kit()
     rows = (COLD, WARM, sample_rows(3, 4, 96))
     with run_on_lan(kit, tmp_path, *map(to_csv_rows, rows)) as (home, js_peers):
-        await_weight_exchanges(js_peers)
-        scores = [score_daemon(home), *map(score_js_peer, js_peers)]
-    assert min(scores) > pooled_score(kit, *rows) - ACCURACY_TOLERANCE
+        await_accuracy(home, js_peers, pooled_score(kit, *rows))
 
 
 @pytest.mark.lan
