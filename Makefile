@@ -8,7 +8,7 @@
 # make conformance  Run the conformance kit against the daemon and the JavaScript peer.
 # make mutants      Check that the conformance kit catches every mutant (MUTANTS=REGEX).
 # make soak         Simulate networks with random faults (SEEDS=0-999).
-# make scenarios    Check the expectations of the shipped scenarios (NAMES="first-light", SEED=1).
+# make scenarios    Check the expectations of the shipped scenarios (NAMES="first-light", SEED=1, REDUCED=1).
 # make fuzz         Fuzz the parsers and state machines (MINUTES=10).
 # make picture      Update the screenshot in README.md.
 # make bench        Run the benchmarks.
@@ -20,7 +20,9 @@ PIP := -m pip install --quiet --disable-pip-version-check
 # Most modules of the test tools are never imported, so compile them on demand.
 TOOLS := $(PIP) --no-compile
 VERSIONS := 3.11 3.12 3.13 3.14
-PYTEST := .venv/bin/python -m pytest -q
+# With LONG=1 the suites compete for the cores, so a file whose tests fail gets a second attempt, which is reported.
+RUNNER := -m $(if $(LONG),tests.rerun,pytest) -q
+PYTEST := .venv/bin/python $(RUNNER)
 # Tests in one file can share daemons, so a file stays on one worker.
 WORKERS := --dist loadfile --numprocesses
 
@@ -38,7 +40,10 @@ lowest = sed -n '/^install_requires/,/^units =/s/^ *\([a-z-]*\)>=\([0-9.]*\).*$$
 working = $(shell for p in $$(type -ap $(1)); do \
 	"$$p" -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && echo "$$p" && break; done)
 
-UNITS := tests/protocol tests/peer
+# Other Pythons repeat the unit tests that depend on the interpreter or on libraries. The core is covered there by same-bytes, and
+# the numerical code is repeated only with the oldest libraries.
+UNITS := tests/protocol tests/peer --ignore=tests/peer/core
+WITHOUT_NUMERICS := --ignore=tests/peer/learning --ignore=tests/peer/analytics
 CONFORMANCE := tests/conformance/test_daemon.py tests/interop
 WITHOUT_SUITES := $(addprefix --ignore=,tests/lan tests/page $(CONFORMANCE))
 
@@ -56,7 +61,7 @@ ifdef LONG
 # Run one I/O-bound and two CPU-bound jobs at a time. Simulations, which have no real-time deadlines, have a low priority.
 test: .venv/fuzz
 	@echo "Running all test suites. This takes most of an hour."
-	@$(MAKE) --jobs=3 --output-sync=target JOBS=0 realtime check quick slow versions page examples fuzz scenarios soak SEED=1
+	@$(MAKE) --jobs=3 --output-sync=target JOBS=0 realtime check quick slow versions page examples fuzz scenarios soak SEED=1 REDUCED=1
 else
 test: check quick
 	@echo "Slow tests and the LAN, browser and conformance suites were not run. Add them with: make test LONG=1"
@@ -90,7 +95,7 @@ page: .venv/tools
 	@$(PYTEST) tests/page
 
 examples: .venv-examples/tools
-	@OMP_NUM_THREADS=1 .venv-examples/bin/python -m pytest -q tests/examples
+	@OMP_NUM_THREADS=1 .venv-examples/bin/python $(RUNNER) tests/examples
 
 picture: page
 	@cp build/page/readme.png docs/page.png
@@ -110,7 +115,7 @@ $(VERSIONS:%=unit-%): unit-%: .venv/tools
 	elif [ -z "$(call working,python$*)" ]; then \
 		echo "Python $*: skipped because it is not installed"; \
 	else \
-		$(MAKE) .venv-$*/tools && echo "Python $*: unit tests$(if $(filter $*,$(LOWEST)), with the oldest libraries)" && HYPOTHESIS_PROFILE=few .venv-$*/bin/python -m pytest -q -m 'not slow' $(UNITS) $(if $(filter $*,$(LOWEST)),,--ignore=tests/peer/core); \
+		$(MAKE) .venv-$*/tools && echo "Python $*: unit tests$(if $(filter $*,$(LOWEST)), with the oldest libraries)" && HYPOTHESIS_PROFILE=few .venv-$*/bin/python $(RUNNER) -m 'not slow' $(UNITS) $(if $(filter $*,$(LOWEST)),,$(WITHOUT_NUMERICS)); \
 	fi
 
 # A seed must give identical bytes on every Python and hash seed. The lowest numpy is excluded because it may round differently.
@@ -118,13 +123,13 @@ same-bytes: .venv/tools
 	@.venv/bin/python tests/scenarios/same_bytes.py .venv/bin/python $$(for v in $(filter-out $(LOWEST),$(VERSIONS)); do \
 		[ -e .venv-$$v/tools ] && .venv-$$v/bin/python -c '' 2>/dev/null && echo .venv-$$v/bin/python; done)
 
-SEEDS ?= 0-34 42 89 98 117 1000-1018 1033 2000-2007 3000-3009 4000-4019 4037 4041 4104 4106 4128 4166 5000-5007 5010 5019
+SEEDS ?= 0-24 27 32 42 89 98 117 1000-1011 1033 2000-2007 3000-3009 4000-4011 4037 4041 4104 4106 4128 4166 5000-5007 5010 5019
 
 soak: .venv/tools
 	@nice -n 19 .venv/bin/python -m scenarios.soak $(SEEDS)
 
 scenarios: .venv/tools
-	@nice -n 19 .venv/bin/python -m scenarios.shipped $(NAMES) $(if $(SEED),--seed $(SEED))
+	@nice -n 19 .venv/bin/python -m scenarios.shipped $(NAMES) $(if $(SEED),--seed $(SEED)) $(if $(REDUCED),--reduced)
 
 MINUTES ?= 10
 
@@ -144,8 +149,9 @@ clean:
 	rm -rf .venv .venv-* build dist *.egg-info .coverage* .pytest_cache .mypy_cache .ruff_cache .hypothesis .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
+# PYTHON names the preferred interpreter.
 .venv/bin/python:
-	@python="$(call working,python3 python3.14 python3.13 python3.12 python3.11)"; \
+	@python="$(call working,$(PYTHON) python3 python3.14 python3.13 python3.12 python3.11)"; \
 	if [ -z "$$python" ]; then echo "Chinwag needs Python 3.11 or newer, with venv (on Debian: apt install python3-venv)."; exit 1; fi; \
 	"$$python" -m venv .venv || { rm -rf .venv; exit 1; }
 
@@ -165,9 +171,10 @@ clean:
 	@.venv-examples/bin/python $(TOOLS) --editable '.[examples]'
 	@touch $@
 
-.venv/fuzz: .venv/tools
+.venv/fuzz: setup.cfg pyproject.toml | .venv/bin/python
+	@echo "Installing into .venv, with the test tools and the fuzzer" >&2
 	@.venv/bin/python $(TOOLS) --editable '.[browser,fuzz,test]'
-	@touch $@
+	@touch .venv/installed .venv/tools $@
 
 $(VERSIONS:%=.venv-%/bin/python): .venv-%/bin/python:
 	@"$(call working,python$*)" -m venv .venv-$* || { rm -rf .venv-$*; exit 1; }

@@ -1,8 +1,9 @@
 """Run the built-in scenarios through the CLI and report whether their expectations and invariants hold.
 
-    python -m scenarios.shipped [NAME_OR_FILE …] [--seed N] [--out DIR]
+    python -m scenarios.shipped [NAME_OR_FILE …] [--seed N] [--out DIR] [--reduced]
 
-`--seed` replaces the seeds listed in the files. Results are deleted unless `--out` is given or a check fails.
+`--seed` replaces the seeds listed in the files. `--reduced` runs the largest scenarios with fewer peers and the same expectations.
+Results are deleted unless `--out` is given or a check fails.
 
 This is a command rather than a test because the runs take minutes and the scenario files already state their own checks.
 """
@@ -17,10 +18,18 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 from . import results
 from .results import HOLDS, Results
-from .scenario import list_builtin_scenarios, load
+from .scenario import BUILTIN_DIRECTORY, list_builtin_scenarios, load
+
+REDUCTIONS: Final = {
+    "hegedus-2021": {"count = 100": "count = 30"},
+    "hundred-cities": {"count = 300": "count = 90", "cities = 100": "cities = 30"},
+    "label-skew": {"count = [16, 32, 100]": "count = [16, 32]"},
+}
+"""The lines that `--reduced` replaces in the built-in scenarios that would otherwise take most of the time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,8 +57,9 @@ class ShippedRun:
 
     def format_summary(self, width: int) -> str:
         """Format a one-line summary, padding the scenario name to `width`."""
+        label = Path(self.name).stem.ljust(width)
         if self.found is None:
-            return f"FAILED  {self.name.ljust(width)}  {self.seconds:5.0f} s  no results"
+            return f"FAILED  {label}  {self.seconds:5.0f} s  no results"
         counts = [
             f"{sum(v == HOLDS for v in verdicts)} of {len(verdicts)} {what}"
             for what, verdicts in (
@@ -58,7 +68,7 @@ class ShippedRun:
             )
         ]
         mark = "holds " if self.has_passed else "FAILED"
-        return f"{mark}  {self.name.ljust(width)}  {self.seconds:5.0f} s  {len(self.found.cells):3} runs  {', '.join(counts)}"
+        return f"{mark}  {label}  {self.seconds:5.0f} s  {len(self.found.cells):3} runs  {', '.join(counts)}"
 
 
 def run(name: str, folder: Path, seed: str | None = None) -> ShippedRun:
@@ -75,7 +85,7 @@ def run(name: str, folder: Path, seed: str | None = None) -> ShippedRun:
 
 def run_all(chosen: Sequence[str], folder: Path, report: Callable[[str], None], seed: str | None = None) -> list[str]:
     """Run the scenarios sequentially, since each uses all cores, and return the names of those that failed."""
-    width = max(map(len, chosen))
+    width = max(len(Path(name).stem) for name in chosen)
     failed = []
     for name in chosen:
         outcome = run(name, folder / Path(name).stem, seed)
@@ -86,6 +96,19 @@ def run_all(chosen: Sequence[str], folder: Path, report: Callable[[str], None], 
                 report(f"  never evaluated: {message}")
             report("".join(f"  {line}\n" for line in outcome.stderr.splitlines()).rstrip())
     return failed
+
+
+def write_reduced(name: str, folder: Path) -> str:
+    """Write a copy of a large built-in scenario with fewer peers into `folder`, and return its path. Return any other name unchanged."""
+    if name not in REDUCTIONS:
+        return name
+    lines = (BUILTIN_DIRECTORY / f"{name}.toml").read_text(encoding="utf-8").splitlines()
+    for old, new in REDUCTIONS[name].items():
+        lines[lines.index(old)] = new
+    copy = folder / f"{name}-reduced.toml"
+    folder.mkdir(parents=True, exist_ok=True)
+    copy.write_text("\n".join(lines) + "\n", encoding="utf-8")
+    return str(copy)
 
 
 def _pop_option(option: str, args: list[str]) -> tuple[str | None, list[str]]:
@@ -101,9 +124,12 @@ def main(args: list[str]) -> int:
     seed, args = _pop_option("--seed", args)
     output_folder = Path(out) if out else None
     folder = output_folder or Path(tempfile.mkdtemp(prefix="chinwag-scenarios-"))
+    chosen = [arg for arg in args if arg != "--reduced"] or list_builtin_scenarios()
+    if "--reduced" in args:
+        chosen = [write_reduced(name, folder) for name in chosen]
     started = time.monotonic()
-    failed = run_all(args or list_builtin_scenarios(), folder, lambda text: print(text, flush=True), seed)
-    print(f"{len(args or list_builtin_scenarios())} scenarios, {len(failed)} failed, {time.monotonic() - started:.0f} s")
+    failed = run_all(chosen, folder, lambda text: print(text, flush=True), seed)
+    print(f"{len(chosen)} scenarios, {len(failed)} failed, {time.monotonic() - started:.0f} s")
     if failed:
         print(f"results: {folder}")
     elif output_folder is None:

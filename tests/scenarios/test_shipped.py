@@ -6,8 +6,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import msgspec
+import pytest
 
-from scenarios import shipped
+from scenarios import scenario, shipped
 
 TINY = """
 [data]
@@ -62,3 +63,12 @@ def test_unevaluated_expectation_fails(tmp_path: Path) -> None:
     unlooked = [msgspec.structs.replace(cell, findings={}) for cell in ran.found.cells]
     unseen = msgspec.structs.replace(ran.found, cells=tuple(unlooked))
     assert not replace(ran, found=unseen).has_passed
+
+
+@pytest.mark.parametrize("name", shipped.REDUCTIONS)
+def test_reduced_scenario_has_fewer_peers_and_the_same_expectations(name: str, tmp_path: Path) -> None:
+    full = scenario.load(name)
+    reduced = scenario.load(shipped.write_reduced(name, tmp_path))
+    assert reduced.findings == full.findings
+    largest = [max(cell.peers.count for cell in scenario.expand_cells(each)) for each in (reduced, full)]
+    assert largest[0] < largest[1]
