@@ -246,12 +246,12 @@ def _check_peer_count(task: Task, peers: int) -> None:
 
 def _include_all_peers(task: Task, peers: int) -> Task:
     """Return a securely aggregated task that trains only once all simulated peers are present."""
+    task = replace(task, thresholds=Thresholds(1, peers))
     if peers <= MAX_COHORT_SIZE:
-        return replace(task, thresholds=Thresholds(1, peers))
-    # The minimum applies to each group, so a larger network names the peers to wait for. The wait for absent devices enables groups.
+        return task
+    # Each group waits for its own expected peers. Only a task with a wait for absent devices is trained over groups (SPEC 5.11).
     expected = sorted(make_member_identity(number).peer for number in range(min(peers, MAX_EXPECTED)))
-    thresholds = replace(task.thresholds, min_rows=1)
-    return replace_task(task, thresholds=thresholds, expected=tuple(expected), wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S)
+    return replace_task(task, expected=tuple(expected), wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S)
 
 
 def _restore_network(network: LocalNetwork, state: list[Any]) -> None:

@@ -26,6 +26,8 @@ SEARCH_POINTS: Final = 7
 SEARCH_ROUNDS: Final = 10
 """Each round narrows the intraclass correlation of a linear model eightfold, which leaves an interval of 1e-9."""
 
+ROUGH_HALF_LN_2: Final = 11 / 32
+
 MAX_MODE_STEPS: Final = 100
 """The conditional modes converge in about five steps. Each moves a log odds or log rate by at most 1."""
 
@@ -130,7 +132,9 @@ def fit_generalized_mixed(family: str, Z: Floats, y: Floats, offset: Floats, gro
     if excess <= 0:
         return MixedFit(plain, 0.0)
     likelihood = _LaplaceLikelihood(family, Z, y, offset, groups)
-    point = np.append(plain.beta, math.frexp(excess / scale)[1] * 0.34375)  # This is a rough half logarithm with exact arithmetic.
+    # All sites must start from identical bits, so the logarithm of the standard deviation is estimated from the binary exponent.
+    _, exponent = math.frexp(excess / scale)
+    point = np.append(plain.beta, exponent * ROUGH_HALF_LN_2)
     step = np.zeros(len(point))
     best = -math.inf
     for _ in range(MAX_EVALUATIONS):
