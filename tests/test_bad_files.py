@@ -181,6 +181,7 @@ def test_init_reads_spreadsheet_encodings(encoding: str, tmp_path: Path) -> None
     assert answer["report"]["classes"] == {"schön": 20, "yes": 40}
 
 
+@pytest.mark.slow
 def test_daemon_stays_healthy_within_memory_limit(peer: Peer) -> None:
     code, answer = peer.chinwag("task", "accept", "leaks", "--yes")
     assert (code, answer["report"]["train_rows"]) == (0, 48)

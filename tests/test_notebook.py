@@ -41,6 +41,7 @@ def test_federated_model_matches_centralized_baseline(cells: list[Any]) -> None:
     assert float(get_output(cells, "float(np.abs(")["text/plain"]) < 1e-6
 
 
+@pytest.mark.slow
 def test_estimator_displays_learning_curve_and_traffic(cells: list[Any]) -> None:
     page = get_output(cells, "federated.fit(")["text/html"]
     for fragment in ("<polyline", "fitted across 8 peers", "exchanges, sent", "received"):

@@ -42,6 +42,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return built
 
 
+@pytest.mark.slow
 def test_wheel_contains_all_modules_and_data_files(wheel: Path) -> None:
     expected = {path.relative_to(ROOT).as_posix() for name in SHIPPED for path in (ROOT / name).rglob("*.py")}
     expected |= {path.relative_to(ROOT).as_posix() for path in (ROOT / "scenarios").glob("*.toml")}

@@ -33,6 +33,7 @@ def test_readme_rows_match_results_page() -> None:
     assert set(headlines) <= set(table(RESULTS, head))
 
 
+@pytest.mark.slow
 def test_documented_model_costs_match_measurements(capsys: pytest.CaptureFixture[str]) -> None:
     head = "| model | local baseline | pooled baseline | exchanges | KB sent per device |"
     assert main(["prices"]) == 0

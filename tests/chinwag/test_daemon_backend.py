@@ -253,6 +253,7 @@ def test_timeout_warns_and_returns_model(lonely: Any) -> None:
     assert estimator.score(X, np.where(y == "setosa", "a", "b")) > 0.9
 
 
+@pytest.mark.slow
 def test_interrupt_returns_current_daemon_model(lonely: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     X, y = iris()
     messages: list[str] = []

@@ -111,6 +111,7 @@ def test_local_custom_regressor_matches_sklearn(method):
     np.testing.assert_allclose(*(getattr(estimator, method)(X, X[:, 0]).predict(X) for estimator in estimators))
 
 
+@pytest.mark.slow
 def test_only_array_api_check_is_skipped() -> None:
     assert list_checks_skipped_by_sklearn() <= {"check_array_api_input"}
 
@@ -199,6 +200,7 @@ def test_invalid_model_or_settings_raise_helpful_errors() -> None:
         GossipClassifier("lda").fit(X * 1e60, y)
 
 
+@pytest.mark.slow
 def test_settings_accept_numpy_scalars_and_integer_hidden_size() -> None:
     X, y = load_iris(return_X_y=True)
     assert GossipTransformer("pca", settings={"size": np.int64(3)}).fit_transform(X).shape == (150, 3)
@@ -316,6 +318,7 @@ def test_pca_and_its_inverse_match_sklearn() -> None:
     assert list(actual.get_feature_names_out()) == ["component_1", "component_2", "component_3"]
 
 
+@pytest.mark.slow
 def test_iterative_fit_is_independent_of_row_order() -> None:
     X, y = load_iris(return_X_y=True)
     order = np.random.default_rng(5).permutation(len(X))

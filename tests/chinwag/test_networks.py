@@ -69,6 +69,7 @@ def test_simulation_supports_sample_weights_and_missing_values() -> None:
     assert np.allclose(fitted_model.predict(X), pooled.predict(X), rtol=1e-6)
 
 
+@pytest.mark.slow
 def test_gradient_model_approaches_pooled_score(rows: Any) -> None:
     fitted_model = GossipClassifier("logistic", network=Network.local(4, partition="dirichlet")).fit(*rows)
     assert fitted_model.score(*rows) > GossipClassifier("logistic").fit(*rows).score(*rows) - 0.02

@@ -25,6 +25,7 @@ def test_sites_use_the_model_of_their_cluster():
         model.set_params(clusters=3).fit(frame, y)
 
 
+@pytest.mark.slow
 def test_two_dimensional_y_works_with_clusters_and_export(tmp_path):
     frame = pd.DataFrame({"a": X[:, 0], "b": X[:, 1], "site": np.arange(240) % 6})
     y = X * (-1) ** frame[["site"]].to_numpy()
@@ -84,6 +85,7 @@ def test_score_of_several_numeric_targets_is_mean_r2_over_known_labels():
     assert model.score(X, y) == pytest.approx(first)
 
 
+@pytest.mark.slow
 def test_sites_are_scored_on_held_out_rows_of_each_target_that_they_label():
     frame = pd.DataFrame({"a": X[:, 0], "b": X[:, 1], "site": np.arange(240) % 6})
     y = X * [1, 2]

@@ -13,6 +13,7 @@ from tests.peer.daemon.test_process_lifecycle import ONE
 from tests.peer.web.routes.feature_tours import run_network
 
 
+@pytest.mark.slow
 def test_frames_to_joint_predictions(tmp_path, capsys):
     labelled, features = map(pd.read_csv, write_tables(tmp_path, 2))
     labelled = labelled.assign(churn=labelled["churn"] == "yes").set_index("id")

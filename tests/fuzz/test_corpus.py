@@ -34,6 +34,7 @@ def test_corpus_and_crashers_pass(target: str) -> None:
         TARGETS[target](data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", TARGETS)
 def test_random_inputs_pass(target: str) -> None:
     @given(binary(max_size=300))

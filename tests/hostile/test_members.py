@@ -178,6 +178,7 @@ def test_renewals_and_fetches_are_rate_limited(peer: Peer) -> None:
     assert reasons == ["nothing-yet"] * int(RESULTS_BURST) + ["busy"] * (50 - int(RESULTS_BURST))
 
 
+@pytest.mark.slow
 def test_task_card_count_is_bounded(peer: Peer) -> None:
     peer.accept_member(1, "ada")
     key, body = member("ada").key, kit().task
@@ -187,6 +188,7 @@ def test_task_card_count_is_bounded(peer: Peer) -> None:
     assert len(peer.node.tasks()) == MAX_TASKS
 
 
+@pytest.mark.slow
 def test_inviter_accepts_joiner_after_299_members(peer: Peer) -> None:
     for k in range(299):
         peer.accept_member(1000 + k, f"device {k}")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import hashlib
 
+import pytest
+
 from peer.core import events as ev
 from peer.core.events import Dial, Seconds
 from peer.core.node import MAX_DIALS
@@ -46,6 +48,7 @@ def test_dials_to_third_party_addresses_are_rate_limited() -> None:
     assert len(last_minute) <= 60 * 2 * MAX_DIALS
 
 
+@pytest.mark.slow
 def test_fake_peers_neither_evict_nor_block_real_peers() -> None:
     peer = Peer()
     peer.accept_member(1, "ada")

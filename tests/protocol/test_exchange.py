@@ -213,12 +213,14 @@ class World:
         return len(set(moves))
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(seed=integers(0, 2**32))
 def test_exchange_is_atomic_under_loss_and_crashes(seed: int) -> None:
     assert World(seed).run(600) > 0
 
 
+@pytest.mark.slow
 @settings(max_examples=20, deadline=None)
 @given(seed=integers(0, 2**32))
 def test_weighted_updates_preserve_weighted_mean(seed: int) -> None:
@@ -243,6 +245,7 @@ class StalePendingResponder(Exchanges):
         return effects
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [ForgetfulResponder, StalePendingResponder])
 def test_network_model_detects_planted_bug(fault: type[Exchanges]) -> None:
     def is_found(seed: int) -> bool:

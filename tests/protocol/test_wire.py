@@ -248,6 +248,7 @@ def test_invalid_encoding_raises_specific_error(name: str) -> None:
     assert str(caught.value)
 
 
+@pytest.mark.slow
 def test_pure_python_and_c_decoders_agree() -> None:
     script = f"import json, runpy; print(json.dumps(runpy.run_path({str(Path(__file__))!r})['verdicts']()))"
     environment = {**os.environ, "MSGPACK_PUREPYTHON": "1", "PYTHONPATH": str(Path(__file__).parents[2])}

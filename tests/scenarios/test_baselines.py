@@ -29,6 +29,7 @@ def test_local_baseline_is_none_without_data() -> None:
     assert all(score is not None and 0.0 <= score <= 1.0 for score in found[:4])
 
 
+@pytest.mark.slow
 def test_server_baselines_overcome_label_skew() -> None:
     found = compute_baselines(cell("source = 'digits'\npartition = 'dirichlet'\nalpha = 0.1\nrows = 900", "model = 'logistic'"), 1, 30)
     assert found.scores["alone"] < 0.6 < 0.9 < found.scores["fedavg"]

@@ -59,6 +59,7 @@ def test_missing_score_is_explained(run_cli: Any, tmp_path: Path) -> None:
     assert "model=lda, seed 1: no honest peer has a model: too few rows" in err
 
 
+@pytest.mark.slow
 def test_run_compare_report_and_replay(run_cli: Any, tmp_path: Path) -> None:
     code, out, err = run_cli("run", "tiny.toml", "--jobs", "1")
     assert code == 0, err

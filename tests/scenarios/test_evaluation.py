@@ -63,11 +63,13 @@ def test_scores_are_not_shared_unless_enabled() -> None:
     assert {p for _, p in done.hosts[0].disk.states} == {"statistics", "own"}
 
 
+@pytest.mark.slow
 def test_departed_peer_is_dropped_from_evaluation() -> None:
     done = run(replace(FOUR, faults=(Fault(40.0, "stop", (3,)),), seconds=300.0))
     assert [e["devices"] for e in evaluations(done)] == pytest.approx([3.0] * 3, rel=1e-3)
 
 
+@pytest.mark.slow
 def test_evaluation_survives_faults() -> None:
     faults = (Fault(10.0, "crash", (0,), 14.0, 1.0), Fault(20.0, "cut", (1,)), Fault(30.0, "leave", (2,)))
     done = run(replace(FOUR, faults=faults, weather=replace(FOUR.weather, loss=0.1), seconds=300.0), 4)
@@ -75,6 +77,7 @@ def test_evaluation_survives_faults() -> None:
     assert [e["devices"] for e in there] == pytest.approx([3.0] * 3, rel=1e-3)
 
 
+@pytest.mark.slow
 def test_evaluation_epoch_matches_model_epoch() -> None:
     done = run(FOUR)
     epochs: set[Epoch] = {host.disk.states[done.task_id, "evaluation"].epoch for host in done.hosts}

@@ -116,6 +116,7 @@ class Network:
         return fit(self.task, parts["statistics"], parts.get("weights")).predict_proba(TEST.X)
 
 
+@pytest.mark.slow
 def test_groups_train_and_evaluate_the_model_of_one_cohort():
     network = Network(make_logistic_card(is_evaluated=True))
     network.wait_for_model(network.hosts)

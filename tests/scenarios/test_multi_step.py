@@ -46,6 +46,7 @@ def test_steps_report_progress_and_write_nothing(monkeypatch):
     assert 0 in writes
 
 
+@pytest.mark.slow
 def test_killed_device_resumes_without_a_new_total(monkeypatch):
     totals, resume = {}, TaskRun.resume
 

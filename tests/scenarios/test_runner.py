@@ -102,11 +102,13 @@ def test_result_json_has_scores_baselines_and_verdicts(done: Path) -> None:
         assert sum(sum(counts) for _, _, counts in cell["talked"]) > 0
 
 
+@pytest.mark.slow
 def test_parallel_run_matches_serial_run(tiny: ScenarioFile, done: Path, tmp_path: Path) -> None:
     runner.run(tiny, tmp_path, places=ExecutorOptions(jobs=2))
     assert files(tmp_path) == files(done)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hashseed", ["0", "4711"])
 def test_a_cell_does_not_depend_on_the_hash_seed(done: Path, hashseed: str) -> None:
     program = (
@@ -121,6 +123,7 @@ def test_a_cell_does_not_depend_on_the_hash_seed(done: Path, hashseed: str) -> N
     assert output.split() == [hashlib.sha256(content).hexdigest() for content in stored.values()]
 
 
+@pytest.mark.slow
 def test_resume_runs_only_missing_cells(tiny: ScenarioFile, done: Path, tmp_path: Path) -> None:
     class Enough(Exception):
         pass
@@ -140,6 +143,7 @@ def test_resume_runs_only_missing_cells(tiny: ScenarioFile, done: Path, tmp_path
     assert files(tmp_path) == files(done)
 
 
+@pytest.mark.slow
 def test_regenerated_report_is_identical(tiny: ScenarioFile, tmp_path: Path) -> None:
     text = tiny.text + '[[finding]]\nsays = "An expectation that comes first by the alphabet."\nmeasure = "mean"\nat_least = 0.0\n'
     assert report.render_report(runner.run(parse(text, "tiny"), tmp_path)) == report.render_report(results.load(tmp_path))
@@ -152,6 +156,7 @@ def test_invalid_cell_fails_before_any_runs(tmp_path: Path) -> None:
     assert watcher.all_ended == []
 
 
+@pytest.mark.slow
 def test_truncated_cell_is_recomputed(tiny: ScenarioFile, done: Path, tmp_path: Path) -> None:
     runner.run(tiny, tmp_path, seeds=[1])
     [whole, *_] = sorted(tmp_path.glob("cells/*/1/result.json"))
@@ -179,6 +184,7 @@ def test_a_worker_with_another_version_is_refused(tiny: ScenarioFile) -> None:
     assert results.unpack_trace(trace)
 
 
+@pytest.mark.slow
 def test_replay_detects_changed_results(done: Path, tmp_path: Path, tiny: ScenarioFile) -> None:
     again = experiment_rerun.replay_cell(str(done), 2, "data.alpha=10")
     assert again.is_same is True

@@ -92,6 +92,7 @@ def test_group_updates_independently():
     assert {number for number in groups if entered.count(number) == 2} == {n for n in groups if groups[n] == groups[0]}
 
 
+@pytest.mark.slow
 def test_survivors_of_several_groups_form_one_cohort():
     run = simulation("lda", 12, most_together=6, thresholds=Thresholds(1, 4))
     run.queue.run(SOON)

@@ -37,6 +37,7 @@ def test_passing_scenario_prints_one_line(tmp_path: Path) -> None:
     assert "1 runs  1 of 1 expectations, 5 of 5 invariants" in line
 
 
+@pytest.mark.slow
 def test_failed_expectation_is_reported(tmp_path: Path) -> None:
     (tmp_path / "tiny.toml").write_text(TINY.format(least=2.0))
     output: list[str] = []
@@ -46,6 +47,7 @@ def test_failed_expectation_is_reported(tmp_path: Path) -> None:
     assert "mean is" in output[1]
 
 
+@pytest.mark.slow
 def test_invalid_scenario_fails(tmp_path: Path) -> None:
     (tmp_path / "broken.toml").write_text("[datta]\n")
     output: list[str] = []
@@ -54,6 +56,7 @@ def test_invalid_scenario_fails(tmp_path: Path) -> None:
     assert "Did you mean 'data'?" in output[1]
 
 
+@pytest.mark.slow
 def test_unevaluated_expectation_fails(tmp_path: Path) -> None:
     swept = TINY.format(least=0.0) + '[[finding]]\nsays = "Never."\nmeasure = "mean"\nat_least = 0\n'
     (tmp_path / "tiny.toml").write_text(swept)

@@ -98,6 +98,7 @@ def test_kmeans_converges_despite_faults(name: str) -> None:
         assert_converged(found[number].centres, pooled)
 
 
+@pytest.mark.slow
 def test_rejoining_peer_does_not_reset_iterations() -> None:
     simulation = Simulation(world(Fault(120.0, "leave", (2,), 150.0)), 2)
     steps: list[float] = []

@@ -74,6 +74,7 @@ def launcher(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "executable", str(program))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("launcher")
 def test_daemon_is_recognized_behind_a_launcher(chinwag: Run, peer: Path) -> None:
     started = chinwag("start", "--background", "--json")
@@ -82,6 +83,7 @@ def test_daemon_is_recognized_behind_a_launcher(chinwag: Run, peer: Path) -> Non
     assert chinwag("stop").code == 0
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("launcher")
 def test_demo_peer_is_recognized_behind_a_launcher(peer: Path) -> None:
     ada = DemoPeer("ada", [], peer)
@@ -91,6 +93,7 @@ def test_demo_peer_is_recognized_behind_a_launcher(peer: Path) -> None:
     ada.process.communicate()
 
 
+@pytest.mark.slow
 def test_startup_error_is_the_same_in_foreground_and_background(chinwag: Run, peer: Path) -> None:
     (peer / "config.toml").write_text((peer / "config.toml").read_text().replace("port = 0\n", "port = 0\nprot = 1\n", 1))
     assert chinwag("start").code == 2
@@ -101,6 +104,7 @@ def test_startup_error_is_the_same_in_foreground_and_background(chinwag: Run, pe
     assert front.json["error"] == back.json["error"]
 
 
+@pytest.mark.slow
 def test_daemon_exits_when_stdin_closes(peer: Path) -> None:
     process = start(peer, "--until-stdin-closes", stdin=subprocess.PIPE)
     until(process, "peer.started")
@@ -109,6 +113,7 @@ def test_daemon_exits_when_stdin_closes(peer: Path) -> None:
     assert process.wait(60) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="signals")
 def test_ctrl_c_shuts_down_cleanly(peer: Path) -> None:
     process = start(peer)
@@ -118,6 +123,7 @@ def test_ctrl_c_shuts_down_cleanly(peer: Path) -> None:
     assert not (peer / "control.json").exists()
 
 
+@pytest.mark.slow
 def test_daemon_restarts_after_being_killed(chinwag: Run, peer: Path) -> None:
     process = start(peer)
     until(process, "peer.started")
@@ -128,6 +134,7 @@ def test_daemon_restarts_after_being_killed(chinwag: Run, peer: Path) -> None:
     assert chinwag("stop").code == 0
 
 
+@pytest.mark.slow
 def test_banner_shows_name_and_interfaces(peer: Path) -> None:
     command = subprocesses.command_line("peer.cli", "--home", str(peer), "start", "--until-stdin-closes")
     process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=subprocesses.environment())

@@ -57,6 +57,7 @@ def test_signed_text_lists_task_and_terms() -> None:
     }
 
 
+@pytest.mark.slow
 def test_any_flipped_bit_invalidates_grant() -> None:
     record = signed()
     for name in ("text", "signature"):

@@ -200,6 +200,7 @@ def test_lost_peer_is_unlearned_exactly() -> None:
     assert group.agree(rest)
 
 
+@pytest.mark.slow
 def test_several_losses_cause_few_epochs() -> None:
     """Each epoch exposes local statistics to a first partner, so peers lost before it began must not trigger another."""
     group = Group(8, lost_after_s=30.0)
@@ -257,6 +258,7 @@ def test_the_mean_is_conserved_under_cut_links_and_crashes(seed: int) -> None:
     assert group.agree(group.hosts)
 
 
+@pytest.mark.slow
 def test_a_partition_heals() -> None:
     group = Group(5)
     group.run(30.0)
@@ -268,6 +270,7 @@ def test_a_partition_heals() -> None:
     assert group.agree(group.hosts)
 
 
+@pytest.mark.slow
 def test_changes_propagate_soon_after_partition_heals() -> None:
     group = Group(4, lost_after_s=1e9)
     group.run(240.0)
@@ -490,6 +493,7 @@ def test_an_expired_members_link_is_closed() -> None:
     assert all(len(data) < 64 for source, _, data in group.sent[mark:] if source == 0)
 
 
+@pytest.mark.slow
 def test_excessive_averaging_weight_is_rejected() -> None:
     group = Group(3, model="logistic", alpha=0.01)
     group.run(60.0)
@@ -582,6 +586,7 @@ def test_single_device_trains_a_model() -> None:
     assert (group.task, "weights") in host.disk.results
 
 
+@pytest.mark.slow
 def test_erasing_task_clears_memory() -> None:
     group = Group(2, model="logistic", alpha=0.01)
     group.run(40.0)

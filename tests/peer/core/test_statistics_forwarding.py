@@ -120,6 +120,7 @@ def test_revocation_removes_an_absent_device():
     assert list_stored_signers(simulation, 1) == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_limited_recipients_stop_forwarding_and_averaging_takes_over():
     simulation = build_simulation(seconds=120.0)
     schedule(simulation, 10.0, 2, ev.SetGrant(simulation.task_id, Grant(only=frozenset([simulation.hosts[0].peer]))))

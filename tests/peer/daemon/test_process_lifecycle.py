@@ -322,6 +322,7 @@ def test_device_accepts_connections_on_extra_address(tmp_path: Path) -> None:
     asyncio.run(run_scenario())
 
 
+@pytest.mark.slow
 def test_two_devices_train_and_resume_after_restart(tmp_path: Path) -> None:
     laptop_rows, pi_rows = make_rows(tmp_path / "laptop.csv", 0.0), make_rows(tmp_path / "pi.csv", 3.0)
 

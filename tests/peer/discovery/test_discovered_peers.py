@@ -128,6 +128,7 @@ def test_full_cache_evicts_least_recently_seen() -> None:
     assert ("10.1.0.1", 1) in candidates.addresses
 
 
+@pytest.mark.slow
 def test_flood_from_one_host_does_not_starve_others() -> None:
     candidates = Candidates()
     offered = sum(candidates.observe(generate_instance_name(), ("10.0.0.1", port), 0.0) for port in range(10_000))
@@ -136,6 +137,7 @@ def test_flood_from_one_host_does_not_starve_others() -> None:
     assert candidates.observe("late", ("10.0.0.1", 1), OFFER_INTERVAL_S)
 
 
+@pytest.mark.slow
 def test_flood_from_many_hosts_is_rate_limited() -> None:
     candidates = Candidates()
     offered = sum(candidates.observe(generate_instance_name(), (f"10.{n >> 8}.{n & 255}.1", 1), 0.0) for n in range(10_000))

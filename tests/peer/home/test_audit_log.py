@@ -110,6 +110,7 @@ def test_busy_day_is_summarized_in_chunks_and_bounded(tmp_path: Path, store: Sto
     verify_audit_log(tmp_path)
 
 
+@pytest.mark.slow
 def test_every_bit_flip_is_detected(tmp_path: Path, store: Store) -> None:
     """Flip each bit of the entries, summaries and hashes of a log whose first day has been pruned."""
     fill_log(store, 2, each=2)

@@ -281,6 +281,7 @@ PEERS = st.builds(
 CONFIGS = st.builds(Config, peer=PEERS, rows=st.builds(RowsTable, source=OPTIONAL), tasks=st.dictionaries(WORDS, TASKS, max_size=3))
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(CONFIGS, CONFIGS)
 def test_any_config_round_trips_over_any_other(tmp_path_factory: pytest.TempPathFactory, first: Config, second: Config) -> None:

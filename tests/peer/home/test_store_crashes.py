@@ -200,6 +200,7 @@ def test_second_writer_is_refused_until_first_exits(tmp_path: Path) -> None:
         Store(tmp_path).close()
 
 
+@pytest.mark.slow
 def test_concurrent_reader_sees_only_complete_commits(tmp_path: Path) -> None:
     with _running_writer(tmp_path):
         steps = [_identify_step(read_saved(tmp_path)) for _ in range(15)]

@@ -64,6 +64,7 @@ def test_plot_data_equals_sklearn():
     assert np.allclose(np.transpose(diagnostics["calibration"])[1::-1], calibration_curve(p.truth, scores, n_bins=10))
 
 
+@pytest.mark.slow
 def test_equal_models_rarely_get_a_verdict_and_intervals_cover():
     models = {"a": build_classifier(1, 0), "b": build_classifier(0, 1)}
     truth = compute_metrics(Predictions.from_model(models["a"], draw_rows(1000, 50_000)))["auc"]

@@ -45,6 +45,7 @@ def test_broker_requires_password_and_pinned_certificate(tmp_path, own):
     asyncio.run(run_scenario())
 
 
+@pytest.mark.slow
 def test_invited_device_adopts_broker_automatically(tmp_path, own):
     async def run_scenario():
         home = make_home(tmp_path / "pi", ONE)

@@ -213,6 +213,7 @@ def test_model_must_match_target_type(make_file):
         derive_card_fields(profile_source(make_file("a,y\n" + "1,no\n2,yes\n" * 10), "y"), "ridge")
 
 
+@pytest.mark.slow
 def test_profiling_does_not_import_sklearn(make_file):
     code = f"import sys; from peer.tabular.dataset_profile import *; profile_source({make_file(PUMPS)!r}, 'fault')"
     code += "; print('sklearn' in sys.modules)"

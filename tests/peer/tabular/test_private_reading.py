@@ -163,7 +163,8 @@ def test_an_outlier_moves_every_sum_of_a_model_by_at_most_the_bound(tmp_path, mo
     assert 0.5 < max(changes) <= 1.0, "the outlier must come near the bound"
 
 
-@pytest.mark.parametrize("models", [("lda", "gaussian-nb"), pytest.param(PRIVATE_MODELS, marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("models", [("lda", "gaussian-nb"), PRIVATE_MODELS])
 def test_one_row_moves_the_sums_of_a_task_by_at_most_the_bound(tmp_path, models):
     random = np.random.default_rng(len(models))
     tasks = [make_private_task(model, has_ranges=has_ranges) for model in models for has_ranges in (True, False)]
@@ -212,6 +213,7 @@ def start_question(study, question):
     return answer_question(study.card, question, study.frames[0], 3, Suppressor(study.card.min_cell, 0, bytes(32), bytes))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unit", [None, "patient"])
 def test_one_row_or_person_moves_the_sums_of_a_study_by_at_most_the_bound(tmp_path, unit):
     random = np.random.default_rng(7)

@@ -75,6 +75,7 @@ def test_one_way_fault_blocks_one_direction() -> None:
     assert [at for at, k in arrived if k == 0 and at > 5.1]
 
 
+@pytest.mark.slow
 def test_crash_may_lose_pending_write() -> None:
     world = replace(THREE, sync_ms=50.0, faults=(Fault(2.0, "crash", (1,), 10.0, 1.0),))
     lost = set()
@@ -165,6 +166,7 @@ def test_honest_peers_converge_despite_silent_peer() -> None:
     assert [run.hosts[k].disk.results[run.task_id, "statistics"].facts["is_settled"] for k in range(1, 4)] == [True] * 3
 
 
+@pytest.mark.slow
 def test_silent_peer_causes_bounded_delay() -> None:
     peers = tuple(PeerPlan(f"p{k}", generate_rows(k, 30, "lda"), liar="silence" if k == 0 else None) for k in range(6))
     outcome = Simulation(replace(THREE, peers=peers, period_s=1.0, seconds=120.0), 1).run()

@@ -134,6 +134,7 @@ def test_convergence_rate_matches_simulator(network: Network) -> None:
     assert pace[0] == pytest.approx(pace[1], rel=0.03)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_accuracy_matches_simulator(seed: int) -> None:
     """The mean accuracy agrees within one point after 8, 12 and 20 exchanges."""

@@ -37,6 +37,7 @@ def test_no_peer_occurs_twice_in_a_layer() -> None:
             assert len(set(both)) == len(both)
 
 
+@pytest.mark.slow
 def test_peers_initiate_once_per_round_with_uniform_partners() -> None:
     began, met = np.zeros(20), np.zeros((20, 20))
     for layers in meetings(20, FullView(20), 2000, seed=1):

@@ -98,6 +98,7 @@ def test_predictions_are_appended_to_input_rows(chinwag: Run, held: Path, file: 
     assert "made of 2 peers, 120 rows, epoch 3" in ran.err
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.name != "posix" or (os.geteuid() == 0 and not shutil.which("setpriv")), reason="root writes where it likes")
 def test_predict_works_with_read_only_home(held: Path, file: Path) -> None:
     held.chmod(0o500)

@@ -46,6 +46,7 @@ def test_open_step_gives_every_reply_and_logs_it_as_unmasked():
     assert [entry.is_masked for entry in simulation.hosts[1].disk.sent if entry.part == "reply"] == [False, False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_masked", [True, False])
 @pytest.mark.parametrize("seed", range(3))
 def test_logs_are_identical_after_crashes(is_masked, seed):

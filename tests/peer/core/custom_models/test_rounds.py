@@ -130,6 +130,7 @@ def test_nothing_leaves_below_the_quorum():
     assert "needs 10 examples" in run.get_protocol(run.hosts[2]).describe_wait()
 
 
+@pytest.mark.slow
 def test_fraction_samples_different_devices():
     run = simulate([make_training_script(1)] * 6, fraction=0.5, rounds=12, min_devices=6)
     assert count_devices(run) == [6] + [3] * 11

@@ -55,6 +55,7 @@ def test_one_site_updates_alone_while_another_contributes_its_earlier_rows():
     assert rows(a, task) == 70
 
 
+@pytest.mark.slow
 def test_small_correction_asks_its_owner_once_with_the_count_and_nobody_waits():
     world, first, a, b, _, _ = start(4, updates="per-site")
     second = world.create_task(world.devices, "per-site")

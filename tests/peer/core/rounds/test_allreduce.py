@@ -117,6 +117,7 @@ def measure_convergence(world, seed=1):
     raise AssertionError("never")
 
 
+@pytest.mark.slow
 def test_schedule_needs_fewer_exchanges_than_gossip(monkeypatch):
     planned = measure_convergence(network(12))
     monkeypatch.setattr(allreduce_scheduler, "MIN_SCHEDULE_MEMBERS", 10**9)

@@ -52,6 +52,7 @@ def test_task_with_stored_statistics_is_withheld_from_a_release_that_cannot_clos
     assert not is_withheld(TASK, sign_card(TASK, draft().encode(), key), [])
 
 
+@pytest.mark.slow
 def test_author_revises_a_task_for_an_older_newcomer_once_no_participant_sleeps():
     world = Consortium(4, factories={3: make_released_device})
     a, b, c, d = world.devices

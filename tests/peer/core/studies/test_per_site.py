@@ -76,6 +76,7 @@ def test_refresh_goes_on_without_an_offline_site_on_request():
     assert_pooled_mean(study.wait(study.ask(**MEAN)), world.devices[:2])
 
 
+@pytest.mark.slow
 def test_question_asked_during_a_refresh_uses_the_new_categories():
     world = Consortium(4)
     for device in world.devices:

@@ -153,6 +153,7 @@ def test_missing_calamine_gives_install_hint(tmp_path, monkeypatch):
     assert caught.value.next == "pip install python-calamine"
 
 
+@pytest.mark.slow
 def test_cell_formats_apply_to_their_own_cell_and_sheet(tmp_path):
     with xlsxwriter.Workbook(path := str(tmp_path / "rows.xlsx")) as book:
         literal, percent, duration = (book.add_format({"num_format": code}) for code in ('0"%"', "0%", "[h]:mm:ss"))

@@ -148,6 +148,7 @@ def test_oversized_or_interrupted_upload_leaves_no_file(tmp_path: Path, monkeypa
     run_with_daemon(tmp_path, act)
 
 
+@pytest.mark.slow
 def test_owner_sets_target_and_overrides_formats(tmp_path: Path) -> None:
     own = tmp_path / "sleep.csv"
     own.write_text("bed,hours,mood\n" + "".join(f"0{n % 10}:{10 + n % 50},{n % 9},{n % 8}\n" for n in range(60)))
@@ -182,6 +183,7 @@ def test_owner_sets_target_and_overrides_formats(tmp_path: Path) -> None:
     assert load_config(run_with_daemon(tmp_path, act, RowsTable(str(own)))).rows == RowsTable(str(own), "hours")
 
 
+@pytest.mark.slow
 def test_task_switches_to_new_upload_if_columns_fit(tmp_path: Path) -> None:
     def act(control: Control) -> None:
         card = upload_file(control, "meter.csv", METER.encode())["card"]

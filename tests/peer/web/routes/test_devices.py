@@ -37,6 +37,7 @@ async def expect_error(call: Any) -> ControlError:
     return caught.value
 
 
+@pytest.mark.slow
 def test_new_member_receives_nothing_until_confirmed(tmp_path: Path) -> None:
     async def run_scenario() -> None:
         async with running(make_home(tmp_path / "pi", ONE)) as pi, running(make_home(tmp_path / "laptop", OTHER)) as laptop:
@@ -58,6 +59,7 @@ def test_new_member_receives_nothing_until_confirmed(tmp_path: Path) -> None:
     asyncio.run(run_scenario())
 
 
+@pytest.mark.slow
 def test_pending_member_survives_restart_and_is_revoked_on_mismatch(tmp_path: Path) -> None:
     here = make_home(tmp_path / "pi", ONE)
 
@@ -75,6 +77,7 @@ def test_pending_member_survives_restart_and_is_revoked_on_mismatch(tmp_path: Pa
     asyncio.run(run_scenario())
 
 
+@pytest.mark.slow
 def test_peer_can_be_labelled_and_absence_is_explained(tmp_path: Path) -> None:
     here = make_home(tmp_path / "pi", ONE)
 
