@@ -86,5 +86,5 @@ def test_estimator_on_simulated_peers_equals_the_local_fit():
     assert together.peers_ == 3
     assert np.array_equal(together.predict_proba(X), alone.predict_proba(X))
     assert together.feature_importances_.sum() == pytest.approx(1.0)
-    with pytest.raises(ValueError, match=r"needs 3 to 32 peers.*mlp-classifier"):
+    with pytest.raises(ValueError, match=r"needs 3 to 256 peers.*mlp-classifier"):
         GossipClassifier(**options, network=Network.local(2)).fit(X, y)
