@@ -237,6 +237,8 @@ class JobRunner:
         budget, budget_notes = identify_budget(settings.get("home"), source, is_private=task.epsilon is not None)
         notes += budget_notes
         dataset, test_rows = TaskDataset(task, train, test), len(test)
+        if len(train) < task.thresholds.min_rows:
+            notes.append(f"The task needs {task.thresholds.min_rows} training rows, so this device only predicts until it has that many.")
         if not test_rows and task.metric is not None:
             notes.append("No row is held out, so scores are computed on the training rows and are too optimistic.")
         if not test_rows:

@@ -183,6 +183,8 @@ class LedgerReporter:
             why, command = f"{why} in cluster {cluster}", f"{command} --cluster {shlex.quote(cluster)}"
         elif known is not None and known.other_clusters:
             why, command = f"{why} outside the declared clusters", f"{accept} --cluster NAME"
+        if terms.noun == "task" and terms.min_rows > 1:
+            why += f" (each needs {terms.min_rows} training rows)"
         stays = "; until there are more, the model stays as it is" if self._ledger.get_latest(terms.scope)[0] else ""
         return why + stays, command
 

@@ -10,6 +10,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Coroutine
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -151,6 +152,17 @@ def test_test_file_replaces_holdout(rows, tmp_path):
     async def use(trainer: Trainer) -> None:
         facts = (await trainer.run(make_open_job(rows, test=str(extra)))).facts
         assert (facts["train_rows"], facts["test_rows"], facts["alone"]) == (100, 2, 1.0)
+
+    with_trainer(use)
+
+
+def test_too_few_training_rows_add_note(rows):
+    task = replace(TASK, thresholds=Thresholds(81, 1))
+    card = sign_card("task", task.encode(), Ed25519PrivateKey.from_private_bytes(bytes(32)))
+
+    async def use(trainer: Trainer) -> None:
+        opened = await trainer.run(make_open_job(rows, card=card))
+        assert opened.facts["notes"] == ["The task needs 81 training rows, so this device only predicts until it has that many."]
 
     with_trainer(use)
 

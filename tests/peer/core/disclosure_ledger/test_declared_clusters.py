@@ -33,7 +33,7 @@ def test_cluster_below_the_quorum_sends_nothing_and_delays_nobody():
     world, task = start("nnnss-")
     assert list_cohorts(world) == [[0, 1, 2]]
     *_, south, undeclared = collect(world, task, "blocked")
-    assert south["why"] == "2 of the 3 devices that an aggregate needs can contribute in cluster s"
+    assert south["why"] == "2 of the 3 devices that an aggregate needs can contribute in cluster s (each needs 5 training rows)"
     assert south["next"] == "on another device: chinwag task accept task-0 --cluster s"
     assert undeclared["next"] == "chinwag task accept task-0 --cluster NAME"
     world.devices[5].join_cluster(task, "s")
