@@ -40,10 +40,8 @@ lowest = sed -n '/^install_requires/,/^units =/s/^ *\([a-z-]*\)>=\([0-9.]*\).*$$
 working = $(shell for p in $$(type -ap $(1)); do \
 	"$$p" -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && echo "$$p" && break; done)
 
-# Other Pythons repeat the unit tests that depend on the interpreter or on libraries. The core is covered there by same-bytes, and
-# the numerical code is repeated only with the oldest libraries.
+# Other Pythons repeat the unit tests with the oldest and the newest libraries. The core is covered there by same-bytes.
 UNITS := tests/protocol tests/peer --ignore=tests/peer/core
-WITHOUT_NUMERICS := --ignore=tests/peer/learning --ignore=tests/peer/analytics
 CONFORMANCE := tests/conformance/test_daemon.py tests/interop
 WITHOUT_SUITES := $(addprefix --ignore=,tests/lan tests/page $(CONFORMANCE))
 
@@ -115,7 +113,7 @@ $(VERSIONS:%=unit-%): unit-%: .venv/tools
 	elif [ -z "$(call working,python$*)" ]; then \
 		echo "Python $*: skipped because it is not installed"; \
 	else \
-		$(MAKE) .venv-$*/tools && echo "Python $*: unit tests$(if $(filter $*,$(LOWEST)), with the oldest libraries)" && HYPOTHESIS_PROFILE=few .venv-$*/bin/python $(RUNNER) -m 'not slow' $(UNITS) $(if $(filter $*,$(LOWEST)),,$(WITHOUT_NUMERICS)); \
+		$(MAKE) .venv-$*/tools && echo "Python $*: unit tests$(if $(filter $*,$(LOWEST)), with the oldest libraries)" && HYPOTHESIS_PROFILE=few .venv-$*/bin/python $(RUNNER) -m 'not slow' $(UNITS); \
 	fi
 
 # A seed must give identical bytes on every Python and hash seed. The lowest numpy is excluded because it may round differently.

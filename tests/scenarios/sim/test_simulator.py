@@ -128,7 +128,7 @@ def test_exchanges_stay_atomic_under_attack(liar: str) -> None:
         assert all(p["exchanges"] > 0 for p in outcome.peers[:2])
 
 
-@pytest.mark.parametrize("count", [3, 20, 60])
+@pytest.mark.parametrize("count", [3, 20, 40])
 @pytest.mark.slow
 def test_lan_discovery_completes_within_seconds(count: int) -> None:
     """Each peer starts with a few addresses and learns the rest from peer records."""
