@@ -57,9 +57,10 @@ demo: .venv/installed
 
 ifdef LONG
 # Run one I/O-bound and two CPU-bound jobs at a time. Simulations, which have no real-time deadlines, have a low priority.
+# The longest jobs start first, so that no core is idle at the end.
 test: .venv/fuzz
-	@echo "Running all test suites. This takes most of an hour."
-	@$(MAKE) --jobs=3 --output-sync=target JOBS=0 realtime check quick slow versions page examples fuzz scenarios soak SEED=1 REDUCED=1
+	@echo "Running all test suites. This takes about an hour."
+	@$(MAKE) --jobs=3 --output-sync=target JOBS=0 realtime check scenarios slow versions quick page examples fuzz soak SEED=1 REDUCED=1
 else
 test: check quick
 	@echo "Slow tests and the LAN, browser and conformance suites were not run. Add them with: make test LONG=1"
