@@ -16,6 +16,7 @@ from peer.learning.models.base import CohortInfo
 from peer.learning.secagg.multi_step_algorithm import run_locally
 from peer.learning.secagg.training import train
 from protocol.multi_model_tasks import draft_submodels
+from protocol.secagg.cohort_formation import CohortFormation
 from protocol.task_drafts import draft_private_task, draft_task, replace_task
 from protocol.tasks import Column, Settings, Target, Thresholds
 from scenarios.sim.simulator import PeerPlan, Simulation, World, make_member_identity
@@ -169,6 +170,27 @@ def test_algorithm_starts_again_if_it_cannot_tolerate_a_dropout():
     network.wait_for_model(staying)
     for name, expected in network.train_as_one_cohort(staying)["statistics"].items():
         assert np.array_equal(network.get_arrays(staying[0])[name], expected)
+
+
+@pytest.mark.slow
+def test_slow_members_do_not_renounce_while_their_run_is_forming(monkeypatch):
+    network = Network(make_logistic_card())
+    halves = [sorted(host.peer for host in network.hosts if host.peer[0] >> 7 == bit) for bit in (0, 1)]
+    slow_peers = max(halves, key=len)[:2]
+    handle_entry = CohortFormation.handle_entry
+    held = []
+
+    def hold_one_key(formation, partner, entry, now):
+        if formation._me in slow_peers and partner == entry.members[-1]:
+            held.append(entry)
+            return []
+        return handle_entry(formation, partner, entry, now)
+
+    monkeypatch.setattr(CohortFormation, "handle_entry", hold_one_key)
+    network.run_until(lambda: any(network.get_run(host) is not None for host in network.hosts))
+    network.run_for(12.0)
+    assert held
+    assert not any(dataset.record.renounced for host in network.hosts for dataset in host.node.ledger.datasets.all)
 
 
 @pytest.mark.slow

@@ -45,6 +45,9 @@ GATE_RETRY_S: Final = 1.0
 RENOUNCE_AFTER_S: Final = 10.0
 """Seconds for which a version that this device has not entered can be retried before the device may renounce it."""
 
+RENOUNCE_IN_GROUPS_AFTER_S: Final = 45.0
+"""The same in a run over groups. It exceeds the time that the run gives a slow member to form its session."""
+
 
 class LedgerCoordinator(StatementGossip):
     """Prevents differencing attacks by deciding which secure aggregates this device's rows may enter.
@@ -354,7 +357,7 @@ class LedgerCoordinator(StatementGossip):
                 continue
             if version.number <= record.forgotten_through:
                 continue  # The device may have entered it, so it cannot promise that it never did.
-            if now < (due := self._first_seen.setdefault(version.id, now) + RENOUNCE_AFTER_S):
+            if now < (due := self._first_seen.setdefault(version.id, now) + self._get_renounce_delay(version)):
                 self._due = min(self._due, due)
                 continue
             carried = list_carried(self, version)
@@ -366,6 +369,13 @@ class LedgerCoordinator(StatementGossip):
         if void := [dataset.versions[key] for key in renounced if graph.is_void(dataset.versions[key])]:
             self.datasets.remove_releases(dataset, [release for release in dataset.releases if release.version in void])
             dataset.generation += 1
+
+    def _get_renounce_delay(self, version: Version) -> float:
+        state = self.scopes.get(version.scope)
+        known = self.context.table.supported.get(TaskId(version.scope))
+        if state is not None and state.terms.group and known is not None and known.task.has_group_runs:
+            return RENOUNCE_IN_GROUPS_AFTER_S
+        return RENOUNCE_AFTER_S
 
     def _decide(self, state: ScopeState, now: Seconds) -> bool:
         """Decide whether a task's next aggregate is safe from differencing attacks, and store the outcome in `state.decision`.
