@@ -27,6 +27,7 @@ SEARCH_ROUNDS: Final = 10
 """Each round narrows the intraclass correlation of a linear model eightfold, which leaves an interval of 1e-9."""
 
 ROUGH_HALF_LN_2: Final = 11 / 32
+"""An approximation of ln(2) / 2 that is exact in binary floating point."""
 
 MAX_MODE_STEPS: Final = 100
 """The conditional modes converge in about five steps. Each moves a log odds or log rate by at most 1."""

@@ -46,7 +46,7 @@ RENOUNCE_AFTER_S: Final = 10.0
 """Seconds for which a version that this device has not entered can be retried before the device may renounce it."""
 
 RENOUNCE_IN_GROUPS_AFTER_S: Final = 45.0
-"""The same in a run over groups. It exceeds the time that the run gives a slow member to form its session."""
+"""Seconds before a device may renounce a version in a run over groups, which allows its members 40 s to complete key agreement."""
 
 
 class LedgerCoordinator(StatementGossip):
@@ -371,6 +371,7 @@ class LedgerCoordinator(StatementGossip):
             dataset.generation += 1
 
     def _get_renounce_delay(self, version: Version) -> float:
+        """Return the seconds for which this device must remain able to enter a version that other members have entered."""
         state = self.scopes.get(version.scope)
         known = self.context.table.supported.get(TaskId(version.scope))
         if state is not None and state.terms.group and known is not None and known.task.has_group_runs:
