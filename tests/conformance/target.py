@@ -73,10 +73,13 @@ class Daemon:
         self._start()
         return self
 
-    def _start(self) -> None:
+    def _launch(self) -> subprocess.Popen[bytes]:
         argv = subprocesses.command_line("chinwag", "--home", str(self.home.path), "start", "--json", "--until-stdin-closes")
         with (self.home.path / "daemon.log").open("ab") as log:
-            self._process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=log, stderr=log, env=self._environment, cwd=self.home.path)
+            return subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=log, stderr=log, env=self._environment, cwd=self.home.path)
+
+    def _start(self) -> None:
+        self._process = self._launch()
         deadline = time.monotonic() + READY_S
         while not self._is_ready():
             if time.monotonic() > deadline or self._process.poll() is not None:

@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -22,6 +23,7 @@ from protocol.conformance.transports import JoinerLauncher, ListeningConnector, 
 
 from ...peer.relay.mosquitto import Mosquitto
 from ..target import Daemon, make_target_home
+from .forked_daemon import ForkedDaemon, find_changed_function
 from .table import MUTANTS, Mutant
 
 ROOT = Path(__file__).parents[3]
@@ -60,13 +62,30 @@ def test_each_is_found_by_a_case_that_names_its_clause(tmp_path: Path) -> None:
     chosen_mutants = [mutant for mutant in MUTANTS if re.fullmatch(os.environ.get("MUTANTS", ".*"), mutant.name)]
     assert chosen_mutants, "MUTANTS must match the whole name of at least one mutant"
     with ThreadPoolExecutor(CONCURRENCY) as pool:
-        found = pool.map(lambda mutant: is_caught(mutant, tmp_path / mutant.name), chosen_mutants)
+        found = pool.map(lambda mutant: is_caught(mutant, tmp_path / mutant.name, may_fork=True), chosen_mutants)
         survivors = [mutant.name for mutant, dead in zip(chosen_mutants, found, strict=True) if not dead]
-    # Under load, a case can stop waiting before a slow mutant misbehaves, so survivors run again on their own.
+    # Under load, a case can stop waiting before a slow mutant misbehaves, so survivors run again on their own, in a new process.
     assert [m.name for m in chosen_mutants if m.name in survivors and not is_caught(m, tmp_path / f"{m.name}-again")] == []
 
 
-def is_caught(mutant: Mutant, folder: Path) -> bool:
+@pytest.mark.parametrize("role", ["listener", "dialer", "relayed"])
+def test_harmless_change_survives_in_a_forked_daemon(role, tmp_path):
+    """A daemon that failed its cases merely because it is forked would make every mutant look caught."""
+    mutant = next(mutant for mutant in MUTANTS if mutant.role == role)
+    harmless = replace(
+        mutant, file="peer/core/node.py", old="actions += self._route(event, now)", new="actions.extend(self._route(event, now))"
+    )
+    assert find_changed_function(harmless)
+    assert not is_caught(harmless, tmp_path / role, may_fork=True)
+
+
+def start_daemon(mutant, home, tree, may_fork):
+    if may_fork and find_changed_function(mutant):
+        return ForkedDaemon(home, tree, mutant)
+    return Daemon(home, tree)
+
+
+def is_caught(mutant: Mutant, folder: Path, may_fork: bool = False) -> bool:
     """Return True if a case for one of the mutant's clauses fails."""
     folder.mkdir()
     kit = Kit(int(time.time()), os.urandom(16))
@@ -85,15 +104,16 @@ def is_caught(mutant: Mutant, folder: Path) -> bool:
         save_brokers(home.path, (parse_broker_url(broker.url),))
         door = BrokerConnector(broker.url, kit.founder.network, kit.target.peer)
         try:
-            with Daemon(home, tree) as daemon:
+            with start_daemon(mutant, home, tree, may_fork) as daemon:
                 daemon.wait_for_broker()
                 return any(o.behaviour is Behaviour.FAILED for o in run(picked, kit, door, is_strict=True))
         finally:
             broker.kill()
     if role is Role.DIALER:
         awaited = ListeningConnector.bind("127.0.0.1", 0, len(picked), 20.0)
-        with Daemon(make_target_home(folder, folder / "home", static=tuple(awaited.addresses)), tree):
+        home = make_target_home(folder, folder / "home", static=tuple(awaited.addresses))
+        with start_daemon(mutant, home, tree, may_fork):
             return any(o.behaviour is Behaviour.FAILED for o in run(picked, kit, awaited, is_strict=True))
-    with Daemon(make_target_home(folder, folder / "home"), tree) as daemon:
+    with start_daemon(mutant, make_target_home(folder, folder / "home"), tree, may_fork) as daemon:
         kit.invites, kit.owner = daemon.invite, daemon.owner
         return any(o.behaviour is Behaviour.FAILED for o in run(picked, kit, TcpConnector("127.0.0.1", daemon.port), is_strict=True))
