@@ -46,6 +46,8 @@ def is_withheld(kind: str, card: bytes, capabilities: Collection[str]) -> bool:
     """
     if kind != TASK or NOTICES in capabilities or STORED_STATISTICS in capabilities:
         return False
+    if STORED_STATISTICS.encode() not in card:  # Every handshake checks every card, and decoding is slow.
+        return False
     fields = decode_known(Task, decode(Signed, card).body).fields
     return STORED_STATISTICS in (fields.get("needs") or ())
 

@@ -10,6 +10,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Mapping
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 from starlette.applications import Starlette
@@ -78,7 +79,7 @@ class Api:
     def app(self, token: str, sessions: Sessions) -> ASGIApp:
         """Build the ASGI application, which accepts the given bearer token and browser sessions."""
         self._sessions = sessions
-        routes = [
+        self._routes = [
             json_route("GET", "/status", self.status, Status, command="chinwag status"),
             json_route("GET", "/tasks", self.tasks, Tasks, command="chinwag task list"),
             json_route("POST", "/tasks", self.add_task, TaskNamed, takes=NewTask, command="chinwag task new"),
@@ -116,9 +117,13 @@ class Api:
             json_route("POST", "/session", self.log_in, Entered, takes=Entry, command=None),
             *static.routes(),
         ]
-        self.document = build_openapi_document(routes)
         handlers = {ControlError: _on_control_error, HTTPException: _on_http_error, Exception: _on_unexpected_error}
-        return AuthMiddleware(Starlette(routes=routes, exception_handlers=handlers), token, sessions)
+        return AuthMiddleware(Starlette(routes=self._routes, exception_handlers=handlers), token, sessions)
+
+    @cached_property
+    def document(self) -> Mapping[str, Any]:
+        """The OpenAPI document. It is built on first use, because that would add a tenth to the daemon's start-up time."""
+        return build_openapi_document(self._routes)
 
     # Browser sessions
 

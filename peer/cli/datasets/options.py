@@ -50,13 +50,14 @@ def select_sheet(out: CommandOutput, source: str | None, sheet: str | None) -> s
 
     The workbook defaults to the configured data file. Raise ControlError if a sheet is given and there is no workbook.
     """
+    source = source and resolve_dataset_name(source)
+    if sheet is None:
+        return source
+
     from ...api_client import ControlError, Exit
     from ...home.config import Home, load_config
     from ...tabular.io.file_validation import join_sheet_source
 
-    source = source and resolve_dataset_name(source)
-    if sheet is None:
-        return source
     source = source or load_config(Home(out.home)).rows.source
     if source is None:
         raise ControlError(
