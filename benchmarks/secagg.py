@@ -4,13 +4,14 @@ Each daemon runs on its own host of a virtual LAN, with Dirichlet(0.1) label ske
 over the hosts' interfaces, and CPU time is the total of all daemons and trainers. Closed-form models are also run without secure
 aggregation.
 
-In one further case, three devices get new data while a fourth is killed. This adds about 15 s, for which an aggregate waits for an
-offline participant.
+In one further case, three devices get new data while a fourth is killed, and the update carries the killed device's statistics. The whole
+benchmark takes about ten minutes, most of it for starting daemons.
 """
 
 from __future__ import annotations
 
 import csv
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -26,6 +27,7 @@ from peer.api_client import READ_TIMEOUT_S
 from peer.core.node import TARGET_LINKS
 from peer.learning.encoded_dataset import Rows
 from protocol.model_registry import KINDS
+from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from scenarios.lan import Lan
 from scenarios.partition import partition_rows
 from scenarios.testbed.api_proxy import DeviceControl
@@ -68,6 +70,7 @@ def measure() -> list[Row]:
     rows = []
     for model, data, counts, goal in TASKS:
         for count in counts:
+            print(f"  {model} on {count} devices", file=sys.stderr)
             with start_network(model, data, count) as peers:
                 summary = f"secure aggregation {peers.learn('sums')}"
                 if not (KINDS[model].is_stepwise or KINDS[model].is_trained):  # Iterative models have no defined end under gossip.
@@ -176,12 +179,17 @@ class Network:
         is_private = privacy == "sums"
         columns = [{"name": f"c{k}", "is_gappy": False} for k in range(self.rows.X.shape[1])]
         target_spec: dict[str, Any] = {"name": "y", "classes": self.classes} if KINDS[self.model].has_target else {}
+        secure_fields = {
+            "updates": "batched",
+            "expected": [device.identity().peer.hex() for device in self.devices],
+            "wait_for_absent": DEFAULT_WAIT_FOR_ABSENT_S,
+        }
         return {
             "name": privacy,
             "model": self.model,
             "columns": columns,
             "privacy": privacy,
-            **({"updates": "batched", "expected": [device.identity().peer.hex() for device in self.devices]} if is_private else {}),
+            **(secure_fields if is_private else {}),
             "thresholds": {"min_rows": 20, "min_peers": len(self.devices) - 1 if is_private and len(self.devices) > 3 else 3},
             **({"target": target_spec} if target_spec else {}),
             **({"settings": {"size": 10}} if self.model == "k-means" else {}),
