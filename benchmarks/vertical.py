@@ -80,9 +80,10 @@ class Network:
             self._wait_for(0, "offers", "columns", offered["columns"])
         options = {"name": name, "partners": partners, "target": target, "reuse_identifiers": True}
         task = self.controls[0].post("/vertical/tasks", tables[0] | options, READ_TIMEOUT_S)
+        terms = {"predictions": "1000/day", "disclose_values": True, "reuse_identifiers": True}
         for party in range(1, len(frames)):
             self._wait_for(party, "tasks", "id", task["id"])
-            self.controls[party].post(f"/vertical/tasks/{task['id']}/accept", {"predictions": "1000/day", "reuse_identifiers": True})
+            self.controls[party].post(f"/vertical/tasks/{task['id']}/accept", terms)
         while (task := self._wait_for(0, "tasks", "id", task["id"]))["state"] != "ready":
             assert task["state"] != "failed", task["why"]
             time.sleep(0.5)
@@ -180,7 +181,7 @@ def _compare(network: Network, name: str, package: str, target: str, *patterns: 
     X = pd.get_dummies(pd.concat(frames, axis=1, join="inner")).astype(float)
     train, test = split_holdout(list(X.index), join)
     test = test[-MAX_EVALUATION_ROWS:]
-    assert (report["train_rows"], report["test_rows"]) == (len(train), len(test))
+    assert (report["train_rows"], report["test_rows"]) == (len(train), len(test)), report
 
     def fit(estimator: Any) -> Any:
         return make_pipeline(SimpleImputer(strategy="median", add_indicator=True), StandardScaler(), estimator).fit(X.loc[train], y[train])
