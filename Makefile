@@ -62,7 +62,8 @@ test: .venv/fuzz
 	@echo "Running all test suites. This takes about an hour."
 	@$(MAKE) --jobs=4 --output-sync=target JOBS=0 SEED=1 REDUCED=1 simulations realtime slow check quick page versions examples fuzz
 else
-test: check quick
+test: .venv/tools
+	@$(MAKE) --jobs=2 check quick
 	@echo "Slow tests and the LAN, browser and conformance suites were not run. Add them with: make test LONG=1"
 endif
 
@@ -72,8 +73,8 @@ check: .venv/tools
 	@.venv/bin/mypy
 	@.venv/bin/lint-imports
 
-# Many tests wait for a daemon, so use more workers than cores.
-JOBS ?= 4
+# Some tests wait for a daemon, so use more workers than cores. Each worker imports every test, which costs about 20 s.
+JOBS ?= 3
 
 quick: .venv/tools
 	@$(PYTEST) $(WORKERS) $(JOBS) -m 'not slow' $(WITHOUT_SUITES)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 from collections.abc import Generator
@@ -14,6 +15,9 @@ REQUIRE = "CHINWAG_REQUIRE_LAN"
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # Inherited from a background shell; child processes would ignore Ctrl-C.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+# With thousands of tests and several large libraries in memory, the default threshold costs a twentieth of the run time.
+gc.set_threshold(20_000)
 
 # The short profiles are reproducible. HYPOTHESIS_PROFILE=long searches at random.
 settings.register_profile("ci", max_examples=50, derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
