@@ -17,7 +17,7 @@
 SHELL := /bin/bash
 MAKEFLAGS += --no-print-directory
 PIP := -m pip install --quiet --disable-pip-version-check
-# Install the test tools into the environment $(1). uv, if it is present, takes a tenth of pip's time.
+# Install the test tools into the environment $(1). uv, if it is present, is much faster than pip.
 # Most modules of the tools are never imported, so they are compiled on demand.
 tools = $(if $(shell command -v uv),uv pip install --quiet --python $(1)/bin/python,$(1)/bin/python $(PIP) --no-compile)
 VERSIONS := 3.11 3.12 3.13 3.14
@@ -46,7 +46,7 @@ UNITS := tests/protocol tests/peer --ignore=tests/peer/core
 CONFORMANCE := tests/conformance/test_daemon.py tests/interop
 WITHOUT_SUITES := $(addprefix --ignore=,tests/lan tests/page $(CONFORMANCE))
 
-.PHONY: help demo examples test check quick slow realtime simulations lan page picture versions same-bytes soak scenarios conformance mutants fuzz bench clean
+.PHONY: help demo examples test check quick slow realtime lan page picture versions same-bytes soak scenarios conformance mutants fuzz bench clean
 .PHONY: $(VERSIONS:%=unit-%)
 
 help:
@@ -57,10 +57,10 @@ demo: .venv/installed
 	@.venv/bin/chinwag demo $(ARGS)
 
 ifdef LONG
-# Three jobs run at a time, the longest first. A fourth runs the simulations, which have no real-time deadlines, on any idle core.
+# Three jobs run at a time, the longest first. Two more run the simulations, which have no real-time deadlines, on any idle core.
 test: .venv/fuzz
 	@echo "Running all test suites. This takes about an hour."
-	@$(MAKE) --jobs=4 --output-sync=target JOBS=0 SEED=1 REDUCED=1 simulations realtime slow check quick page versions examples fuzz
+	@$(MAKE) --jobs=5 --output-sync=target JOBS=0 SEED=1 REDUCED=1 scenarios soak realtime slow check quick page versions examples fuzz
 else
 test: .venv/tools
 	@$(MAKE) --jobs=2 check quick
@@ -87,10 +87,6 @@ realtime:
 	@$(MAKE) lan
 	@$(MAKE) conformance
 	@$(MAKE) mutants
-
-simulations:
-	@$(MAKE) scenarios
-	@$(MAKE) soak
 
 lan: .venv/tools
 	@$(PYTEST) $(WORKERS) 2 tests/lan
