@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -13,19 +12,11 @@ import pytest
 from scenarios.sim.inputs_and_results import ATTACK_KINDS, FAULTS, RELAY_FAULTS
 from scenarios.sim.simulator import Simulation
 from scenarios.sim.trace import digest
-from scenarios.soak import generate_world, parse_seeds, run
+from scenarios.soak import generate_world, run
 
 ROOT = Path(__file__).parents[2]
 
 DIGEST_SCRIPT = "from scenarios.soak import run; from scenarios.sim.trace import digest; print(digest(run({seed}).trace))"
-
-
-def test_make_soak_includes_regression_seeds() -> None:
-    lines = (ROOT / "tests/seeds.txt").read_text().splitlines()
-    failed = {int(line.split()[0]) for line in lines if line and not line.startswith("#")}
-    [usual] = re.findall(r"^SEEDS \?= (.+)$", (ROOT / "Makefile").read_text(), re.MULTILINE)
-    assert failed
-    assert failed <= set(parse_seeds(usual.split()))
 
 
 @pytest.mark.slow

@@ -1,7 +1,6 @@
-"""Planted bugs, each of which a seed of the `fault-everything` scenario must detect.
+"""Planted bugs, each with the invariant that it violates and the script of faults that reveals it.
 
-An entry gives a description, the violated invariant, the detecting seed and the patch. Changes to the core can alter seeded runs;
-`python -m tests.scenarios.planted.bugs` then finds a new seed for each undetected bug.
+Several are past bugs that the soak found. To keep a new finding, reduce its seed to a script in `scripts.py` and plant the bug here.
 """
 
 from __future__ import annotations
@@ -20,14 +19,17 @@ from peer.core.model_state import gossip_average
 from peer.core.model_state.statistics import StatisticsPart
 from peer.core.model_state.weights import WeightsPart
 from peer.core.overlay.connection_table import Links
+from peer.core.overlay.partial_view import View
 from peer.core.persisted_records import Apply
+from peer.core.secagg.contribution_history import ContributionHistory
+from peer.core.secagg.group_totals import GroupTotals
+from peer.core.secagg.statistics import SecureStatistics
 from peer.core.tasks.participation import Participation
 from protocol.exchange import Exchanges
 from protocol.messages import Aborted, Done
-from scenarios.sim.simulator import Simulation
-from scenarios.soak import generate_world
+from scenarios.sim.inputs_and_results import World
 
-from . import secagg_bugs
+from . import scripts, secagg_bugs
 
 Patch = Callable[[pytest.MonkeyPatch], None]
 
@@ -36,7 +38,7 @@ Patch = Callable[[pytest.MonkeyPatch], None]
 class Bug:
     says: str
     invariant: str
-    seed: int
+    script: Callable[[], World]
     plant: Patch
 
 
@@ -141,55 +143,78 @@ def keep_stale_bounds(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(gossip_average, "replace_contribution", lambda *arrays: (original(*arrays)[0], False))
 
 
-def raise_on_closed_link(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Links, "get", lambda self, link: self._links[link])
+def raise_on_lost_link(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Exchanges, "link_lost", lambda self, link: self._active[link])
+
+
+def forget_who_was_met(patch: pytest.MonkeyPatch) -> None:
+    original = View.load
+    patch.setattr(View, "load", lambda self, cards, met, now: original(self, cards, (), now))
+
+
+def count_repeated_rows_as_new(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(ContributionHistory, "is_again", property(lambda self: True))
+
+
+def keep_an_older_aggregate(patch: pytest.MonkeyPatch) -> None:
+    original = SecureStatistics.on_fetched
+
+    def patched(self: SecureStatistics, *arguments: Any, **options: Any) -> list[Any]:
+        if self.is_shared:
+            return []
+        return original(self, *arguments, **options)
+
+    patch.setattr(SecureStatistics, "on_fetched", patched)
+
+
+def remember_erased_group_totals(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(GroupTotals, "clear", lambda self: None)
 
 
 BUGS = (
-    Bug("data from a closed link raises an exception", "total", 69, raise_on_closed_link),
-    Bug("prepared updates are dropped before the next epoch is durable", "once", 3, split_epoch_transaction),
-    Bug("DONE is sent before the responder's update is durable", "once", 3, send_done_before_persisting),
-    Bug("applied exchanges are forgotten on RESOLVE", "once", 364, forget_applied_exchanges),
-    Bug("ABORTED is taken for DONE", "once", 14, treat_aborted_as_done),
-    Bug("an initiator takes a thousandth less than its partner gives", "conserved", 0, apply_asymmetric_update),
-    Bug("changed rows replace what was mixed", "conserved", 0, replace_changed_rows),
-    Bug("a division by a count that may be 0", "finite", 0, divide_by_zero_count),
-    Bug("links that were closed are remembered", "bounded", 0, remember_closed_links),
-    Bug("in-doubt exchanges are never resolved", "settled", 14, never_resolve_in_doubt),
-    Bug("a minimum rises in the epoch that is running", "narrowed", 1001, narrow_bounds_within_epoch),
-    Bug("a minimum that nobody has any more stays", "pooled", 1001, keep_stale_bounds),
-    Bug("a departed peer stays in the average", "pooled", 2, keep_departed_peers),
-    Bug("a lost peer stays in the control variates", "recentred", 194, skip_drift_correction),
-    Bug("masks are not bound to both names", "masked", 4034, secagg_bugs.omit_peer_ids_from_masks),
-    Bug("masks are not bound to the step", "masked", 4006, secagg_bugs.omit_step_from_masks),
-    Bug("masks are reused for changed data", "masked", 4000, secagg_bugs.reuse_masks_for_changed_data),
-    Bug("two devices with new rows are taken for enough", "hidden", 4000, secagg_bugs.accept_two_fresh_inputs),
-    Bug("rows count as new until a total is there", "hidden", 4000, secagg_bugs.count_rows_as_new_until_the_total_is_there),
-    Bug("the zero check words are ignored", "summed", 4000, secagg_bugs.skip_check_words),
-    Bug("the total of a group counts beside those of its halves", "summed", 5004, secagg_bugs.count_a_group_and_its_halves),
+    Bug("a lost link raises an exception", "total", scripts.rows_change, raise_on_lost_link),
+    Bug(
+        "prepared updates are dropped before the next epoch is durable",
+        "once",
+        scripts.initiator_leaves_while_in_doubt,
+        split_epoch_transaction,
+    ),
+    Bug("DONE is sent before the responder's update is durable", "once", scripts.crashes_during_exchanges, send_done_before_persisting),
+    Bug("applied exchanges are forgotten on RESOLVE", "once", scripts.crashes_during_exchanges, forget_applied_exchanges),
+    Bug("ABORTED is taken for DONE", "once", scripts.crashes_during_exchanges, treat_aborted_as_done),
+    Bug("an initiator takes a thousandth less than its partner gives", "conserved", scripts.rows_change, apply_asymmetric_update),
+    Bug("changed rows replace what was mixed", "conserved", scripts.rows_change, replace_changed_rows),
+    Bug("a division by a count that may be 0", "finite", scripts.rows_change, divide_by_zero_count),
+    Bug("links that were closed are remembered", "bounded", scripts.rows_change, remember_closed_links),
+    Bug("in-doubt exchanges are never resolved", "settled", scripts.crashes_during_exchanges, never_resolve_in_doubt),
+    Bug("a minimum rises in the epoch that is running", "narrowed", scripts.extremes_are_removed, narrow_bounds_within_epoch),
+    Bug("a minimum that nobody has any more stays", "pooled", scripts.extremes_are_removed, keep_stale_bounds),
+    Bug("a departed peer stays in the average", "pooled", scripts.device_leaves, keep_departed_peers),
+    Bug("a peer that died unobserved is never lost", "pooled", scripts.device_dies_while_all_others_are_off, forget_who_was_met),
+    Bug("a lost peer stays in the control variates", "recentred", scripts.device_dies, skip_drift_correction),
+    Bug("masks are not bound to both names", "masked", scripts.secure_sum_with_copied_key, secagg_bugs.omit_peer_ids_from_masks),
+    Bug("masks are not bound to the step", "masked", scripts.rows_change_between_steps, secagg_bugs.omit_step_from_masks),
+    Bug("masks are reused for changed data", "masked", scripts.rows_change_during_a_sum, secagg_bugs.reuse_masks_for_changed_data),
+    Bug("two devices with new rows are taken for enough", "hidden", scripts.two_devices_change_rows, secagg_bugs.accept_two_fresh_inputs),
+    Bug(
+        "rows count as new until a total is there",
+        "hidden",
+        scripts.cohort_changes_after_aborted_sums,
+        secagg_bugs.count_rows_as_new_until_the_total_is_there,
+    ),
+    Bug("aggregated rows count as new again", "hidden", scripts.one_device_changes_rows_after_an_update, count_repeated_rows_as_new),
+    Bug("a device that was offline keeps an older aggregate", "pooled", scripts.device_sleeps_through_a_sum, keep_an_older_aggregate),
+    Bug("the zero check words are ignored", "summed", scripts.secure_sum, secagg_bugs.skip_check_words),
+    Bug(
+        "the total of a group counts beside those of its halves",
+        "summed",
+        scripts.network_outgrows_one_cohort,
+        secagg_bugs.count_a_group_and_its_halves,
+    ),
+    Bug(
+        "a device that erased its task fetches no group totals",
+        "pooled",
+        scripts.device_erases_a_grouped_task_and_rejoins,
+        remember_erased_group_totals,
+    ),
 )
-
-
-class Hunt(Simulation):
-    """Simulation of one `fault-everything` seed that stops when the given invariant is violated."""
-
-    def __init__(self, seed: int, invariant: str) -> None:
-        super().__init__(generate_world(seed), seed)
-        self._invariant = invariant
-
-    def _is_over(self) -> bool:
-        return self._invariant in self.invariants._violations
-
-
-def detects_bug(bug: Bug, seed: int) -> bool:
-    """Return True if running this seed with the bug planted violates the expected invariant."""
-    with pytest.MonkeyPatch.context() as patch:
-        bug.plant(patch)
-        return any(violation.name == bug.invariant for violation in Hunt(seed, bug.invariant).run().violations)
-
-
-if __name__ == "__main__":
-    for escaped in [bug for bug in BUGS if not detects_bug(bug, bug.seed)]:
-        first = escaped.seed // 1000 * 1000
-        found = next((seed for seed in range(first, first + 200) if detects_bug(escaped, seed)), "none of 200 seeds")
-        print(f"{escaped.plant.__name__}: {found}")
