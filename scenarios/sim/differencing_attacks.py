@@ -57,6 +57,7 @@ class ExposureChecker:
         self._approved_rows: dict[int, set[float]] = {}
         self._known_rows: set[tuple[int, float]] = set()
         self._by_version: dict[tuple[int, bytes], list[Counter[float]]] = {}
+        self._last_input: dict[int, Counter[float]] = {}
 
     def observe(self, number: int, records: Iterable[Any]) -> None:
         """Inspect a storage transaction of device `number`, recording its secure aggregation inputs and whether it has waived privacy
@@ -123,8 +124,13 @@ class ExposureChecker:
         earlier = self._by_version.setdefault((host.number, permit.version.id if permit.version is not None else b""), [])
         if permit.role == "correction":
             self.corrected.add(host.number)
-            self._known_rows |= {(host.number, mark) for before in earlier for mark in (marks - before) + (before - marks)}
+            # A device that slept through a version was carried into it with its previous input, so that is what it corrects.
+            corrected = earlier or [self._last_input.get(host.number, marks)]
+            for before in corrected:
+                changed = (marks - before) + (before - marks)
+                self._known_rows |= {(host.number, mark) for mark in changed}
         earlier.append(marks)
+        self._last_input[host.number] = marks
         for lost in (self._numbers[get_owner(input_)] for input_ in graph.abandoned & graph.effective):
             self.abandoned.add(lost)
             self._known_rows |= {(lost, mark) for other in self.sessions.values() for mark in other.inputs.get(lost, ())}

@@ -14,6 +14,7 @@ from collections import Counter
 from typing import Final
 
 from .month_variants import ClusteredMonth, PartitionedMonth, PerSiteMonth
+from .released_devices import is_release_available
 from .simulated_month import InvariantViolation, Month
 
 MONTHS: Final = {"clusters": ClusteredMonth, "per-site": PerSiteMonth, "partitions": PartitionedMonth}
@@ -29,6 +30,8 @@ def main() -> int:
         summary = str(variant.__doc__).partition("\n")[0]
         variants.add_argument(f"--{name}", dest="month", action="store_const", const=variant, default=Month, help=summary)
     options = parser.parse_args()
+    if options.month is PartitionedMonth and not is_release_available():
+        print("Every member runs the current code. To include members that run release 0.3.0, run this command in a clone.")
     gc.set_threshold(100_000)  # A month allocates many short-lived objects and few cycles.
     totals = Counter(months=0, violations=0)
     for seed in range(options.first_seed, options.first_seed + options.count):

@@ -13,7 +13,7 @@ from protocol.task_notices import NOTICES
 
 from .backups import Backup
 from .network import Barrier
-from .released_devices import make_released_device
+from .released_devices import is_release_available, make_released_device
 from .row_isolation import count_isolated_rows
 from .secagg_test_network import MIN_ROWS, Device, DeviceFactory
 from .simulated_month import QUORUM, SETTLE_S, WAIT_FOR_ABSENT_S, InvariantViolation, Month
@@ -133,7 +133,7 @@ class PartitionedMonth(CarryingMonth):
     sizes = (4, 5, 6, 6)
 
     def __init__(self, seed: int) -> None:
-        self._has_released_members = seed % 2 == 1
+        self._has_released_members = seed % 2 == 1 and is_release_available()
         super().__init__(seed)
         self._backups: dict[Device, Backup] = {}
         self.counts["0.3.0 members"] = sum(device.is_released for device in self.world.devices)

@@ -32,6 +32,11 @@ PACKAGE: Final = "chinwag_0_3_0"
 _ABSOLUTE_IMPORT: Final = re.compile(r"^(\s*from )(peer|protocol|scenarios)\b", re.MULTILINE)
 
 
+def is_release_available() -> bool:
+    """Return True if the release's archive is present. It is part of a clone, but not of an installed package."""
+    return ARCHIVE.is_file()
+
+
 def make_released_device(number: int, rows: Rows) -> Device:
     """Return a simulated device that runs release 0.3.0. It has the interface of `Device`."""
     network = _import("scenarios.sim.secagg_test_network")

@@ -4,8 +4,11 @@ from collections import Counter
 
 import pytest
 
+from peer.core import events as ev
 from peer.core.secagg.attendance_record import AttendanceRecord
+from scenarios.sim import lifecycle_soak, released_devices
 from scenarios.sim.month_variants import PartitionedMonth, PerSiteMonth
+from scenarios.sim.secagg_test_network import DAY_S, Consortium
 
 pytestmark = pytest.mark.slow
 
@@ -34,3 +37,33 @@ def test_total_that_keeps_a_replaced_snapshot_is_found(monkeypatch):
     monkeypatch.setattr(AttendanceRecord, "get_snapshot", lambda *arguments: 0 * get_snapshot(*arguments))
     with pytest.raises(RuntimeError, match="is not the sum over the"):
         run_months(PerSiteMonth, (6, 8))
+
+
+def test_approved_correction_of_a_carried_device_is_not_a_leak():
+    world = Consortium(4)
+    task = world.create_task(world.devices, "batched", wait_for_absent=int(3 * DAY_S))
+    *others, sleeper = world.devices
+    world.run(6)
+    sleeper.power_off(is_silent=False)
+    for device in others:
+        world.edit(device, add=10)
+    world.run(25)
+    assert world.exposure.carrying_sessions == 1
+    world.edit(sleeper, add=1, remove=1)
+    world.wake(sleeper)
+    world.run(25)
+    sleeper.feed(ev.Approve(task))
+    world.run(25)
+    assert world.exposure.corrected == {sleeper.number}
+    assert len(world.exposure.list_approved_rows(sleeper.number)) == 2
+    assert world.exposure.find_leak() is None
+
+
+def test_installed_package_runs_without_released_members_and_says_so(monkeypatch, tmp_path, capsys):
+    monkeypatch.setattr(released_devices, "ARCHIVE", tmp_path / "missing.tar.xz")
+    monkeypatch.setattr("sys.argv", ["lifecycle_soak", "1", "1", "--partitions"])
+    monkeypatch.setattr("gc.set_threshold", lambda _: None)
+    assert lifecycle_soak.main() == 0
+    output = capsys.readouterr().out
+    assert "run this command in a clone" in output
+    assert "0.3.0 members: 0" in output
