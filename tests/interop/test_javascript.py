@@ -240,6 +240,9 @@ def test_js_peer_joins_by_invite_and_participates(tmp_path: Path) -> None:
 
 CLASSES = ("cold", "warm")
 
+STEADY_SAMPLES = 10
+"""A model that merely passes through the right accuracy does not hold it for this many samples."""
+
 MIN_EXCHANGES = 60
 """The number of weight exchanges that two peers need to converge."""
 
@@ -299,13 +302,21 @@ def await_weight_exchanges(js_peers: list[JavaScriptPeer]) -> None:
 
 
 def await_accuracy(home: Home, js_peers: list[JavaScriptPeer], pooled: float) -> None:
-    """Wait until all peers are close to the pooled accuracy at the same time. Each local update moves a peer's score a little."""
+    """Wait until all peers stay close to the pooled accuracy over consecutive samples, with training between the samples."""
+    lowest_scores: list[float] = []
+    sampled_at = 0
 
-    def list_scores() -> list[float]:
-        return [score_daemon(home), *map(score_js_peer, js_peers)]
+    def is_steady() -> bool:
+        nonlocal sampled_at
+        exchanges = min(len(js_peer.exchange_events("weights")) for js_peer in js_peers)
+        if exchanges > sampled_at:
+            sampled_at = exchanges
+            lowest_scores.append(min(score_daemon(home), *map(score_js_peer, js_peers)))
+        recent = lowest_scores[-STEADY_SAMPLES:]
+        return len(recent) == STEADY_SAMPLES and min(recent) > pooled - ACCURACY_TOLERANCE
 
     await_weight_exchanges(js_peers)
-    wait_until(lambda: min(list_scores()) > pooled - ACCURACY_TOLERANCE, lambda: (list_scores(), pooled))
+    wait_until(is_steady, lambda: (lowest_scores, pooled))
 
 
 def pooled_score(kit: Kit, *rows: LabeledRows) -> float:
