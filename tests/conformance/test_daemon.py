@@ -38,7 +38,11 @@ def list_failures(outcomes: list[CaseOutcome]) -> list[str]:
 
 
 CROWDED_SECTIONS = (("5.9",), ("5.10",), ("5.11", "20"))
-"""Sections whose cases add many members and tasks. Each group gets a new daemon, because a crowded one answers too slowly under load."""
+"""Sections whose cases add many members and tasks. Each group gets a new daemon.
+
+Together the cases bring over 600 members, but a daemon keeps 512 records and ignores further ones until it can evict one. A case that
+waits for its record to be forwarded then times out. The cases also accept about 80 tasks, and the core visits each one after every event.
+"""
 
 
 def run_against_new_daemon(folder, picked):
