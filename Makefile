@@ -1,5 +1,6 @@
 # make demo         Install Chinwag and watch three peers train a model.
-# make test         Run the linters and the quick tests. LONG=1 adds every suite below, as CI does.
+# make test         Run the linters and the quick tests. LONG=1 runs every suite below at full size.
+# make gate         Run the most valuable part of every other suite. CI runs it after `make test`.
 # make slow         Run the tests that are marked slow.
 # make versions     Run the unit tests on the other installed Python versions.
 # make lan          Test real daemons in network namespaces.
@@ -21,9 +22,12 @@ PIP := -m pip install --quiet --disable-pip-version-check
 # Most modules of the tools are never imported, so they are compiled on demand.
 tools = $(if $(shell command -v uv),uv pip install --quiet --python $(1)/bin/python,$(1)/bin/python $(PIP) --no-compile)
 VERSIONS := 3.11 3.12 3.13 3.14
-# With LONG=1 the suites compete for the cores, so a file whose tests fail gets a second attempt, which is reported.
-RUNNER := -m $(if $(LONG),tests.rerun,pytest) -q
-PYTEST := .venv/bin/python $(RUNNER)
+# GATE=1 restricts a suite to its part of the gate, as in `make lan GATE=1`.
+SELECT := $(if $(GATE),-m 'not full_run')
+PYTEST := .venv/bin/python -m pytest -q --durations=5
+# The suites with real daemons or browsers may repeat the tests that tests/intermittent.toml lists.
+RERUN := -m tests.rerun -q --durations=5 $(SELECT)
+SUITES := .venv/bin/python -m tests.run_suites
 # Tests in one file can share daemons, so a file stays on one worker.
 WORKERS := --dist loadfile --numprocesses
 
@@ -42,11 +46,12 @@ working = $(shell for p in $$(type -ap $(1)); do \
 	"$$p" -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && echo "$$p" && break; done)
 
 # Other Pythons repeat the unit tests with the oldest and the newest libraries. The core is covered there by same-bytes.
-UNITS := tests/protocol tests/peer --ignore=tests/peer/core
+# The gate tests only the oldest libraries, on the code that depends on them most.
+UNITS := tests/protocol $(if $(GATE),tests/peer/learning tests/peer/tabular tests/peer/links,tests/peer --ignore=tests/peer/core)
 CONFORMANCE := tests/conformance/test_daemon.py tests/interop
 WITHOUT_SUITES := $(addprefix --ignore=,tests/lan tests/page $(CONFORMANCE))
 
-.PHONY: help demo examples test check quick slow realtime lan page picture versions same-bytes soak scenarios conformance mutants fuzz bench clean
+.PHONY: help demo examples test gate check quick slow lan page picture versions same-bytes soak scenarios conformance mutants fuzz bench clean
 .PHONY: $(VERSIONS:%=unit-%)
 
 help:
@@ -56,16 +61,20 @@ help:
 demo: .venv/installed
 	@.venv/bin/chinwag demo $(ARGS)
 
+OTHER_SUITES := slow soak scenarios versions lan page conformance mutants examples
+
 ifdef LONG
-# Three jobs run at a time, the longest first. Two more run the simulations, which have no real-time deadlines, on any idle core.
 test: .venv/fuzz
-	@echo "Running all test suites. This takes about an hour."
-	@$(MAKE) --jobs=5 --output-sync=target JOBS=0 SEED=1 REDUCED=1 scenarios soak realtime slow check quick page versions examples fuzz
+	@$(SUITES) check quick $(OTHER_SUITES) fuzz
 else
 test: .venv/tools
-	@$(MAKE) --jobs=2 check quick
-	@echo "Slow tests and the LAN, browser and conformance suites were not run. Add them with: make test LONG=1"
+	@$(SUITES) check quick
+	@echo "Slow tests and the other suites were not run. Add their most valuable part with make gate, or all with make test LONG=1."
 endif
+
+# The gate does not search for new inputs by fuzzing, but its tests replay the corpus.
+gate: .venv/tools
+	@GATE=1 $(SUITES) $(OTHER_SUITES)
 
 check: .venv/tools
 	@.venv/bin/ruff format --quiet --check .
@@ -73,29 +82,23 @@ check: .venv/tools
 	@.venv/bin/mypy
 	@.venv/bin/lint-imports
 
-# Some tests wait for a daemon, so use more workers than cores. Each worker imports every test, which costs about 20 s.
-JOBS ?= 3
+# Some tests wait for a daemon, so each worker needs a core of its own.
+JOBS ?= 2
 
 quick: .venv/tools
 	@$(PYTEST) $(WORKERS) $(JOBS) -m 'not slow' $(WITHOUT_SUITES)
 
 slow: .venv/tools
-	@$(PYTEST) $(WORKERS) $(JOBS) -m slow $(WITHOUT_SUITES)
-
-# These suites depend on real time, so they run one after the other.
-realtime:
-	@$(MAKE) lan
-	@$(MAKE) conformance
-	@$(MAKE) mutants
+	@$(PYTEST) $(WORKERS) $(JOBS) -m 'slow$(if $(GATE), and not full_run)' $(WITHOUT_SUITES)
 
 lan: .venv/tools
-	@$(PYTEST) $(WORKERS) 2 tests/lan
+	@.venv/bin/python $(RERUN) $(WORKERS) 2 tests/lan
 
 page: .venv/tools
-	@$(PYTEST) tests/page
+	@.venv/bin/python $(RERUN) tests/page
 
 examples: .venv-examples/tools
-	@OMP_NUM_THREADS=1 .venv-examples/bin/python $(RUNNER) tests/examples
+	@OMP_NUM_THREADS=1 .venv-examples/bin/python $(RERUN) tests/examples
 
 picture: page
 	@cp build/page/readme.png docs/page.png
@@ -103,10 +106,11 @@ picture: page
 # Many cases wait for a timeout, so both implementations are tested at once.
 conformance: .venv/tools
 	@rm -rf build/conformance
-	@CHINWAG_KEEP_RUNS=build/conformance $(PYTEST) $(WORKERS) 3 $(CONFORMANCE)
+	@CHINWAG_KEEP_RUNS=build/conformance .venv/bin/python $(RERUN) $(WORKERS) 3 $(CONFORMANCE)
 	@.venv/bin/chinwag conformance matrix build/conformance/*.json --html build/conformance/matrix.html
 
-versions: $(VERSIONS:%=unit-%)
+versions: .venv/tools
+	@$(MAKE) $(addprefix unit-,$(if $(GATE),$(LOWEST),$(VERSIONS)))
 	@$(MAKE) same-bytes
 
 $(VERSIONS:%=unit-%): unit-%: .venv/tools
@@ -115,7 +119,7 @@ $(VERSIONS:%=unit-%): unit-%: .venv/tools
 	elif [ -z "$(call working,python$*)" ]; then \
 		echo "Python $*: skipped because it is not installed"; \
 	else \
-		$(MAKE) .venv-$*/tools && echo "Python $*: unit tests$(if $(filter $*,$(LOWEST)), with the oldest libraries)" && HYPOTHESIS_PROFILE=few .venv-$*/bin/python $(RUNNER) -m 'not slow' $(UNITS); \
+		$(MAKE) .venv-$*/tools && echo "Python $*: unit tests$(if $(filter $*,$(LOWEST)), with the oldest libraries)" && HYPOTHESIS_PROFILE=few .venv-$*/bin/python -m pytest -q -m 'not slow' $(UNITS); \
 	fi
 
 # A seed must give identical bytes on every Python and hash seed. The lowest numpy is excluded because it may round differently.
@@ -123,18 +127,24 @@ same-bytes: .venv/tools
 	@.venv/bin/python tests/scenarios/same_bytes.py .venv/bin/python $$(for v in $(filter-out $(LOWEST),$(VERSIONS)); do \
 		[ -e .venv-$$v/tools ] && .venv-$$v/bin/python -c '' 2>/dev/null && echo .venv-$$v/bin/python; done)
 
-SEEDS ?= 0-24 27 32 42 89 98 117 1000-1011 1033 2000-2007 3000-3009 4000-4011 4037 4041 4104 4106 4128 4166 5000-5007 5010 5019
+SEEDS ?= $(if $(GATE),0-3 1000-1002 2000 3000-3001 4000-4003 5000-5001,0-34 42 89 98 117 1000-1018 1033 2000-2007 3000-3009 4000-4019 4037 4041 4104 4106 4128 4166 5000-5007 5010 5019)
 
 soak: .venv/tools
-	@nice -n 19 .venv/bin/python -m scenarios.soak $(SEEDS)
+	@.venv/bin/python -m scenarios.soak $(SEEDS)
+
+ifdef GATE
+NAMES ?= first-light late-joiner multi-task upgrade-in-flight vertical
+SEED ?= 1
+endif
 
 scenarios: .venv/tools
-	@nice -n 19 .venv/bin/python -m scenarios.shipped $(NAMES) $(if $(SEED),--seed $(SEED)) $(if $(REDUCED),--reduced)
+	@.venv/bin/python -m scenarios.shipped $(NAMES) $(if $(SEED),--seed $(SEED)) $(if $(REDUCED),--reduced)
 
 MINUTES ?= 10
 
+# The gate tries every 20th mutant.
 mutants: .venv/tools
-	@$(PYTEST) tests/conformance/mutants
+	@MUTANT_STEP=$(if $(GATE),20,1) $(PYTEST) tests/conformance/mutants
 
 fuzz: .venv/fuzz
 	@.venv/bin/python -m tests.fuzz $(MINUTES)

@@ -1,4 +1,4 @@
-"""Shared test configuration: Hypothesis profiles, and the rule that CI skips nothing."""
+"""Shared test configuration: Hypothesis profiles, the tests that CI leaves to the full run, and the rule that CI skips nothing."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import gc
 import os
 import signal
 from collections.abc import Generator
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -24,6 +25,22 @@ settings.register_profile("ci", max_examples=50, derandomize=True, deadline=None
 settings.register_profile("few", max_examples=10, derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("long", max_examples=5000, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
+
+
+def load_full_run_tests() -> set[str]:
+    """Return the files, test functions and single cases that only the full run includes, as node ids."""
+    lines = Path(__file__).with_name("full_run.txt").read_text(encoding="utf-8").splitlines()
+    return {line for line in lines if line and not line.startswith("#")}
+
+
+@pytest.hookimpl(tryfirst=True)  # The marker must be in place before `-m` selects tests.
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    listed = load_full_run_tests()
+    for item in items:
+        function = item.nodeid.partition("[")[0]
+        file = function.partition("::")[0]
+        if not listed.isdisjoint((file, function, item.nodeid)):
+            item.add_marker(pytest.mark.full_run)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -58,13 +58,14 @@ def _link(place: Path, folder: Path, is_linked: Callable[[str], bool]) -> None:
 
 @pytest.mark.timeout(3000)
 def test_each_is_found_by_a_case_that_names_its_clause(tmp_path: Path) -> None:
-    """The environment variable MUTANTS, a regular expression, selects mutants by name."""
+    """The environment variable MUTANTS, a regular expression, selects mutants by name, and MUTANT_STEP thins them out."""
     chosen_mutants = [mutant for mutant in MUTANTS if re.fullmatch(os.environ.get("MUTANTS", ".*"), mutant.name)]
+    chosen_mutants = chosen_mutants[:: int(os.environ.get("MUTANT_STEP", "1"))]
     assert chosen_mutants, "MUTANTS must match the whole name of at least one mutant"
     with ThreadPoolExecutor(CONCURRENCY) as pool:
         found = pool.map(lambda mutant: is_caught(mutant, tmp_path / mutant.name, may_fork=True), chosen_mutants)
         survivors = [mutant.name for mutant, dead in zip(chosen_mutants, found, strict=True) if not dead]
-    # Under load, a case can stop waiting before a slow mutant misbehaves, so survivors run again on their own, in a new process.
+    # The parallel pass only saves time: a case can stop waiting before a slow mutant misbehaves. A run on its own decides the rest.
     assert [m.name for m in chosen_mutants if m.name in survivors and not is_caught(m, tmp_path / f"{m.name}-again")] == []
 
 
