@@ -100,7 +100,8 @@ def test_a_site_with_another_unit_is_warned():
         return describe_unit_mismatch(task, compute_statistics(task, split_sites(rows)[0]), compute_statistics(task, rows))
 
     assert check() is None
-    rows.X[:, 1] = rows.X[:, 1] / 1000 - 93.3 + 0.1 * (np.arange(120) < 30)  # Longitudes differ between sites, but share a unit.
+    rows.X[:, 1] = np.linspace(-93.31, -93.30, 120)
+    rows.X[:30, 1] += 0.1  # Longitudes differ between sites, but share a unit.
     assert check() is None
     rows.X[:30, 2] *= 100
     assert check().startswith("c averages")
