@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from peer.cell_text import remove_controls
 from peer.learning.encoded_dataset import InputConventions
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.column_profile import category_sort_key
@@ -28,7 +29,7 @@ from peer.tabular.column_types import (
 from peer.tabular.dates import DateFormat, DateFormatDetector
 from peer.tabular.encoders import build_encoders, collect_conventions
 from peer.tabular.io.fast_numbers import NumberCells
-from peer.tabular.io.label_text import remove_controls, shorten_label
+from peer.tabular.io.label_text import shorten_label
 from peer.tabular.io.memory_source import MemorySource
 from peer.tabular.io.number_formats import ColumnFormat
 from peer.tabular.io.table import Table

@@ -17,13 +17,14 @@ from peer.analytics.dataset_snapshots import clean_label
 from peer.analytics.display import format_display
 from peer.analytics.local_simulation import LocalStudy
 from peer.analytics.query_builder import build_card, convert_wire_errors, predict_error
-from peer.analytics.query_results import Answer, StudyError
-from peer.analytics.query_text import format_query
+from peer.analytics.query_results import Answer
 from peer.analytics.report import render_report
 from peer.analytics.request_schemas import QuestionRequest, StudyOptions
 from peer.analytics.study_api_client import StudyClient
 from peer.analytics.titles import format_title
 from peer.api_client import Control, ControlError, Exit
+from peer.expressions.errors import StudyError
+from peer.expressions.query_text import format_query
 from peer.formatting import escape_unprintable
 from peer.home.config import Home
 from protocol.studies.study_definition import MAX_DEVICES, MAX_SITES

@@ -9,9 +9,9 @@ from typing import Any
 import numpy as np
 
 from peer.analytics.dataset_snapshots import infer_columns, read_frame
-from peer.analytics.local_table import Frame
-from peer.analytics.query_parser import describe_unknown_column
-from peer.analytics.query_results import StudyError
+from peer.expressions.errors import StudyError
+from peer.expressions.local_table import Frame
+from peer.expressions.query_parser import describe_unknown_column
 from peer.learning.errors import DataError
 from peer.tabular.io.fast_numbers import NumberCells
 from peer.tabular.io.memory_source import MemorySource

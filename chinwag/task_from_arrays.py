@@ -13,11 +13,11 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from peer.cell_text import MISSING
 from peer.drafting.options import normalize_settings
 from peer.learning.encoded_dataset import MAX_VALUE, Rows
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.class_label_mapping import class_key
-from peer.tabular.io.number_formats import MISSING
 from protocol.model_registry import KINDS
 from protocol.task_drafts import NO_TARGET, draft_task
 from protocol.tasks import DEFAULT_CATEGORIES, MAX_CATEGORIES, MAX_CLASSES, MAX_COLUMNS, Column, Settings, Target, Task

@@ -15,11 +15,11 @@ import numpy as np
 
 from protocol.studies.queries import Term, Variable
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Floats, Frame
+from ..expressions.query_text import format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
-from .local_table import Floats, Frame
 from .order_statistics import compute_moments, compute_quantiles, sum_reals
-from .query_results import StudyError
-from .query_text import format_variable
 from .suppression import Suppressor, sum_counts
 
 BOUNDARY_PROBABILITIES: Final = (0.05, 0.95)

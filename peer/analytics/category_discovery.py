@@ -18,16 +18,16 @@ import numpy as np
 
 from protocol.studies.queries import MAX_LABEL_CHARS, MAX_LEVELS, StudyColumn, Variable
 
+from ..cell_text import category_key
 from ..core.studies.replanning import apply_discovery
+from ..expressions.date_functions import convert_dates_to_years
+from ..expressions.local_table import OTHER, Frame, Ints
+from ..expressions.query_text import format_constant
 from ..learning.secagg.multi_step_algorithm import Algorithm
-from ..tabular.class_label_mapping import category_key
 from ..tabular.column_profile import category_sort_key
 from .dataset_snapshots import clean_label
-from .date_columns import convert_dates_to_years
 from .local_suppression import LocalSuppressor
-from .local_table import Frame, Ints
-from .query_results import OTHER, Answer, build_answer
-from .query_text import format_constant
+from .query_results import Answer, build_answer
 from .suppression import Suppressor, sum_counts
 
 MAX_NUMERIC_LEVELS: Final = 64

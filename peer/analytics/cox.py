@@ -13,17 +13,18 @@ import numpy as np
 
 from protocol.studies.queries import Query
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Floats, Frame, Mask, count_cells
+from ..expressions.query_text import format_term, format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from .cox_likelihood import Stratum
 from .design_matrix import Design, build_model_design, find_model_rows
 from .glm_likelihood import MAX_LOG_RATE
 from .joint_tests import add_joint_tests
 from .life_tables import FollowUp, compute_exposure, find_intervals, tabulate_exact_times
-from .local_table import Floats, Frame, Mask, count_cells
 from .newton import Derivatives, Fit, maximize_likelihood, sum_derivatives
 from .order_statistics import sum_reals
-from .query_results import Answer, Section, StudyError, build_section
-from .query_text import format_term, format_variable
+from .query_results import Answer, Section, build_section
 from .robust_covariance import describe_errors, estimate_sandwich, list_cluster_notes
 from .suppression import Suppressor, sum_counts
 from .survival import list_entry_notes, read_follow_up

@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from ..expressions.local_table import Floats
 from .life_tables import FollowUp
-from .local_table import Floats
 from .newton import Derivatives
 from .robust_covariance import sum_by_group
 

@@ -14,24 +14,22 @@ from protocol.studies.queries import DATE_UNIT, MAX_COLUMNS, MAX_LABEL_CHARS, NU
 from protocol.studies.study_definition import StudyCard
 from protocol.tasks import Column
 
+from ..cell_text import MISSING, canonicalize_label, category_key
+from ..expressions.local_table import OTHER, Floats, Frame
+from ..expressions.query_parser import describe_unknown_column
 from ..learning.errors import DataError
 from ..learning.measurement_units import convert_values, lookup_unit
-from ..tabular.class_label_mapping import canonicalize_label, category_key
 from ..tabular.clipping import describe_heavy_clipping
 from ..tabular.column_mapping import ABSENT, suggest
 from ..tabular.column_types import CATEGORICAL_TYPES, DATE, NUMERIC_TYPES
 from ..tabular.dataset_profile import profile_source
 from ..tabular.io.file_validation import source_label
 from ..tabular.io.label_text import compute_digest_suffix
-from ..tabular.io.number_formats import MISSING
 from ..tabular.io.table import Table, capitalize_first, process_table, quote_cell
 from ..tabular.number_format_inference import infer_column_formats
 from ..tabular.private_reading import check_private_source, check_private_table
 from ..tabular.unit_conversion import detect_unit
 from .date_columns import parse_dates
-from .local_table import Floats, Frame
-from .query_parser import describe_unknown_column
-from .query_results import OTHER
 
 PERSON: Final = ""
 """The key of the privacy unit's identifiers in a frame. It is not a valid column name, so no query can refer to it."""

@@ -13,11 +13,12 @@ import numpy as np
 
 from protocol.studies.queries import Query, Variable
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Floats, Frame, Ints, count_cells, label_intervals, split_cells
+from ..expressions.query_text import format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
-from .local_table import Floats, Frame, Ints, count_cells, label_intervals, split_cells
 from .order_statistics import compute_moments, compute_quantiles, find_ranges, make_bin_edges, merge_bins
-from .query_results import HIDDEN, Answer, Plot, Series, StudyError, build_answer
-from .query_text import format_variable
+from .query_results import HIDDEN, Answer, Plot, Series, build_answer
 from .suppression import COMPLEMENT, Suppressor, sum_counts
 from .tail_probabilities import compute_chi2_p, compute_t_interval, compute_t_p
 

@@ -11,12 +11,12 @@ import numpy as np
 
 from protocol.studies.queries import Query, Term, Variable
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Floats, Frame, Mask, count_cells
+from ..expressions.query_text import format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from .basis_functions import add_basis_columns, name_basis_column
-from .local_table import Floats, Frame, Mask, count_cells
 from .order_statistics import compute_moments
-from .query_results import StudyError
-from .query_text import format_variable
 from .regression_guards import check_column_pairs, check_leverage
 from .suppression import Suppressor, sum_counts
 

@@ -16,14 +16,14 @@ import numpy as np
 
 from protocol.studies.queries import Comparison, Query, Variable
 
+from ..expressions.derived_variables import Evaluation, select_definitions
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Frame, Ints, Mask, count_cells
+from ..expressions.query_scope import list_criteria
+from ..expressions.query_text import format_filter, format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
-from .derived_variables import Evaluation, select_definitions
 from .descriptive import is_tabulated
 from .design_matrix import find_model_rows
-from .local_table import Frame, Ints, Mask, count_cells
-from .query_results import StudyError
-from .query_scope import list_criteria
-from .query_text import format_filter, format_variable
 from .suppression import Suppressor
 
 COUNT_KINDS: Final = ("count", "crosstab", "describe")

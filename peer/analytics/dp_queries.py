@@ -14,16 +14,17 @@ import numpy as np
 
 from protocol.studies.queries import Query, Variable
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Floats, Frame, Ints
+from ..expressions.query_text import format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm, Step
 from ..privacy.mechanism import UNIT, GaussianMechanism, clip_rows
 from .category_discovery import tabulate_schema
 from .dataset_snapshots import PERSON
 from .descriptive import DESCRIBE_COLUMNS, QUARTILES, is_tabulated, label_quantiles, list_group_names, plot_counts, tabulate_histograms
 from .life_tables import LifeTable
-from .local_table import Floats, Frame, Ints
 from .order_statistics import make_bin_edges
-from .query_results import Answer, Plot, Series, StudyError, build_answer
-from .query_text import format_variable
+from .query_results import Answer, Plot, Series, build_answer
 from .survival import tabulate_curves
 from .tail_probabilities import Z_95
 

@@ -10,11 +10,11 @@ import numpy as np
 
 from protocol.studies.queries import Query
 
+from ..expressions.local_table import Floats, Frame, Ints
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from ..privacy.mechanism import clip_rows
 from .design_matrix import Factor, evaluate_columns, expand_terms
 from .dp_queries import Allowance, get_bounds, list_persons
-from .local_table import Floats, Frame, Ints
 from .query_results import Answer
 from .regression import unstandardize
 from .tail_probabilities import tabulate_coefficients

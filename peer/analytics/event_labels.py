@@ -10,8 +10,8 @@ from typing import Final
 
 from protocol.studies.queries import Comparison, StudyColumn, Variable
 
-from .query_results import StudyError
-from .query_text import format_variable
+from ..expressions.errors import StudyError
+from ..expressions.query_text import format_variable
 
 EVENT_WORDS: Final = {
     *("dead", "death", "deaths", "deceased", "died", "expired", "fatal", "event", "case", "relapse", "relapsed", "recurrence"),

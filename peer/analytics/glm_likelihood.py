@@ -6,7 +6,7 @@ from typing import Final
 
 import numpy as np
 
-from .local_table import Floats
+from ..expressions.local_table import Floats
 from .newton import Derivatives
 
 MAX_LOG_RATE: Final = 80.0

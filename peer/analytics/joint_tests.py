@@ -8,11 +8,11 @@ import numpy as np
 
 from protocol.studies.queries import Query
 
+from ..expressions.local_table import Mask
+from ..expressions.query_text import format_term
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from .design_matrix import Design
-from .local_table import Mask
 from .query_results import Answer, build_section
-from .query_text import format_term
 from .tail_probabilities import compute_chi2_p, compute_wald_statistic
 
 

@@ -11,10 +11,10 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Floats, Ints, Mask, count_cells
 from ..learning.secagg.multi_step_algorithm import Algorithm
-from .local_table import Floats, Ints, Mask, count_cells
 from .order_statistics import compute_moments, find_ranges, make_bin_edges, merge_bins, sum_reals
-from .query_results import StudyError
 from .suppression import Suppressor, sum_counts
 
 MAX_EXACT_TIMES: Final = 8192

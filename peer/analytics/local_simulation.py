@@ -12,14 +12,15 @@ from dataclasses import replace
 from protocol.studies.queries import Query
 from protocol.studies.study_definition import Question, Site, StudyCard
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Frame
 from ..learning.secagg.multi_step_algorithm import Algorithm, run_locally
 from ..privacy.mechanism import GaussianMechanism
 from .category_discovery import read_schema
 from .local_suppression import create_suppressor, explain_local_rule
-from .local_table import Frame
 from .query_builder import build_discovery, build_question
 from .query_execution import answer_question
-from .query_results import Answer, StudyError
+from .query_results import Answer
 from .request_schemas import QuestionRequest
 
 

@@ -14,9 +14,10 @@ from typing import Final
 import numpy as np
 from numpy.typing import ArrayLike
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Ints, Mask
 from ..learning.secagg.multi_step_algorithm import Algorithm
-from .local_table import Ints, Mask
-from .query_results import Answer, StudyError
+from .query_results import Answer
 from .suppression import COMPLEMENT, SMALL, Suppressor
 
 LOCAL_RULE: Final = "With two sites, the minimum cell size applies to each site's own rows."

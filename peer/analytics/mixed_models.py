@@ -13,12 +13,12 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Floats, Frame, Ints
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from .glm_likelihood import differentiate_glm, evaluate_family
-from .local_table import Floats, Frame, Ints
 from .newton import MAX_EVALUATIONS, Derivatives, Fit, SingularMatrix, invert_matrix, maximize_likelihood, multiply, sum_derivatives
 from .order_statistics import sum_reals
-from .query_results import StudyError
 from .robust_covariance import find_shared_groups, sum_by_group
 from .suppression import Suppressor, sum_counts
 

@@ -11,10 +11,10 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Floats
 from ..learning.secagg.multi_step_algorithm import Algorithm
-from .local_table import Floats
 from .order_statistics import sum_reals
-from .query_results import StudyError
 
 MAX_EVALUATIONS: Final = 60
 """Ordinary fits take 4 to 10 evaluations, and a gross outlier adds about 20."""

@@ -13,10 +13,10 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import ArrayLike
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Floats, Ints
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from ..learning.secagg.wide_range_sums import sum_floats
-from .local_table import Floats, Ints
-from .query_results import StudyError
 from .suppression import Suppressor, sum_counts
 
 MAX_SUMMAND: Final = 2.0**196

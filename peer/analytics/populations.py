@@ -8,12 +8,12 @@ import numpy as np
 
 from protocol.studies.queries import Query
 
+from ..expressions.local_table import Frame, Ints, count_cells
+from ..expressions.query_scope import list_criteria
+from ..expressions.query_text import format_criterion, format_definition
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from .dp_queries import Allowance
-from .local_table import Frame, Ints, count_cells
 from .query_results import HIDDEN, Answer, Cell, build_answer
-from .query_scope import list_criteria
-from .query_text import format_criterion, format_definition
 from .suppression import COMPLEMENT, SMALL, Suppressor, sum_counts
 
 

@@ -10,15 +10,16 @@ import numpy as np
 
 from protocol.studies.queries import Definition, Query
 
+from ..expressions.derived_variables import add_derived_variables
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Floats, Frame, Mask
+from ..expressions.query_text import format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
-from .derived_variables import add_derived_variables
 from .descriptive import is_tabulated
 from .design_matrix import find_model_rows, read_weights
 from .glm_likelihood import evaluate_family
-from .local_table import Floats, Frame, Mask
 from .order_statistics import sum_reals
-from .query_results import HIDDEN, Answer, Plot, Series, StudyError, build_answer
-from .query_text import format_variable
+from .query_results import HIDDEN, Answer, Plot, Series, build_answer
 from .regression import prepare_model
 from .suppression import Suppressor, sum_counts
 

@@ -12,21 +12,22 @@ import numpy as np
 from protocol.studies.queries import MAX_COMPARISONS, MAX_LEVELS, Query, StudyColumn
 from protocol.studies.study_definition import MAX_DEVICES, MAX_EARLIER_FILTERS, MAX_SITES, Filter, Question, Site, StudyCard
 
+from ..expressions.date_functions import find_derivations
+from ..expressions.derived_variables import select_definitions
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Frame
+from ..expressions.query_scope import Scope
+from ..expressions.query_text import format_constant, format_variable
+from ..expressions.text_scanner import describe_unknown_column
 from ..privacy.mechanism import GaussianMechanism
-from .date_columns import find_derivations
-from .derived_variables import select_definitions
 from .descriptive import is_tabulated
 from .differencing_guard import COUNT_KINDS, list_sources
 from .dp_queries import MOMENT_NORM, get_bounds
-from .local_table import Frame
 from .query_execution import answer_privately
-from .query_results import Answer, StudyError, build_answer
-from .query_scope import Scope
-from .query_text import format_constant, format_variable
+from .query_results import Answer, build_answer
 from .query_translation import translate_request
 from .query_validation import SITE, build_frame, check_compared, check_question, convert_wire_errors, describe_sites
 from .request_schemas import QuestionRequest, StudyOptions
-from .text_scanner import describe_unknown_column
 
 __all__ = ["build_card", "build_discovery", "build_question", "convert_wire_errors", "predict_error"]
 

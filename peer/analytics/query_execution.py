@@ -9,6 +9,9 @@ from typing import Final
 from protocol.studies.queries import Query
 from protocol.studies.study_definition import Question, StudyCard
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Frame, Ints
+from ..expressions.query_text import format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from ..privacy.accounting import epsilon_to_rho
 from ..privacy.mechanism import GaussianMechanism
@@ -18,11 +21,9 @@ from .cox import fit_cox
 from .differencing_guard import Selection, check_filter, describe_near_filter, find_withheld
 from .dp_queries import Allowance
 from .dp_regression import fit_logistic
-from .local_table import Frame, Ints
 from .populations import tabulate_definition, tabulate_flow, tabulate_noisy_flow
 from .propensity import fit_scores, tabulate_balance
-from .query_results import HIDDEN, Answer, StudyError
-from .query_text import format_variable
+from .query_results import HIDDEN, Answer
 from .query_validation import add_query_columns, build_frame, build_study_frame, check_question, decode_compared
 from .regression import correlate, fit_glm
 from .site_regression import fit_by_group

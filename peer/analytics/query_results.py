@@ -10,15 +10,9 @@ import msgspec
 
 Cell = int | float | str | None
 
-OTHER: Final = "(other)"
-"""The level that pools the values that are too rare to be named."""
 
 HIDDEN: Final = "hidden"
 """The content of a cell that is large enough itself but would reveal a small one."""
-
-
-class StudyError(ValueError):
-    """A federated analytics request is invalid or cannot be answered. Later queries are unaffected."""
 
 
 class Series(msgspec.Struct, omit_defaults=True):

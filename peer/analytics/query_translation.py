@@ -9,12 +9,12 @@ from typing import Final
 
 from protocol.studies.queries import MAX_CRITERIA, MAX_GROUPINGS, Comparison, Definition, JointTest, Query, StudyColumn, Term, Variable
 
-from .derived_variables import select_definitions
+from ..expressions.derived_variables import select_definitions
+from ..expressions.errors import StudyError
+from ..expressions.query_parser import Formula, Parser
+from ..expressions.query_scope import Scope, define_score
+from ..expressions.query_text import format_term
 from .event_labels import choose_event
-from .query_parser import Formula, Parser
-from .query_results import StudyError
-from .query_scope import Scope, define_score
-from .query_text import format_term
 from .request_schemas import QuestionRequest
 
 PROPENSITY: Final = re.compile(r"\s*propensity\((.*)\)\s*", re.DOTALL)

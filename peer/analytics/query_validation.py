@@ -14,15 +14,15 @@ from protocol.studies.queries import BASES, MAX_CELLS, MAX_COEFFICIENTS, MAX_COL
 from protocol.studies.study_definition import Question, Site, StudyCard
 from protocol.wire import WireError, decode
 
-from ..tabular.class_label_mapping import category_key
-from .date_columns import add_derived_columns
-from .derived_variables import add_derived_variables
+from ..cell_text import category_key
+from ..expressions.date_functions import add_derived_columns
+from ..expressions.derived_variables import add_derived_variables
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Frame
+from ..expressions.text_scanner import describe_unknown_column
 from .descriptive import DEFAULT_BINS, is_tabulated
 from .design_matrix import list_codings, list_factors
-from .local_table import Frame
-from .query_results import StudyError
 from .survival import DEFAULT_INTERVALS
-from .text_scanner import describe_unknown_column
 
 SITE: Final = "site"
 """The built-in variable that names each row's device. A column of the same name takes precedence."""

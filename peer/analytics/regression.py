@@ -11,16 +11,17 @@ import numpy as np
 
 from protocol.studies.queries import Query, Term
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Floats, Frame, Mask
+from ..expressions.query_text import format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from .design_matrix import INTERCEPT, Design, build_design, build_model_design
 from .glm_likelihood import differentiate_glm, evaluate_family
 from .joint_tests import add_joint_tests
-from .local_table import Floats, Frame, Mask
 from .mixed_models import find_groups, fit_generalized_mixed, fit_linear_mixed
 from .newton import Fit, maximize_likelihood
 from .order_statistics import compute_moments, sum_reals
-from .query_results import Answer, Plot, Series, StudyError, build_answer
-from .query_text import format_variable
+from .query_results import Answer, Plot, Series, build_answer
 from .robust_covariance import describe_errors, estimate_sandwich, list_cluster_notes
 from .suppression import Suppressor
 from .tail_probabilities import Z_95, compute_t_p, tabulate_coefficients

@@ -11,10 +11,10 @@ from typing import Final
 
 import numpy as np
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Floats
 from ..learning.secagg.multi_step_algorithm import Algorithm
-from .local_table import Floats
 from .newton import SingularMatrix, invert_matrix, sum_symmetric
-from .query_results import StudyError
 from .suppression import Suppressor
 
 MAX_LEVERAGE: Final = 0.99

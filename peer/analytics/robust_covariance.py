@@ -8,11 +8,11 @@ import numpy as np
 
 from protocol.studies.queries import Query, Variable
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import OTHER, Floats, Frame, Ints, Mask, count_cells
 from ..learning.secagg.multi_step_algorithm import Algorithm
-from .local_table import Floats, Frame, Ints, Mask, count_cells
 from .newton import sum_symmetric
 from .order_statistics import sum_reals
-from .query_results import OTHER, StudyError
 from .suppression import Suppressor, sum_counts
 
 

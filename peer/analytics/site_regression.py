@@ -11,14 +11,15 @@ import numpy as np
 
 from protocol.studies.queries import Query
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Frame
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from .basis_functions import add_basis_columns
 from .descriptive import list_group_names
 from .design_matrix import INTERCEPT, find_present_levels, list_columns, require_rows
-from .local_table import Frame
 from .meta_analysis import pool_estimates
 from .plots import MAX_PANELS
-from .query_results import Answer, Plot, Series, StudyError, build_answer, build_section
+from .query_results import Answer, Plot, Series, build_answer, build_section
 from .suppression import Suppressor, sum_counts
 from .tail_probabilities import Z_95, compute_chi2_p
 

@@ -10,8 +10,8 @@ import numpy as np
 from protocol.studies.messages import MAX_SPELLINGS
 from protocol.studies.queries import StudyColumn
 
-from ..tabular.class_label_mapping import category_key
-from .local_table import Frame
+from ..cell_text import category_key
+from ..expressions.local_table import Frame
 
 MAX_LISTED: Final = 12
 """Number of differing values shown per column, most frequent first."""

@@ -21,8 +21,8 @@ import numpy as np
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from numpy.typing import ArrayLike
 
+from ..expressions.local_table import Ints, Mask
 from ..learning.secagg.multi_step_algorithm import Algorithm, Step
-from .local_table import Ints, Mask
 from .query_results import HIDDEN
 
 SMALL: Final = -1

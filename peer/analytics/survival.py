@@ -10,14 +10,15 @@ import numpy as np
 
 from protocol.studies.queries import Query
 
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Floats, Frame, Ints
+from ..expressions.query_text import format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from . import life_tables
 from .descriptive import list_group_names, release_group_sizes
 from .design_matrix import find_model_rows
 from .life_tables import FollowUp, LifeTable
-from .local_table import Floats, Frame, Ints
-from .query_results import HIDDEN, Answer, Plot, Series, StudyError, build_answer
-from .query_text import format_variable
+from .query_results import HIDDEN, Answer, Plot, Series, build_answer
 from .suppression import SMALL, Suppressor, sum_counts
 from .tail_probabilities import Z_95, compute_chi2_p
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from .local_table import Floats
+from ..expressions.local_table import Floats
 from .query_results import Answer, Plot, Series, build_answer
 
 Z_95: Final = 1.959963984540054

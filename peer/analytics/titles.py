@@ -8,7 +8,7 @@ from typing import Final
 
 from protocol.studies.queries import Query, Variable
 
-from .query_text import format_term, format_variable
+from ..expressions.query_text import format_term, format_variable
 
 HEADERS: Final = {
     "at_risk": "at risk",

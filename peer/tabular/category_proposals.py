@@ -19,12 +19,12 @@ from protocol.task_revisions import accepts_classes, extend_task, list_categorie
 from protocol.tasks import Column, Task
 from protocol.wire import WireError
 
+from ..cell_text import MISSING, parse_float
 from ..learning.errors import DataError
 from .class_label_mapping import NO, YES, card_key, class_key
 from .column_mapping import get_column_cells, locate_columns
 from .column_profile import MAX_INTEGER_CLASSES, category_sort_key
 from .column_types import MIN_CATEGORY_ROWS, group_spellings, is_valid_category
-from .io.number_formats import MISSING, parse_float
 from .loader import read_rows, read_rows_and_table
 
 MIN_SIMILARITY: Final = 0.8

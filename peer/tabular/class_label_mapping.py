@@ -7,18 +7,22 @@ classes independently could train opposite models. Unknown labels are collected 
 from __future__ import annotations
 
 import difflib
-import re
 import shlex
-import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Final
 
 from protocol.tasks import MAX_CLASSES, Task
 
+from ..cell_text import (
+    MISSING,
+    canonicalize_label,
+    canonicalize_number,
+    normalize_label,
+    parse_float,
+)
 from ..learning.errors import DataError
-from .io.label_text import fold_label, normalize_label, remove_controls, shorten_label
-from .io.number_formats import MISSING, parse_float, unwrap_cell
+from .io.label_text import fold_label, shorten_label
 from .io.text_table import Table, capitalize_first, quote_cell
 
 NO_CLASS: Final = -1
@@ -31,9 +35,6 @@ MAX_LISTED: Final = 12
 YES: Final = frozenset({"1", "yes", "y", "true", "positive"})
 NO: Final = frozenset({"0", "-1", "no", "n", "false", "negative"})
 """Common synonyms for binary labels. They are suggested to the user but never applied automatically."""
-
-SPELLED_CODE: Final = re.compile(r"0\d+(\.\d+)?|\d+E\d+|\d{16,}")
-"""Pattern for labels that would lose information as numbers: 007, 12E4, and more digits than a float holds."""
 
 
 class LabelMapper:
@@ -171,12 +172,6 @@ def label_key(task: Task, local_label: str) -> str:
     return f"{task.target.name}:{local_label}"
 
 
-def canonicalize_label(text: str, has_decimal_comma: bool = False) -> str:
-    """Canonicalize a label, so that "3", "3.0" and " 3" become "3". Codes such as 007 and other text keep their spelling."""
-    text = remove_controls(unicodedata.normalize("NFC", unwrap_cell(text.strip())))
-    return text if SPELLED_CODE.fullmatch(text) else _canonicalize_number(text, text.replace(",", ".") if has_decimal_comma else text)
-
-
 def class_key(text: str, has_decimal_comma: bool = False) -> str:
     """Return the canonical form of a label as a task card lists it."""
     return shorten_label(canonicalize_label(text, has_decimal_comma))
@@ -189,21 +184,9 @@ def find_equal_number(key: str, listed: Iterable[str]) -> str | None:
     """
     if not key[:1].isdecimal():
         return None
-    number = _canonicalize_number(key, key.replace("_", ""))
-    equal = [text for text in listed if _canonicalize_number(text, text) == number and number in (key, text)]
+    number = canonicalize_number(key, key.replace("_", ""))
+    equal = [text for text in listed if canonicalize_number(text, text) == number and number in (key, text)]
     return equal[0] if len(equal) == 1 else None
-
-
-def _canonicalize_number(text: str, number: str) -> str:
-    value = parse_float(number)
-    if value is None or value != value:
-        return text
-    return str(int(value)) if value == int(value) and abs(value) < 2**53 else repr(value)
-
-
-def category_key(cell: str, has_decimal_comma: bool = False) -> str:
-    """Return a key for comparing categories that ignores case, spacing and number notation."""
-    return normalize_label(canonicalize_label(cell, has_decimal_comma))
 
 
 def card_key(cell: str, has_decimal_comma: bool = False) -> str:

@@ -10,22 +10,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from ..cell_text import MISSING, unwrap_cell
 from ..learning.measurement_units import looks_like_unit
 from .column_types import IDENTIFIER_NAME
 from .io.durations import is_ambiguous_duration, parse_duration
 from .io.fast_numbers import parse_plain_numbers
-from .io.number_formats import (
-    AMBIGUOUS,
-    CODE,
-    FLAGS,
-    MISSING,
-    NUMERIC_MISSING,
-    TO_ASCII,
-    ColumnFormat,
-    ParsedNumber,
-    parse_formatted_number,
-    unwrap_cell,
-)
+from .io.number_formats import AMBIGUOUS, CODE, FLAGS, NUMERIC_MISSING, TO_ASCII, ColumnFormat, ParsedNumber, parse_formatted_number
 from .missing_codes import NINES, MissingCodeDetector
 from .outliers import ExtremeValues
 

@@ -17,10 +17,10 @@ from typing import Final
 
 from protocol.tasks import Column, Task
 
+from ..cell_text import parse_float
 from ..learning.errors import DataError
 from ..learning.measurement_units import needs_unit_conversion, split_unit_suffix
 from .io.file_validation import source_label
-from .io.number_formats import parse_float
 from .io.table import Table
 from .io.tokenizer import Block
 from .unit_conversion import describe_mismatches, find_stated_units, format_map_command, list_measured_columns, suggest_declaration

@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 
 from protocol.tasks import MAX_CLASSES
 
+from ..cell_text import MISSING, unwrap_cell
 from ..learning.encoded_dataset import MAX_VALUE
 from ..learning.errors import DataError
 from .class_label_mapping import class_key
@@ -40,7 +41,7 @@ from .high_cardinality_categories import select_tree_categories
 from .io.cell_type_detection import SUMMARY_LABEL, TOTAL_LABEL
 from .io.durations import DURATION_NAME
 from .io.fast_numbers import count_cells
-from .io.number_formats import MISSING, ColumnFormat, unwrap_cell
+from .io.number_formats import ColumnFormat
 from .io.table import Table, quote_cell
 from .io.tokenizer import Block
 from .preview_histogram import StreamingHistogram

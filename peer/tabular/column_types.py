@@ -14,8 +14,9 @@ from protocol.model_registry import ModelKind
 from protocol.tasks import MAX_CATEGORY_BYTES, Column
 from protocol.wire import Text, WireError
 
+from ..cell_text import remove_controls
 from .class_label_mapping import card_key
-from .io.label_text import remove_controls, shorten_label
+from .io.label_text import shorten_label
 
 NUMBER: Final = "number"
 DURATION: Final = "duration"

@@ -7,12 +7,12 @@ from datetime import date, timedelta
 from shlex import quote
 from typing import Final
 
+from ..cell_text import parse_float
 from ..learning.encoded_dataset import MAX_VALUE
 from .column_profile import MAP_COMMAND, MAX_LISTED, ColumnProfiler
 from .column_types import CATEGORICAL_TYPES, DATE, DURATION, IDENTIFIER_NAME, NUMBER
 from .dates import DateFormat
 from .io.date_parsing import SERIALS, UNIX_TIME
-from .io.number_formats import parse_float
 from .missing_codes import CODES, MIN_SPIKE
 from .outliers import MIN_DISTINCT, find_scale_outliers
 from .preview_histogram import BARS

@@ -17,6 +17,7 @@ from protocol.model_registry import KINDS
 from protocol.tasks import DEFAULT_MIN_ROWS, MAX_CLASSES, MAX_COLUMNS, Column, Target
 from protocol.wire import WireError
 
+from ..cell_text import remove_controls
 from ..learning.errors import DataError
 from ..learning.measurement_units import canonicalize_unit, split_unit_suffix
 from .class_label_mapping import card_key, class_key
@@ -25,7 +26,7 @@ from .column_types import CATEGORICAL_TYPES, CATEGORY, NUMBER, TEXT, accepts_enc
 from .column_warnings import describe_column
 from .io.file_validation import source_label
 from .io.growing_file_reader import ProgressCallback
-from .io.label_text import fold_label, remove_controls
+from .io.label_text import fold_label
 from .io.number_formats import ColumnFormat
 from .io.table import Table, process_table, quote_cell
 from .io.tokenizer import Block

@@ -17,6 +17,7 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from ..cell_text import unwrap_cell
 from .column_format_detector import MAX_INVALID_FRACTION, MIN_MEASUREMENTS, CellExamples
 from .io.date_parsing import (
     DATE_ORDERS,
@@ -32,7 +33,7 @@ from .io.date_parsing import (
     parse_period,
 )
 from .io.fast_numbers import count_cells
-from .io.number_formats import NUMERIC_MISSING, unwrap_cell
+from .io.number_formats import NUMERIC_MISSING
 
 TIME_NAME: Final = re.compile(r"time|date|epoch|stamp|zeit|datum|created|updated|(\b|_)(ts|dt|t|at|utc|unix)(\b|_)", re.IGNORECASE)
 """Column names that suggest a timestamp."""

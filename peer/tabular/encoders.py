@@ -15,13 +15,14 @@ from numpy.typing import NDArray
 
 from protocol.tasks import DATE_PARTS, Column
 
+from ..cell_text import MISSING, remove_controls
 from ..learning.encoded_dataset import InputConventions
 from ..learning.stats.sufficient_statistics import Floats
 from .class_label_mapping import card_key, find_equal_number
 from .dates import DateFormat, find_stated_order
 from .io.date_parsing import SERIAL
-from .io.label_text import remove_controls, shorten_label
-from .io.number_formats import MISSING, NUMERIC_MISSING
+from .io.label_text import shorten_label
+from .io.number_formats import NUMERIC_MISSING
 from .number_format_inference import CellExamples
 from .time_zones import MAX_SUMMER_SHIFT_S, UTC, ZONE_KEY_SUFFIX, compute_shifts, describe_offsets, parse_offsets
 

@@ -17,6 +17,7 @@ from protocol.model_registry import KINDS
 from protocol.tasks import DEFAULT_CATEGORIES, DEFAULT_MAX_ROWS, MAX_CATEGORY_BYTES, Column, Task
 from protocol.wire import Text, WireError
 
+from ..cell_text import MISSING, parse_float
 from ..learning.encoded_dataset import MAX_VALUE, WEIGHT_KEY, InputConventions, Rows
 from ..learning.errors import DataError
 from ..learning.measurement_units import convert_values
@@ -26,7 +27,7 @@ from .column_mapping import ABSENT, ColumnLocation, adapt_to_encoded_table, get_
 from .dates import DateFormat, DateFormatDetector
 from .encoders import HOURS, build_encoders, collect_conventions, select_overrides
 from .io.file_validation import source_label
-from .io.number_formats import MISSING, NUMERIC_MISSING, parse_float
+from .io.number_formats import NUMERIC_MISSING
 from .io.table import Table, capitalize_first, process_table, quote_cell, read_table
 from .io.tokenizer import Block
 from .number_format_inference import CellExamples, infer_column_formats, split_progress

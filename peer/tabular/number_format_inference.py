@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
+from ..cell_text import parse_float
 from ..learning.errors import DataError
 from ..learning.measurement_units import looks_like_unit, split_unit_suffix, unit_key
 from .column_format_detector import CellExamples as CellExamples
@@ -18,7 +19,7 @@ from .column_format_detector import FileConventions, FormatDetector
 from .io.file_validation import source_label
 from .io.growing_file_reader import ProgressCallback
 from .io.non_data_row_filter import TOTALS, IrregularLines
-from .io.number_formats import ColumnFormat, parse_float
+from .io.number_formats import ColumnFormat
 from .io.reshaping import UNIT_COLUMN
 from .io.table import Table
 from .io.tokenizer import Block

@@ -14,6 +14,7 @@ from typing import Any, Final
 from protocol.model_registry import KINDS
 from protocol.tasks import MAX_CLASSES, Task
 
+from ..cell_text import MISSING, parse_float
 from ..learning.errors import DataError
 from ..learning.trees.privacy_limits import find_tree_alternative
 from .column_mapping import ColumnMismatch, locate_columns
@@ -21,7 +22,6 @@ from .dataset_profile import DataReport, derive_card_fields, profile_source
 from .dates import DateFormatDetector
 from .io.file_validation import source_id, source_label
 from .io.growing_file_reader import ProgressCallback
-from .io.number_formats import MISSING, parse_float
 from .io.source_spec import split_options
 from .io.table import Table, process_table, read_table
 from .io.tokenizer import Block

@@ -10,10 +10,9 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from .class_label_mapping import category_key
+from ..cell_text import MISSING, category_key
 from .column_profile import ColumnReport, category_sort_key
 from .encoders import select_overrides
-from .io.number_formats import MISSING
 
 
 def recode_column(column: ColumnReport, mapping: Mapping[str, str]) -> ColumnReport:

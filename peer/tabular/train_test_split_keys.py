@@ -17,13 +17,13 @@ from numpy.typing import NDArray
 
 from protocol.tasks import Task
 
+from ..cell_text import MISSING
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.holdout import Hashes, distinguish_duplicates, mix_bits
 from ..learning.stats.sufficient_statistics import Floats
 from .dates import DateFormatDetector
 from .io.file_validation import source_label
-from .io.number_formats import MISSING
 from .io.table import Table
 
 MAX_HASHED_COLUMNS: Final = 12

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from protocol.tasks import Task
 
+from ..cell_text import MISSING
 from .class_label_mapping import card_key
-from .io.number_formats import MISSING
 from .io.table import Table
 
 MAX_LISTED: Final = 12

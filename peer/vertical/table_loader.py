@@ -17,10 +17,10 @@ from numpy.typing import NDArray
 
 from protocol.vertical import MAX_OUTPUTS, MAX_ROWS, JoinRule
 
+from ..cell_text import category_key
 from ..core.vertical.stored_state import TableSettings
 from ..core.vertical.task_builder import TableInspection, check_width
 from ..learning.errors import DataError
-from ..tabular.class_label_mapping import category_key
 from ..tabular.column_mapping import suggest
 from ..tabular.column_types import CATEGORICAL_TYPES, CATEGORY, NUMBER, NUMERIC_TYPES
 from ..tabular.dataset_profile import profile_source

@@ -15,13 +15,14 @@ from protocol.studies.study_definition import MAX_DEVICES, MAX_SITES, Question, 
 
 from ..analytics.consent_text import OPTIONAL_WARNING, list_disclosures
 from ..analytics.display import format_display
-from ..analytics.query_results import OTHER, Answer
-from ..analytics.query_text import format_query
+from ..analytics.query_results import Answer
 from ..analytics.titles import format_title
 from ..consent.short_forms import ShortForm, build_question_form, build_study_form
 from ..core.events import Seconds
 from ..core.studies.analyst import Wait
 from ..core.studies.coordinator import Studies
+from ..expressions.local_table import OTHER
+from ..expressions.query_text import format_query
 from ..privacy.accounting import epsilon_to_rho, rho_to_epsilon
 from .study_provenance import add_provenance, join_names
 

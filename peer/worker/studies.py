@@ -29,10 +29,10 @@ from protocol.wire import decode
 
 from ..analytics.dataset_snapshots import decode_frame, encode_frame, infer_columns, read_frame
 from ..analytics.local_suppression import create_suppressor, explain_local_rule
-from ..analytics.local_table import Frame
 from ..analytics.query_execution import answer_question
-from ..analytics.query_results import StudyError
 from ..analytics.spellings import count_labels, list_unmatched, select_spellings
+from ..expressions.errors import StudyError
+from ..expressions.local_table import Frame
 from ..home.atomic_files import make_private_folder, write_atomic
 from ..home.datasets import DatasetRegistry
 from ..learning.errors import DataError, describe_os_error

@@ -9,7 +9,6 @@ from typing import Any, Final
 
 import msgspec
 
-from peer.analytics.local_table import Frame
 from peer.analytics.query_builder import build_card, build_discovery, build_question
 from peer.analytics.query_results import Answer
 from peer.analytics.request_schemas import QuestionRequest, StudyOptions
@@ -17,6 +16,7 @@ from peer.core.events import ExtensionCommand, TaskId, Train, Trained
 from peer.core.studies.coordinator import Studies
 from peer.core.studies.member import Member
 from peer.core.studies.stored_state import Enrolment
+from peer.expressions.local_table import Frame
 from peer.learning.encoded_dataset import Rows
 from peer.learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns, JobOutput
 from peer.learning.secagg.row_fingerprints import fingerprint_rows

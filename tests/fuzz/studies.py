@@ -9,15 +9,15 @@ import numpy as np
 
 from peer.analytics.display import format_csv, format_table
 from peer.analytics.local_simulation import LocalStudy
-from peer.analytics.local_table import Frame
 from peer.analytics.plots import is_drawable, render_svg, render_text
 from peer.analytics.query_builder import build_card
-from peer.analytics.query_results import StudyError
-from peer.analytics.query_text import format_query
 from peer.analytics.request_schemas import QuestionRequest, StudyOptions
 from peer.core import events as ev
 from peer.core.studies import circuit_router
 from peer.core.studies.coordinator import Studies
+from peer.expressions.errors import StudyError
+from peer.expressions.local_table import Frame
+from peer.expressions.query_text import format_query
 from peer.web.study_reports import StudyReporter
 from protocol.frames import message_frame
 from protocol.studies.circuits import CIRCUIT_MESSAGES, Cells

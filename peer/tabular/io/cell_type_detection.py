@@ -8,7 +8,8 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import Final
 
-from .number_formats import FLAGS, NUMERIC_MISSING, parse_formatted_number, unwrap_cell
+from ...cell_text import unwrap_cell
+from .number_formats import FLAGS, NUMERIC_MISSING, parse_formatted_number
 
 
 class CellKind(IntEnum):

@@ -4,44 +4,17 @@ from __future__ import annotations
 
 import hashlib
 import re
-import unicodedata
 from typing import Final
 
 from protocol.tasks import MAX_CATEGORY_BYTES
 
-FULL_WIDTH: Final = {code: code - 0xFEE0 for code in range(0xFF01, 0xFF5F)}
-"""Translation of East Asian full-width characters to ASCII."""
-
-NON_JOINER: Final = "\u200c"
-"""The zero-width non-joiner, which separates the parts of a Persian word. Writers often type a space instead."""
+from ...cell_text import normalize_label
 
 DIGEST_SUFFIX: Final = re.compile(r"…[0-9a-f]{8}$")
 """Pattern for the end of a shortened label."""
 
 MAX_PLAIN_KEY_BYTES: Final = MAX_CATEGORY_BYTES - 4
 """Labels that are longer when normalized are compared by their digest, since they may fit in one spelling and not in another."""
-
-
-def remove_controls(text: str) -> str:
-    """Return text without invisible characters. Those that separate words become spaces."""
-    if text.isprintable():
-        return text
-    characters = []
-    for character in text:
-        category = unicodedata.category(character)
-        if character == NON_JOINER or category in ("Cc", "Zl", "Zp"):
-            characters.append(" ")
-        elif category not in ("Cf", "Cs"):
-            characters.append(character)
-    return unicodedata.normalize("NFC", "".join(characters)).strip()
-
-
-def normalize_label(label: str) -> str:
-    """Normalize a label's case, whitespace, full-width characters and final period.
-
-    Other punctuation is kept, because it distinguishes labels such as `<=50K` and `>50K`.
-    """
-    return " ".join(label.translate(FULL_WIDTH).casefold().split()).removesuffix(".")
 
 
 def shorten_label(label: str) -> str:

@@ -14,12 +14,10 @@ from typing import Final
 
 import numpy as np
 
+from ...cell_text import MISSING, parse_float, unwrap_cell
 from ...learning.stats.sufficient_statistics import Floats
 from .durations import parse_duration
 from .fast_numbers import count_cells, parse_plain_numbers
-
-MISSING: Final = frozenset({"", "na", "nan", "null", "-"})
-"""Missing-value markers for all columns, compared case-insensitively."""
 
 NUMERIC_MISSING: Final = (
     MISSING
@@ -61,20 +59,12 @@ FOOTNOTE: Final = re.compile(
 ACCOUNTING: Final = re.compile(r"([$€£¥₹]) *(?:-|\(([\d.,]+)\))")
 """Pattern for Excel's accounting format, which writes zero as $ - and a negative amount as $ (5.00)."""
 
-WRAPPED_NUMBER: Final = re.compile(r"'[+-]?\d[\d.,]*'?")
 
 GROUPED: Final = re.compile(r"[1-9]\d{0,2}(?:([., '])\d{3})(?:\1\d{3})*(?:(?!\1)[.,]\d*)?|[1-9]\d?(?:,\d\d)+,\d{3}(?:\.\d*)?")
 """Pattern for a number with thousands separators and, optionally, a different decimal separator, including the Indian 1,23,456."""
 
 AMBIGUOUS: Final = re.compile(r"[1-9]\d{0,2}[.,]\d{3}")
 """Pattern for numbers such as 1.476, whose separator could mark thousands or decimals."""
-
-
-def unwrap_cell(cell: str) -> str:
-    """Remove the wrappers that make a spreadsheet treat a value as text, as in ="007" and '007."""
-    if cell.startswith('="') and cell.endswith('"') and cell.count('"') == 2:
-        return cell[2:-1].strip()
-    return cell[1:].removesuffix("'") if cell.startswith("'") and WRAPPED_NUMBER.fullmatch(cell) else cell
 
 
 def parse_floats(cells: Sequence[str], has_decimal_comma: bool) -> tuple[list[float], list[int]]:
@@ -89,17 +79,6 @@ def parse_floats(cells: Sequence[str], has_decimal_comma: bool) -> tuple[list[fl
     by_cell = {cell: parse_float(cell) for cell in set(text)}
     parsed = [by_cell[cell] for cell in text]
     return [math.nan if v is None else v for v in parsed], [i for i, v in enumerate(parsed) if v is None]
-
-
-def parse_float(cell: str) -> float | None:
-    """Parse a finite number in decimal-point notation. Return NaN if the cell is missing and None if it is invalid."""
-    if cell.lower() in MISSING:
-        return float("nan")
-    try:
-        value = float(cell)
-    except ValueError:
-        return None
-    return value if value - value == 0.0 and "_" not in cell else None  # Python reads 2_10 as 210.
 
 
 @dataclass(frozen=True, slots=True)

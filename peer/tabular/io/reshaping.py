@@ -10,6 +10,7 @@ from typing import Final
 
 import numpy as np
 
+from ...cell_text import MISSING
 from ...learning.errors import DataError
 from ...learning.measurement_units import looks_like_unit
 from ..dates import DateFormatDetector
@@ -17,7 +18,6 @@ from .conversion_to_csv import check_column_count
 from .file_validation import source_label
 from .growing_file_reader import ProgressCallback
 from .non_data_row_filter import IrregularLines
-from .number_formats import MISSING
 from .text_table import BLOCK_ROWS, Table, capitalize_first, make_names_unique, quote_cell
 from .tokenizer import Block
 

@@ -9,13 +9,13 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Final, Protocol
 
+from ...cell_text import remove_controls, unwrap_cell
 from ...learning.errors import DataError
 from ...learning.stats.sufficient_statistics import Floats
 from .file_validation import source_label
 from .growing_file_reader import ProgressCallback
-from .label_text import remove_controls
 from .non_data_row_filter import IrregularLines
-from .number_formats import ColumnFormat, unwrap_cell
+from .number_formats import ColumnFormat
 from .sklearn_datasets import iter_rows
 from .source_spec import split_options
 from .tokenizer import Block, Dialect, iter_blocks

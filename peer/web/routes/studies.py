@@ -22,7 +22,7 @@ from protocol.wire import decode
 from ...analytics.consent_text import OPTIONAL_WARNING, list_disclosures
 from ...analytics.display import format_csv
 from ...analytics.plots import is_drawable, render_svg
-from ...analytics.query_results import Answer, StudyError
+from ...analytics.query_results import Answer
 from ...analytics.request_schemas import StudyOptions
 from ...api_client import ControlError, Exit, match_tasks
 from ...consent.short_forms import build_study_form
@@ -30,6 +30,7 @@ from ...core.events import ExtensionCommand, Seconds
 from ...core.studies.commands import find_repeat
 from ...core.studies.coordinator import Studies
 from ...core.studies.stored_state import Enrolment
+from ...expressions.errors import StudyError
 from ...home.config import load_config
 from ...home.dataset_mappings import UNIT, WantedColumn, describe_saved_mapping
 from ..auth import RequestRefused

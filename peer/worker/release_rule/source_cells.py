@@ -10,11 +10,11 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from ...cell_text import parse_float
 from ...learning.errors import DataError
 from ...learning.secagg.table_cell_hashes import SOURCE_PREFIX, Cells, Indices, SourceRows, hash_numbers
 from ...tabular.io.fast_numbers import parse_plain_numbers
 from ...tabular.io.file_validation import source_label
-from ...tabular.io.number_formats import parse_float
 from ...tabular.io.table import Table, process_table
 
 LEADING_COLUMNS: Final = 16

@@ -8,11 +8,11 @@ import pytest
 from scipy.stats import beta
 
 from peer.analytics.dataset_snapshots import PERSON
-from peer.analytics.local_table import Frame
 from peer.analytics.query_builder import build_card, build_discovery, build_question
 from peer.analytics.query_execution import answer_privately
 from peer.analytics.query_validation import build_frame
 from peer.analytics.request_schemas import QuestionRequest, StudyOptions
+from peer.expressions.local_table import Frame
 from peer.privacy.accounting import DELTA
 from peer.privacy.mechanism import GaussianMechanism
 from protocol.studies.queries import StudyColumn

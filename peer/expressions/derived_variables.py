@@ -15,9 +15,9 @@ import numpy as np
 
 from protocol.studies.queries import ARITY, MAX_LEVELS, NUMBER, Definition, Node, StudyColumn
 
-from ..tabular.class_label_mapping import category_key
+from ..cell_text import category_key
+from .errors import StudyError
 from .local_table import Floats, Frame, Mask
-from .query_results import StudyError
 from .query_text import format_constant
 
 COMPARISONS: Final[Mapping[str, Callable[..., Any]]] = {

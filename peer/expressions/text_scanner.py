@@ -14,7 +14,7 @@ from typing import Final, NoReturn
 
 from protocol.studies.queries import StudyColumn
 
-from .query_results import StudyError
+from .errors import StudyError
 from .query_text import EPOCH
 
 NUMBER: Final = r"[-+]?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?"

@@ -14,9 +14,9 @@ from typing import Final
 
 from protocol.studies.queries import MAX_DEFINITIONS, NAME, Comparison, Definition, Node, Query, StudyColumn
 
-from .date_columns import find_derivations
+from .date_functions import find_derivations
 from .derived_variables import describe_definition, select_definitions
-from .query_results import StudyError
+from .errors import StudyError
 from .query_text import format_definition, format_filter, name_expression
 from .text_scanner import IDENTIFIER
 

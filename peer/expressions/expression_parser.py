@@ -18,11 +18,11 @@ from typing import Final, NamedTuple
 
 from protocol.studies.queries import ARITY, MAX_NODES, Comparison, Node, StudyColumn
 
-from ..tabular.class_label_mapping import category_key
-from .date_columns import DATE_FUNCTIONS, Derivation
+from ..cell_text import category_key
+from .date_functions import DATE_FUNCTIONS, Derivation
 from .derived_variables import infer_type
+from .errors import StudyError
 from .local_table import Frame, label_intervals
-from .query_results import StudyError
 from .query_scope import Scope
 from .text_scanner import DATE, NUMBER, QUOTED, Scanner
 

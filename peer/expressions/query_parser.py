@@ -20,8 +20,8 @@ from typing import Final
 from protocol.studies.queries import MAX_COEFFICIENTS, MAX_DEGREE, Comparison, Term, Variable
 
 from .derived_variables import BOOLEAN, is_boolean
+from .errors import StudyError
 from .expression_parser import Expression, ExpressionParser
-from .query_results import StudyError
 from .text_scanner import describe_unknown_column
 
 __all__ = ["Formula", "Parser", "describe_unknown_column"]

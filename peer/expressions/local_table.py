@@ -12,13 +12,16 @@ from numpy.typing import NDArray
 
 from protocol.studies.queries import Comparison, StudyColumn, Variable
 
-from ..tabular.class_label_mapping import category_key
-from .query_results import OTHER, StudyError
+from ..cell_text import category_key
+from .errors import StudyError
 from .query_text import format_comparison, format_constants, format_variable
 
 Floats = NDArray[np.float64]
 Ints = NDArray[np.int64]
 Mask = NDArray[np.bool_]
+
+OTHER: Final = "(other)"
+"""The level that pools the values that are too rare to be named."""
 
 ORDERINGS: Final = {"<": np.less, "<=": np.less_equal, ">": np.greater, ">=": np.greater_equal}
 
