@@ -11,7 +11,7 @@ import click
 
 from ...api_client import Control, ControlError, Exit, match_tasks, quote_segment
 from ...core.tasks.activity import list_sharing
-from ..membership import DurationOption
+from ..duration_option import DurationOption
 from ..output import CommandOutput, format_duration, format_time, get_output
 from ..root_command import Command
 from ..tasks.resolve import fetch_activities

@@ -14,24 +14,13 @@ from ...api_client import Control, ControlError, Exit
 from ...formatting import format_bytes
 from ..consent.short_form import format_request
 from ..output import CommandOutput, plural, sparkline
+from .display import format_custom_card, require_consent
 
 if TYPE_CHECKING:
     from protocol.custom_models.task_definition import CustomTask
 
 WRAPPER_NAMES: Final = re.compile(r"^(_orig_mod\.|_module\.)+|(?<=\.)_orig_mod\.")
 """The prefixes that Opacus adds to a tensor's name, and that torch.compile adds to the name of any compiled submodule."""
-
-
-def format_custom_card(out: CommandOutput, card: Mapping[str, Any]) -> list[str]:
-    """Format the author, settings and disclosures of a task that trains a user-defined model as lines of text."""
-    return [
-        f"task {out.strong(card['name'])} by {card['author_name']}",
-        *([f"  {card['about']}"] if card["about"] else []),
-        *(f"  {label:9} {text}" for label, text in card["custom"]["terms"].items()),
-        "  this device sends:",
-        *(f"    {sentence}" for sentence in card["disclosure"]),
-        f"  {card['stopping']}",
-    ]
 
 
 def format_custom_status(task: Mapping[str, Any]) -> list[str]:
@@ -54,8 +43,6 @@ def format_custom_status(task: Mapping[str, Any]) -> list[str]:
 
 def accept_custom(out: CommandOutput, control: Control, card: Mapping[str, Any], chosen: Mapping[str, Any]) -> None:
     """Show the terms of a task that trains a user-defined model, ask the owner for consent, and join the task."""
-    from .display import require_consent
-
     if chosen["source"] or chosen["test"] or chosen["texts"]:
         raise click.UsageError(f"{card['name']} reads no table. Your training script loads its own data.")
     out.print_info(*(format_request(out, card) if "form" in card else format_custom_card(out, card)), "")

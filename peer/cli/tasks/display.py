@@ -14,7 +14,6 @@ from protocol.model_registry import KINDS
 
 from ..consent.short_form import format_request
 from ..output import CommandOutput, format_score, plural
-from .custom_models import format_custom_card
 
 if TYPE_CHECKING:
     from protocol.tasks import Task, UnsupportedTask
@@ -157,6 +156,18 @@ def format_model_summary(out: CommandOutput, task: dict[str, Any]) -> list[str]:
 def _label_lines(label: str, lines: Iterable[str]) -> list[str]:
     """Indent `lines` by the width of a label, and put `label` before the first."""
     return [f"  {'' if index else label:9} {line}" for index, line in enumerate(lines)]
+
+
+def format_custom_card(out: CommandOutput, card: Mapping[str, Any]) -> list[str]:
+    """Format the author, settings and disclosures of a task that trains a user-defined model as lines of text."""
+    return [
+        f"task {out.strong(card['name'])} by {card['author_name']}",
+        *([f"  {card['about']}"] if card["about"] else []),
+        *(f"  {label:9} {text}" for label, text in card["custom"]["terms"].items()),
+        "  this device sends:",
+        *(f"    {sentence}" for sentence in card["disclosure"]),
+        f"  {card['stopping']}",
+    ]
 
 
 def format_task_card(out: CommandOutput, task: dict[str, Any]) -> list[str]:

@@ -8,6 +8,8 @@ import click
 
 from protocol.model_registry import KINDS
 
+from ..duration_option import DurationOption
+
 MODEL_SUGGESTIONS: Final = {
     "boosted-classifier or boosted-regressor": ("xgb", "lightgbm", "lgb", "catboost", "gbm", "gbdt", "boost", "tree", "forest"),
     "mlp-classifier or mlp-regressor": ("mlp", "neural", "deep"),
@@ -80,8 +82,6 @@ class WaitParam(click.ParamType):  # type: ignore[type-arg]
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         from protocol.secagg.attendance import MAX_WAIT_FOR_ABSENT_S
-
-        from ..membership import DurationOption
 
         seconds = 0 if value == "0" else DurationOption().convert(value, param, ctx)
         if seconds > MAX_WAIT_FOR_ABSENT_S:
