@@ -20,13 +20,9 @@ from typing import Final
 from .atomic_files import make_private_folder, sync_folder, write_atomic
 from .config import KEY, ConfigError, Home, install_staged_identity, load_identity
 from .database import acquire_writer_lock, translate_store_errors
-from .declined_tasks import FILE as DECLINED
+from .layout import find_entry
 
 IDENTITY_IN_TRANSIT: Final = "identity.moving"
-
-STATE_FILES: Final = ("config.toml", DECLINED, "datasets.json", "splits.json", "state.db*")
-STATE_FOLDERS: Final = ("checkpoints", "snapshots", "studies", "tensors", "vertical")
-"""The state that moves with a peer. It includes the records of released rows, on which protection against differencing depends."""
 
 
 def export_peer(home: Home, folder: Path) -> None:
@@ -74,8 +70,11 @@ def _move_files(source: Path, target: Path) -> None:
 
     If an interrupted move has already copied the keys, only the deletion is repeated.
     """
-    patterns = (*STATE_FILES, *(f"{name}/**/*" for name in STATE_FOLDERS))
-    data_files = [file for pattern in patterns for file in source.glob(pattern) if file.is_file()]
+    state = _list_state(source)
+    folders = [path for path in state if path.is_dir()]
+    data_files = [path for path in state if path.is_file()]
+    for folder in folders:
+        data_files.extend(path for path in folder.rglob("*") if path.is_file())
     if not (target / IDENTITY_IN_TRANSIT).is_dir():
         make_private_folder(target)
         for file in data_files:
@@ -90,12 +89,22 @@ def _move_files(source: Path, target: Path) -> None:
         raise ConfigError(f"Another peer is on its way in {target}.", "choose another folder")
     for file in data_files:
         file.unlink()
-    for name in STATE_FOLDERS:
-        shutil.rmtree(source / name, ignore_errors=True)
+    for folder in folders:
+        shutil.rmtree(folder, ignore_errors=True)
     if (source / IDENTITY_IN_TRANSIT).is_dir():
         shutil.rmtree(source / IDENTITY_IN_TRANSIT)
     with suppress(OSError):  # The folder may contain unrelated files.
         source.rmdir()
+
+
+def _list_state(folder: Path) -> list[Path]:
+    """Return the files and folders that move with a peer, except for its identity, which must be moved last."""
+    paths = []
+    for path in sorted(folder.glob("*")):
+        entry = find_entry(path.name)
+        if entry is not None and entry.is_moved and path.name not in ("identity", IDENTITY_IN_TRANSIT):
+            paths.append(path)
+    return paths
 
 
 def _copy(file: Path, location: Path) -> None:

@@ -1,13 +1,87 @@
-"""The paths inside a peer's home folder, and the errors that an unusable folder raises."""
+"""The entries of a peer's home folder, and the errors that an unusable folder raises.
+
+`ENTRIES` declares every file and folder at the top level of the home folder. Code that adds one must declare it there, and thereby decide
+whether `chinwag identity move` takes it to another device.
+"""
 
 from __future__ import annotations
 
 import os
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
 INIT: Final = "chinwag init"
+
+
+@dataclass(frozen=True, slots=True)
+class HomeEntry:
+    """A file or folder at the top level of the home folder.
+
+    Attributes
+    ----------
+    pattern
+        The name, or a glob pattern for several related names.
+    content
+        A description for the reference manual.
+    is_moved
+        True if `chinwag identity move` takes the entry. This must hold for every decision of the owner and every record of a
+        disclosure, because the peer would otherwise forget what it has agreed to or released.
+    """
+
+    pattern: str
+    content: str
+    is_moved: bool
+
+
+ENTRIES: Final = (
+    # A name belongs to the first entry that matches it, so the temporary files come first.
+    HomeEntry("*.tmp", "files that are still being written", is_moved=False),
+    HomeEntry(".doctor-*", "the write test of `chinwag doctor`", is_moved=False),
+    # The identity and the owner's decisions
+    HomeEntry("identity", "this device's keys and certificates", is_moved=True),
+    HomeEntry("identity.moving", "the identity during a move", is_moved=True),
+    HomeEntry("identity.new", "an identity that is being installed", is_moved=False),
+    HomeEntry("identity.old", "the identity before the last change of network", is_moved=False),
+    HomeEntry("config.toml", "settings", is_moved=True),
+    HomeEntry("declined.json", "declined requests", is_moved=True),
+    HomeEntry("standing-grants.json", "standing consent", is_moved=True),
+    # Tasks, studies and the records of released rows
+    HomeEntry("state.db*", "tasks, members, grants, spent privacy budgets and the audit log", is_moved=True),
+    HomeEntry("tensors", "the statistics and weights of tasks", is_moved=True),
+    HomeEntry("checkpoints", "the weights and stored steps of custom models", is_moved=True),
+    HomeEntry("datasets.json", "named datasets and their column mappings", is_moved=True),
+    HomeEntry("splits.json", "the choice of held-out rows", is_moved=True),
+    HomeEntry("snapshots", "copies and hashes of released rows", is_moved=True),
+    HomeEntry("studies", "the frozen rows of studies", is_moved=True),
+    HomeEntry("vertical", "the tables and models of vertical tasks", is_moved=True),
+    # Data files. The settings name them by their absolute paths, so they stay in place like any other data file.
+    HomeEntry("dropped", "data files that were uploaded on the web page", is_moved=False),
+    HomeEntry("rows", "data files that estimators wrote", is_moved=False),
+    # Relay settings depend on the local network and name certificate files outside the home folder.
+    HomeEntry("relay.json", "MQTT brokers and their passwords", is_moved=False),
+    HomeEntry("retained.json", "the MQTT topics that hold published predictions", is_moved=False),
+    HomeEntry("broker", "the key and settings of a broker that this device runs", is_moved=False),
+    # Entries that belong to this installation or to a running process
+    HomeEntry("rows.json", "a cached profile of the data file", is_moved=False),
+    HomeEntry("control.json", "the address of the running daemon", is_moved=False),
+    HomeEntry("token", "the bearer token of the REST API", is_moved=False),
+    HomeEntry("page.json", "the sessions of the web page", is_moved=False),
+    HomeEntry("state.lock*", "the lock of the database", is_moved=False),
+    HomeEntry("datasets.lock*", "the lock of `datasets.json`", is_moved=False),
+    HomeEntry("daemon.log*", "the log of a background daemon", is_moved=False),
+    HomeEntry("service.xml", "the definition of the Windows service", is_moved=False),
+    HomeEntry("updates", "software updates, in a container", is_moved=False),
+)
+
+
+def find_entry(name: str) -> HomeEntry | None:
+    """Return the declaration of a file or folder at the top level of the home folder, or None if there is none."""
+    for entry in ENTRIES:
+        if fnmatchcase(name, entry.pattern):
+            return entry
+    return None
 
 
 class ConfigError(Exception):

@@ -8,8 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from peer.home.layout import find_entry
 from scenarios.lan import Lan
 from scenarios.testbed.devices import Device
+
+OWNERS_FILES = {"password", "page.pem", "page.key"}
+"""Files that a test puts into a home folder in the role of its owner."""
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -24,12 +28,21 @@ def require_prerequisite(reason: str | None) -> None:
         pytest.skip(reason)
 
 
+def check_home_entries(folder: Path) -> None:
+    """Assert that peer/home/layout.py declares every entry of the home folders below `folder`."""
+    for database in folder.rglob("state.db"):
+        names = {path.name for path in database.parent.iterdir()} - OWNERS_FILES
+        undeclared = [name for name in names if find_entry(name) is None]
+        assert not undeclared, f"{database.parent} has entries that peer/home/layout.py does not declare"
+
+
 @pytest.fixture
-def lan() -> Iterator[Callable[[int], Lan]]:
+def lan(tmp_path: Path) -> Iterator[Callable[[int], Lan]]:
     """Provide a factory for LANs of a given size. Each LAN and its processes are torn down when the test ends."""
     require_prerequisite(Lan.why_not())
     with ExitStack() as stack:
         yield lambda hosts: stack.enter_context(Lan(hosts))
+    check_home_entries(tmp_path)
 
 
 @pytest.fixture
@@ -54,3 +67,4 @@ def group(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[int], 
         yield create
     for device in devices:
         assert not device.log.exists() or "raceback" not in device.log.read_text(), device.read_log_tail()
+    check_home_entries(folder)

@@ -57,7 +57,18 @@ def check_arrived(old: Home, stick: Path, new: Home) -> None:
     assert [path.name for path in old.path.rglob("*") if path.suffix in (".pem", ".key", ".db", ".toml", ".json")] == []
 
 
-@pytest.mark.parametrize("name", ["splits.json", "checkpoints/ab", "snapshots/ab/rows", "studies/ab/1", "vertical/ab/batch"])
+@pytest.mark.parametrize("name", ["daemon.log", "dropped/rows.csv", "relay.json", "state.db.0a1b.tmp", "notes-of-the-owner.txt"])
+def test_transfer_leaves_other_files_in_place(old, tmp_path, name):
+    (old.path / name).parent.mkdir(exist_ok=True)
+    (old.path / name).write_bytes(b"local")
+    identity_transfer.export_peer(old, tmp_path / "stick")
+    assert (old.path / name).read_bytes() == b"local"
+    assert not (tmp_path / "stick" / name).exists()
+
+
+@pytest.mark.parametrize(
+    "name", ["splits.json", "standing-grants.json", "checkpoints/ab", "snapshots/ab/rows", "studies/ab/1", "vertical/ab/batch"]
+)
 def test_transfer_moves_state_outside_the_database(old, new, tmp_path, name):
     (old.path / name).parent.mkdir(parents=True, exist_ok=True)
     (old.path / name).write_bytes(b"state")
