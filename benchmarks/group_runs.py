@@ -20,15 +20,15 @@ from unittest import mock
 
 import numpy as np
 
-from peer.core.disclosure_ledger import replication
+from peer.core.release_rule import replication
 from peer.learning.encoded_dataset import Rows
 from peer.learning.fitted_models import Classifier, Model
 from peer.learning.models import fit
 from peer.learning.models.base import CohortInfo
 from peer.learning.secagg.multi_step_algorithm import run_locally
 from peer.learning.secagg.training import train
+from protocol.release_rule.statements import open_statement
 from protocol.secagg.cohort import MAX_COHORT_SIZE
-from protocol.secagg.participation_records import open_statement
 from scenarios import scenario
 from scenarios.datasets import concatenate_rows
 from scenarios.sim.simulator import Simulation

@@ -23,13 +23,13 @@ from typing import Final
 
 import numpy as np
 
-from peer.core.disclosure_ledger.dataset_history import DatasetTable
+from peer.core.release_rule.ledger import DatasetTable
 from peer.learning.secagg.table_cell_hashes import SOURCE_PREFIX, Cells, SourceRows
-from peer.worker.aggregated_row_comparison import run_ledger_job
 from peer.worker.dataset_snapshots import SnapshotFolder
 from peer.worker.release_rule.history_checkpoints import MAX_REPLAYED_RELEASES, MAX_REPLAYED_ROWS
+from peer.worker.release_rule.jobs import run_ledger_job
 from protocol.identity import PeerId
-from protocol.secagg.participation_records import Version
+from protocol.release_rule.statements import Version
 from protocol.tasks import DEFAULT_MIN_ROWS
 
 SCOPE: Final = bytes(32)

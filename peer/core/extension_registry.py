@@ -9,11 +9,11 @@ from protocol.messages import Message
 from protocol.studies.messages import LARGE_STUDIES, STUDIES_2
 
 from .custom_models.training_coordinator import CustomModels
-from .disclosure_ledger.aggregation_permits import LedgerCoordinator
 from .events import Action, ExtensionCommand, Seconds, Trained
 from .overlay.connection_table import Link
 from .persisted_records import Saved
 from .protocol_extension import Extension, NodeContext
+from .release_rule.coordinator import LedgerCoordinator
 from .secagg.group_runs import GroupRuns
 from .software_distribution import Releases
 from .statistics_forwarding import StatisticsForwarding

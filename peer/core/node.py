@@ -52,7 +52,6 @@ from ..consent.grants import DeviceConditions
 from . import events as ev
 from .audit_witnesses import AuditWitnesses
 from .connections import MAX_ANSWERED, MAX_LINKS, TARGET_LINKS, ConnectionManager
-from .disclosure_ledger.aggregation_permits import LedgerCoordinator
 from .egress import EgressGate
 from .events import Action, Address, Disconnect, Event, LinkId, Notify, Persist, Seconds, Send, TaskId, Trained
 from .exchange_coordinator import ExchangeCoordinator
@@ -65,6 +64,7 @@ from .overlay.reputation import Reputation
 from .owner_commands import OwnerCommands
 from .persisted_records import DeferredWrites, KeepGuest, Saved
 from .protocol_extension import NodeContext
+from .release_rule.coordinator import LedgerCoordinator
 from .signed_document_sync import MAX_TASKS, CardSync
 from .status import StatusReporter
 from .tasks.summary import decode_stored_task

@@ -14,7 +14,7 @@ from .exchange_coordinator import ExchangeCoordinator
 from .overlay.connection_table import Links
 from .overlay.membership import Membership
 from .overlay.partial_view import View
-from .secagg.differencing_checks import NO_LEDGER_STATUS
+from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .secagg.sessions import supports_secagg
 from .secagg.training_status import describe_training
 from .tasks.participation import Participation

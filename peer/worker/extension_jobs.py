@@ -12,7 +12,7 @@ EXTENSION_JOBS: Final[dict[str, str]] = {
     # Each entry maps an extension's name to the module that defines its `run_job`.
     "datasets": "peer.worker.dataset_registration",
     "task-notices": "peer.worker.category_proposals",
-    "ledger": "peer.worker.aggregated_row_comparison",
+    "ledger": "peer.worker.release_rule.jobs",
     "custom": "peer.worker.app_steps",
     "studies": "peer.worker.studies",
     "vertical": "peer.vertical.jobs",

@@ -37,8 +37,8 @@ from protocol.messages import (
     Witness,
     decode_message,
 )
+from protocol.release_rule.statements import Statements
 from protocol.secagg.group_run_messages import RunCall, RunOutcome
-from protocol.secagg.participation_records import Statements
 from protocol.stored_statistics import StatisticsIndex
 from protocol.task_notices import Notices
 from protocol.wire import WireError

@@ -1,7 +1,7 @@
 """The records with which a task keeps absent devices in its model (SPEC 20).
 
 A *carried total* is the sum of one snapshot of statistics per device. An update adds only the changes of the devices that are online, so
-the snapshots of the others are *carried* into the new total. `absence_planning.py` decides when that is possible.
+the snapshots of the others are *carried* into the new total. `release_rule/absence_planner.py` decides when that is possible.
 """
 
 from __future__ import annotations

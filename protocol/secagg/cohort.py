@@ -2,7 +2,7 @@
 
 Subtracting two aggregates over nearly the same peers reveals the input in which they differ (a differencing attack). A peer therefore
 contributes only if enough members have fresh inputs, if the session repeats an earlier one with the same rows, or if the owners of all
-exposed inputs have waived this protection. These rules apply to task cards without an update policy; `differencing_protection.py` governs
+exposed inputs have waived this protection. These rules apply to task cards without an update policy; `release_rule/` governs
 the others.
 """
 
@@ -128,7 +128,7 @@ class ParticipantState:
     waivers
         The waiver history of this task, followed by those of other tasks on the same rows.
     needs_permit, permit
-        Whether the ledger (`differencing_protection.py`) decides on releases instead of this module, and the digest of its permit for
+        Whether the ledger (`release_rule/`) decides on releases instead of this module, and the digest of its permit for
         `members`, if any.
     """
 

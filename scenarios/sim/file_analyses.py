@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from peer.learning.encoded_dataset import WEIGHT_KEY
 from protocol.multi_model_tasks import draft_submodels
-from protocol.secagg.differencing_protection import Terms
+from protocol.release_rule.plans import Terms
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import StudyCard
 from protocol.task_drafts import draft_task

@@ -28,9 +28,10 @@ from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
 from peer.worker.dataset_snapshots import get_store
 from protocol.exchange import Epoch
-from protocol.secagg.differencing_protection import Absences, Decision, Plan, ReleasePlanner
-from protocol.secagg.participation_records import get_owner
-from protocol.secagg.privacy_waivers import WaiverGraph
+from protocol.release_rule.planner import ReleasePlanner
+from protocol.release_rule.plans import Absences, Decision, Plan
+from protocol.release_rule.statements import get_owner
+from protocol.release_rule.waivers import WaiverGraph
 from protocol.tasks import Task
 
 from .differencing_attacks import ExposureChecker, ObservedSession

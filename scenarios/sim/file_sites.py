@@ -9,10 +9,10 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from peer.core.disclosure_ledger.dataset_history import DatasetTable
-from peer.core.disclosure_ledger.task_state import Permit, ScopeState
-from peer.worker.aggregated_row_comparison import run_ledger_job
+from peer.core.release_rule.ledger import DatasetTable
+from peer.core.release_rule.scope_state import Permit, ScopeState
 from peer.worker.dataset_snapshots import get_store
+from peer.worker.release_rule.jobs import run_ledger_job
 from peer.worker.studies import run_job
 from peer.worker.task_snapshots import open_split
 from protocol.identity import PeerId

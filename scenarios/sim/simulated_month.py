@@ -15,12 +15,12 @@ from random import Random
 from typing import Any, ClassVar, Final
 
 from peer.core import events as ev
-from peer.core.disclosure_ledger.exposure_text import CORRECTION_EXPOSURE
 from peer.core.events import TaskId
+from peer.core.release_rule.exposure_text import CORRECTION_EXPOSURE
 from peer.learning.secagg.row_fingerprints import fingerprint_rows
 from protocol.connection import DEAD_S
-from protocol.secagg.absence_planning import ABSENT
-from protocol.secagg.differencing_protection import LOST_AFTER_S
+from protocol.release_rule.absence_planner import ABSENT
+from protocol.release_rule.plans import LOST_AFTER_S
 from protocol.task_notices import NOTICES
 
 from .inputs_and_results import Latency

@@ -13,11 +13,11 @@ from typing import Any, Final, cast
 
 import numpy as np
 
-from peer.core.disclosure_ledger import owner_approvals
-from peer.core.disclosure_ledger.aggregation_permits import LedgerCoordinator
-from peer.core.disclosure_ledger.dataset_history import DatasetTable
-from peer.core.disclosure_ledger.task_state import Permit, ScopeState
 from peer.core.events import TaskId
+from peer.core.release_rule import owner_approvals
+from peer.core.release_rule.coordinator import LedgerCoordinator
+from peer.core.release_rule.ledger import DatasetTable
+from peer.core.release_rule.scope_state import Permit, ScopeState
 from peer.learning.secagg.table_cell_hashes import Cells
 from peer.worker.dataset_snapshots import SnapshotStore
 from peer.worker.release_rule.history_checkpoints import track_history
@@ -25,9 +25,10 @@ from peer.worker.release_rule.release_history import Release
 from peer.worker.release_rule.row_comparison import RowComparison
 from protocol.exchange import Epoch
 from protocol.identity import PeerId
-from protocol.secagg.differencing_protection import Absences, Plan, ReleasePlanner, Terms
-from protocol.secagg.participation_records import Account, Input, Request
-from protocol.secagg.privacy_waivers import WaiverGraph
+from protocol.release_rule.planner import ReleasePlanner
+from protocol.release_rule.plans import Absences, Plan, Terms
+from protocol.release_rule.statements import Account, Input, Request
+from protocol.release_rule.waivers import WaiverGraph
 
 from .differencing_attacks import ExposureChecker, ObservedSession
 from .simulated_month import InvariantViolation

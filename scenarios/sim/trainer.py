@@ -15,9 +15,9 @@ from peer.learning.secagg.multi_step_algorithm import AlgorithmRuns
 from peer.learning.secagg.table_cell_hashes import Cells
 from peer.learning.secagg.training import run_training_job
 from peer.learning.stats.pooled_moments import NothingLearned
-from peer.worker.aggregated_row_comparison import run_ledger_job
 from peer.worker.dataset_snapshots import SnapshotStore
 from peer.worker.jobs import TaskDataset, select_prefixed
+from peer.worker.release_rule.jobs import run_ledger_job
 from protocol.tasks import Task
 from protocol.tensors import Arrays
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 import contextlib
 from dataclasses import replace
 
-from protocol.secagg.absence_planning import plan_aggregate
+from protocol.release_rule.absence_planner import plan_aggregate
+from protocol.release_rule.planner import ReleasePlanner
+from protocol.release_rule.plans import Absences, Terms
+from protocol.release_rule.statements import Account, Offer, Statement, Version, open_statement
+from protocol.release_rule.waivers import WaiverGraph
 from protocol.secagg.attendance import AbsenceTerms, Attendance, StandingSnapshot, VersionOrigins
-from protocol.secagg.differencing_protection import Absences, ReleasePlanner, Terms
-from protocol.secagg.participation_records import Account, Offer, Statement, Version, open_statement
-from protocol.secagg.privacy_waivers import WaiverGraph
 from protocol.wire import WireError, decode
 
 from .input_provider import InputProvider

@@ -38,7 +38,8 @@ from protocol.custom_models import app_steps
 from protocol.custom_models import messages as custom_messages
 from protocol.custom_models import task_definition as custom_cards
 from protocol.messages import MESSAGES, OPTIONAL, CloseCode, Message
-from protocol.secagg import attendance, group_run_messages, participation_records
+from protocol.release_rule import statements
+from protocol.secagg import attendance, group_run_messages
 from protocol.secagg.fixed_cohort_sessions import SumKey
 from protocol.studies import circuits, credentials, queries, star_sum
 from protocol.studies import messages as study_messages
@@ -72,7 +73,7 @@ STRUCTURES: dict[str, type[Structure]] = {
     **{name: getattr(study_messages, name) for name in ("Attempt", "Readiness")},
     **{s.__name__: s for s in (circuits.Cells, circuits.Cell, circuits.StudyPiece, credentials.Credential)},
     **{s.__name__: s for s in (star_sum.StudyKeys, star_sum.StudySum)},
-    **{name: getattr(participation_records, name) for name in ("Statements", "Statement", "Account", "Version", "Offer", "Request")},
+    **{name: getattr(statements, name) for name in ("Statements", "Statement", "Account", "Version", "Offer", "Request")},
     **{name: getattr(custom_cards, name) for name in ("CustomTask", "SharedTensor", "RoundSettings", "AppSettings")},
     **{s.__name__: s for s in (custom_messages.StepOffer, app_steps.StepRequest, app_steps.StepRecord)},
     **{name: getattr(custom_messages, name) for name in ("RunStatus", "RunWithdrawal", "ModelRequest", "ModelRefusal")},

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from peer.learning.multi_model_tasks import training
-from peer.learning.multi_model_tasks.differencing_protection import DevicePartition
+from peer.learning.multi_model_tasks.device_partition import DevicePartition
 from peer.worker.dataset_snapshots import View
 from peer.worker.release_rule.release_history import ReleaseHistory
 from peer.worker.release_rule.row_comparison import RowComparison

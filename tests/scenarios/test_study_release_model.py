@@ -4,9 +4,9 @@ from collections import Counter
 
 import pytest
 
-from peer.core.disclosure_ledger.aggregation_permits import LedgerCoordinator
+from peer.core.release_rule.coordinator import LedgerCoordinator
 from peer.worker.release_rule.row_comparison import RowComparison
-from protocol.secagg.differencing_protection import ReleasePlanner
+from protocol.release_rule.planner import ReleasePlanner
 from scenarios.sim.lifecycle_soak import InvariantViolation
 from scenarios.sim.study_differencing_check import check_release_rule
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from peer.core import events as ev
-from protocol.secagg.differencing_protection import ReleasePlanner
+from protocol.release_rule.planner import ReleasePlanner
 from scenarios.sim import secagg_test_network
 
 

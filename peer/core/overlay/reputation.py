@@ -18,7 +18,7 @@ from typing import Final, Generic, TypeVar
 from protocol.connection import close_name
 from protocol.identity import PeerId
 from protocol.messages import CloseCode, Message, Records, Revocation, TaskCard
-from protocol.secagg.participation_records import Statements
+from protocol.release_rule.statements import Statements
 from protocol.task_notices import Notices
 
 BAN_THRESHOLD: Final = 8.0

@@ -1,4 +1,4 @@
-"""The local inputs with which one task's planner treats absent and surplus devices (`protocol/secagg/absence_planning.py`)."""
+"""The local inputs with which one task's planner treats absent and surplus devices (`protocol/release_rule/absence_planner.py`)."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from protocol.identity import PeerId
-from protocol.secagg.absence_planning import ABSENT, rank_devices
+from protocol.release_rule.absence_planner import ABSENT, rank_devices
+from protocol.release_rule.plans import ACTIVE, Decision
 from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S, AbsenceTerms, Attendance, Carry, Wait
-from protocol.secagg.differencing_protection import ACTIVE, Decision
 from protocol.secagg.session import Effect, SecureAggregation
 
 from ..overlay.neighbour import is_unresponsive
@@ -19,7 +19,7 @@ from .snapshot_subtraction import SnapshotSubtraction
 from .statistics import SecureStatistics
 
 if TYPE_CHECKING:
-    from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
+    from ..release_rule.coordinator import LedgerCoordinator
 
 RANKING_INTERVAL_S: Final = 0.5
 """Seconds for which the choice of a cohort's candidates is cached, because the planner's inputs are rebuilt after every event."""

@@ -6,7 +6,7 @@ import math
 from typing import Final
 
 from protocol.identity import PeerId
-from protocol.secagg.differencing_protection import OFFLINE_GRACE_S
+from protocol.release_rule.plans import OFFLINE_GRACE_S
 from protocol.secagg.group_run_messages import READY, UNABLE, URGENT
 from protocol.secagg.groups import is_in_group
 

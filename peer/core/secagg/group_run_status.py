@@ -6,10 +6,10 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from protocol.identity import PeerId
-from protocol.secagg.absence_planning import ABSENT
+from protocol.release_rule.absence_planner import ABSENT
 from protocol.secagg.group_run_messages import CALLING, FORMING, RUNNING, shorten_id
 
-from ..disclosure_ledger.blocking_reasons import join_names
+from ..release_rule.blocking_reasons import join_names
 from ..tasks.references import format_reference
 
 if TYPE_CHECKING:

@@ -7,18 +7,18 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from protocol.identity import PeerId
-from protocol.secagg.absence_planning import ABSENT
-from protocol.secagg.differencing_protection import ACTIVE
+from protocol.release_rule.absence_planner import ABSENT
+from protocol.release_rule.plans import ACTIVE
 from protocol.secagg.groups import is_in_group
 
-from ..disclosure_ledger.blocking_reasons import join_names
+from ..release_rule.blocking_reasons import join_names
 from ..tasks.activity import Blocker
 from ..tasks.participation import Participation
 from ..tasks.references import format_reference
 from .statistics import SecureStatistics
 
 if TYPE_CHECKING:
-    from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
+    from ..release_rule.coordinator import LedgerCoordinator
     from .absence_tracker import AbsenceTracker
 
 MAX_NAMED: Final = 5

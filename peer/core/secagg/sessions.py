@@ -30,20 +30,20 @@ from ..events import Action, LinkId, Notify, Persist, Seconds, Send, TaskId, Tra
 from ..overlay.connection_table import Link, Links
 from ..overlay.partial_view import View
 from ..persisted_records import Saved
+from ..release_rule.legacy_task_status import describe_legacy_task
+from ..release_rule.legacy_tasks import LegacyTasks
+from ..release_rule.task_adapter import NO_LEDGER_STATUS, LedgerTasks, get_scope_status
 from ..tasks.participation import CATCH_UP_FETCHES, EPOCH_SLACK_S, Participation
-from .differencing_checks import NO_LEDGER_STATUS, LedgerTasks, get_scope_status
 from .differential_privacy import NoisyTasks
 from .group_assignment import GroupAssigner
 from .group_run_status import describe_group_runs
-from .legacy_task_status import describe_legacy_task
-from .legacy_tasks import LegacyTasks
 from .session_frames import choose_link, encode_sends, has_capability
 from .statistics import SecureEvaluation, SecureStatistics
 from .trainer_jobs import Failed, Finished
 from .training_run import Roster, TaskRun
 
 if TYPE_CHECKING:
-    from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
+    from ..release_rule.coordinator import LedgerCoordinator
     from .group_run_schedule import RunSchedule
     from .group_runs import GroupRuns
 

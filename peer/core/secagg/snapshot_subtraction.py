@@ -18,7 +18,7 @@ from ..tasks.participation import Participation
 from .statistics import SecureStatistics
 
 if TYPE_CHECKING:
-    from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
+    from ..release_rule.coordinator import LedgerCoordinator
 
 
 class SnapshotSubtraction:

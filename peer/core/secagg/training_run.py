@@ -10,12 +10,12 @@ import numpy as np
 
 from protocol.exchange import Epoch
 from protocol.identity import PeerId
-from protocol.secagg.absence_planning import find_origins
+from protocol.release_rule.absence_planner import find_origins
+from protocol.release_rule.statements import Offer
 from protocol.secagg.attendance import StandingSnapshot, VersionOrigins
 from protocol.secagg.cohort import Cohort, ReleaseBasis
 from protocol.secagg.groups import ROOT_GROUP
 from protocol.secagg.masking import NO_POINT, FixedPointVector
-from protocol.secagg.participation_records import Offer
 from protocol.secagg.session import AggregateReady
 from protocol.tensors import Arrays
 
@@ -30,7 +30,7 @@ from .statistics import SecureEvaluation, SecureStatistics
 from .trainer_jobs import Failed, Finished, StepJobs
 
 if TYPE_CHECKING:
-    from ..disclosure_ledger.task_state import Permit
+    from ..release_rule.scope_state import Permit
 
 AGGREGATE_JOB: Final = "aggregate"
 

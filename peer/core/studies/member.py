@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from protocol.identity import PeerId
-from protocol.secagg.differencing_protection import Terms
+from protocol.release_rule.plans import Terms
 from protocol.studies.messages import Attempt, Readiness, StudyReport, StudyState
 from protocol.tasks import DEFAULT_MIN_ROWS
 
@@ -23,8 +23,8 @@ from .star_sum_runner import StarSumRunner
 from .stored_state import TAKING_PART, Checkpoint, StudyLog
 
 if TYPE_CHECKING:
-    from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
-    from ..disclosure_ledger.task_state import Permit
+    from ..release_rule.coordinator import LedgerCoordinator
+    from ..release_rule.scope_state import Permit
 
 
 class Member:

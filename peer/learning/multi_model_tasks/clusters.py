@@ -23,8 +23,8 @@ from ..secagg.multi_step_algorithm import Algorithm, sum_arrays
 from ..secagg.wide_range_sums import pool_moments
 from ..stats.sufficient_statistics import Floats
 from . import cluster_criteria as criteria
+from .device_partition import DevicePartition
 from .device_subset_training import check_counts, count_devices
-from .differencing_protection import DevicePartition
 from .multi_target import fit_targets, train_targets
 from .parameter_packing import Submodel
 from .ward_clustering import Cluster, build_hierarchy

@@ -16,8 +16,8 @@ from ..encoded_dataset import Rows
 from ..models.base import CohortInfo
 from ..secagg.multi_step_algorithm import Algorithm, sum_within_group
 from ..stats.sufficient_statistics import Floats, nullable_columns, pack_triangle
+from .device_partition import DevicePartition
 from .device_subset_training import count_devices, get_quorum
-from .differencing_protection import DevicePartition
 
 REFITTED_MODELS: Final = ("ridge", "ridge-classifier", "lda", "qda", "gaussian-nb")
 """The models whose statistics contain those of every subset of the columns."""

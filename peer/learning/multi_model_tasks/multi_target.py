@@ -28,8 +28,8 @@ from ..secagg.training import FixedPointSums
 from ..stats.pooled_moments import Scaling, compute_scaling
 from ..stats.standardization import pool_column_moments
 from ..stats.sufficient_statistics import MOMENTS, Floats
+from .device_partition import DevicePartition
 from .device_subset_training import count_devices, get_quorum, train_subset
-from .differencing_protection import DevicePartition
 from .parameter_packing import Submodel
 
 

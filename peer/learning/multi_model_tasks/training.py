@@ -13,7 +13,7 @@ from ..secagg.lockstep import gather
 from ..secagg.multi_step_algorithm import Algorithm
 from ..stats.sufficient_statistics import MOMENTS, Floats
 from .clusters import train_clusters
-from .differencing_protection import DevicePartition
+from .device_partition import DevicePartition
 from .missing_features import admit_columns
 from .multi_target import admit_targets, fit_targets, train_targets
 from .parameter_packing import Submodel, flatten_parts

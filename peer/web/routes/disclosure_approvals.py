@@ -14,8 +14,8 @@ from protocol.tasks import PER_SITE
 from ...api_client import ControlError, Exit, match_tasks
 from ...consent.approval_forms import build_approval_form, build_per_site_form
 from ...consent.short_forms import ShortForm
-from ...core.disclosure_ledger.blocking_reasons import LedgerReporter
 from ...core.events import Approve, DeleteSnapshots, ExtensionCommand, Seconds, TaskId
+from ...core.release_rule.blocking_reasons import LedgerReporter
 from ...core.studies.coordinator import Studies
 from ..auth import RequestRefused
 from ..requests import RequestModel

@@ -2,13 +2,13 @@
 
 from .mutant import Mutant
 
-PLANNING = "protocol/secagg/absence_planning.py"
+PLANNING = "protocol/release_rule/absence_planner.py"
 TOTALS = "peer/learning/secagg/carried_statistics.py"
 
 ABSENT_DEVICE_MUTANTS = (
     Mutant(
         "sends-attendance-to-older-peers",
-        "peer/core/disclosure_ledger/replication.py",
+        "peer/core/release_rule/replication.py",
         "return offer is None or offer.attendance is None",
         "return True",
         ("20.1.1",),
@@ -20,7 +20,7 @@ ABSENT_DEVICE_MUTANTS = (
     ),
     Mutant(
         "enters-a-version-that-carried-it",
-        "peer/core/secagg/carried_versions.py",
+        "peer/core/release_rule/carried_versions.py",
         "unrecorded.add(version.id)",
         "pass",
         ("20.2.2",),

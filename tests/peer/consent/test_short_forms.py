@@ -12,7 +12,7 @@ from peer.cli.output import CommandOutput, GlobalOptions
 from peer.consent import approval_forms, short_forms
 from peer.consent.standing_consent import StandingTerms
 from peer.core.custom_models import training_run
-from peer.core.disclosure_ledger.exposure_text import PER_SITE_EXPOSURE, WAIVER_EXPOSURE, count_exposed_rows, describe_correction
+from peer.core.release_rule.exposure_text import PER_SITE_EXPOSURE, WAIVER_EXPOSURE, count_exposed_rows, describe_correction
 from peer.core.tasks import consent_text, summary
 from peer.core.vertical import task_summary
 from peer.core.vertical.stored_state import TableSettings, VerticalTask

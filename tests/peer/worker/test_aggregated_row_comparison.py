@@ -11,8 +11,8 @@ import pytest
 from peer.learning.errors import DataError
 from peer.learning.secagg.table_cell_hashes import Cells
 from peer.tabular.io.table import read_table
-from peer.worker.aggregated_row_comparison import run_ledger_job
 from peer.worker.dataset_snapshots import SnapshotFolder
+from peer.worker.release_rule.jobs import run_ledger_job
 
 TABLE = np.random.default_rng(0).random((1700, 3))
 A, B = b"a" * 32, b"b" * 32

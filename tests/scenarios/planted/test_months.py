@@ -5,8 +5,8 @@ import math
 import pytest
 
 from peer.worker.release_rule.row_comparison import RowComparison
+from protocol.release_rule.waivers import WaiverGraph
 from protocol.secagg import cohort, cohort_formation
-from protocol.secagg.privacy_waivers import WaiverGraph
 from scenarios.sim.lifecycle_soak import ClusteredMonth, InvariantViolation, Month
 
 pytestmark = pytest.mark.slow

@@ -11,12 +11,12 @@ import numpy as np
 
 from protocol.identity import PeerId
 from protocol.messages import Entry
+from protocol.release_rule.plans import Plan
+from protocol.release_rule.statements import Account, Offer, Statements, Version, open_statement
 from protocol.secagg import masking
 from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S, Attendance, Carry, StandingSnapshot, VersionOrigins, Wait
 from protocol.secagg.cohort import Cohort
-from protocol.secagg.differencing_protection import Plan
 from protocol.secagg.masking import FixedPointVector
-from protocol.secagg.participation_records import Account, Offer, Statements, Version, open_statement
 from protocol.tasks import LEDGER, Thresholds
 
 from ...case import Failed, case

@@ -10,6 +10,7 @@ import numpy as np
 from protocol.frames import encode_frame
 from protocol.identity import Identity
 from protocol.messages import CHUNK_TYPE, Entry, Records
+from protocol.release_rule.statements import Account, Offer, Statements
 from protocol.secagg.attendance import ABSENT_DEVICES
 from protocol.secagg.cohort import MAX_COHORT_SIZE
 from protocol.secagg.group_run_messages import (
@@ -30,7 +31,6 @@ from protocol.secagg.group_run_messages import (
     RunStep,
 )
 from protocol.secagg.groups import GROUPS, is_in_group
-from protocol.secagg.participation_records import Account, Offer, Statements
 from protocol.tasks import LEDGER, Thresholds
 
 from ...case import Failed, case

@@ -10,8 +10,8 @@ from typing import Any
 from protocol.identity import Identity
 from protocol.messages import CloseCode, Entry, Ping, Pong
 from protocol.multi_model_tasks import SUBMODELS
-from protocol.secagg.differencing_protection import Plan
-from protocol.secagg.participation_records import STATEMENT, Account, Offer, Statement, Statements, Version, open_statement
+from protocol.release_rule.plans import Plan
+from protocol.release_rule.statements import STATEMENT, Account, Offer, Statement, Statements, Version, open_statement
 from protocol.signed_envelopes import sign_card
 from protocol.tasks import LEDGER, Thresholds
 

@@ -9,7 +9,7 @@ from peer.core import events as ev
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import fit
 from peer.worker.jobs import fit_local_model, select_prefixed
-from protocol.secagg.participation_records import open_statement
+from protocol.release_rule.statements import open_statement
 from protocol.task_notices import NOTICES
 from scenarios.sim.inputs_and_results import Latency
 from scenarios.sim.secagg_test_network import DAY_S, Consortium

@@ -7,7 +7,7 @@ import pytest
 
 from peer.analytics.dp_queries import MOMENT_NORM
 from peer.core import events as ev
-from peer.core.disclosure_ledger.aggregation_permits import LedgerCoordinator
+from peer.core.release_rule.coordinator import LedgerCoordinator
 from peer.core.studies.analyst import RESUME_WAIT_S, Analyst
 from peer.core.studies.coordinator import Studies
 from peer.core.studies.query_session import QuerySession

@@ -8,18 +8,18 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final
 
 from protocol.identity import PeerId
-from protocol.secagg.participation_records import Offer, get_owner
+from protocol.release_rule.statements import Offer, get_owner
 
 from ..events import TaskId
 from ..tasks.activity import Blocker
 from ..tasks.references import format_reference
-from .dataset_history import Dataset
 from .exposure_text import PER_SITE_EXPOSURE, WAIVER_EXPOSURE, count_exposed_rows, describe_change, describe_correction
+from .ledger import Dataset
 from .owner_approvals import PendingApproval
-from .task_state import ScopeState
+from .scope_state import ScopeState
 
 if TYPE_CHECKING:
-    from .aggregation_permits import LedgerCoordinator
+    from .coordinator import LedgerCoordinator
 
 PATIENCE_S: Final = 10.0
 """Seconds for which loading rows or agreeing on an aggregate may take before the scope is reported as blocked."""

@@ -14,12 +14,12 @@ from typing import Any
 
 from protocol.tensors import Arrays
 
-from ..learning.errors import DataError
-from ..learning.secagg.table_cell_hashes import Cells
-from .dataset_snapshots import REREAD_ADVICE, SnapshotStore, View, get_store
-from .release_rule.history_checkpoints import HistoryTracker, read_released_rows, track_history
-from .release_rule.release_history import Release
-from .release_rule.row_comparison import RowComparison
+from ...learning.errors import DataError
+from ...learning.secagg.table_cell_hashes import Cells
+from ..dataset_snapshots import REREAD_ADVICE, SnapshotStore, View, get_store
+from .history_checkpoints import HistoryTracker, read_released_rows, track_history
+from .release_history import Release
+from .row_comparison import RowComparison
 
 
 def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) -> tuple[dict[str, Any], dict[str, Any]]:

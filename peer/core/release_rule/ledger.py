@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from protocol.identity import PeerId
-from protocol.secagg.participation_records import MAX_LISTED, MAX_SCOPES, Account, Input, Version
+from protocol.release_rule.statements import MAX_LISTED, MAX_SCOPES, Account, Input, Version
 from protocol.wire import decode
 
 from ..persisted_records import StoreValue

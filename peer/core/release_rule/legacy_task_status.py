@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from protocol.identity import PeerId
 
+from ..secagg.statistics import SecureStatistics
 from ..tasks.activity import Blocker
 from ..tasks.participation import Participation
 from ..tasks.references import format_reference
-from .statistics import SecureStatistics
 
 if TYPE_CHECKING:
     from ..protocol_extension import NodeContext

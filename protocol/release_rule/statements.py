@@ -14,9 +14,9 @@ from typing import ClassVar, Final
 
 from ..identity import PeerId
 from ..messages import DIGEST, MAX_MEMBERS, MAX_TASK_CARD_BYTES, PEER, Message, register_message
+from ..secagg.attendance import Attendance
 from ..signed_envelopes import open_card
 from ..wire import Bool, Bytes, Choice, Many, Nested, OutOfBounds, Structure, UInt, decode, optional, wire
-from .attendance import Attendance
 
 STATEMENT: Final = "statement"
 """The kind of a statement's signed envelope."""

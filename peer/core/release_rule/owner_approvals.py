@@ -6,10 +6,10 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 
 from protocol.identity import PeerId
-from protocol.secagg.participation_records import Input, Offer, Request, get_owner
-from protocol.secagg.privacy_waivers import WaiverGraph
+from protocol.release_rule.statements import Input, Offer, Request, get_owner
+from protocol.release_rule.waivers import WaiverGraph
 
-from .dataset_history import Dataset
+from .ledger import Dataset
 
 
 @dataclass(slots=True)

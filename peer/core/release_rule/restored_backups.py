@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from protocol.secagg.participation_records import Account, Offer, Statement
+from protocol.release_rule.statements import Account, Offer, Statement
 
-from .dataset_history import Dataset, DatasetTable
+from .ledger import Dataset, DatasetTable
 
 STAGE_ORDER: Final = {"protected": 0, "approved": 0, "waiving": 1, "waived": 2}
 """The progress of a waiver. An approval alone is not durable."""

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Set
 from functools import cached_property
 
 from ..identity import PeerId
-from .participation_records import Account, Input, Version, get_owner
+from .statements import Account, Input, Version, get_owner
 
 
 class WaiverGraph:

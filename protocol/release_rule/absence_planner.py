@@ -1,6 +1,6 @@
 """Planning of aggregates in a task whose devices come and go (SPEC 20). This module performs no I/O.
 
-The release rule (`differencing_protection.py`) plans among the devices that are ready. This module prepares its inputs and reviews its
+The release rule (`planner.py`) plans among the devices that are ready. This module prepares its inputs and reviews its
 decision, so that a device that is switched off stays in the model:
 
 - For a model fitted from one sum, an absent device is presented as ready with the snapshot that stands in the latest total. The rule
@@ -15,11 +15,12 @@ from dataclasses import replace
 from typing import Final
 
 from ..identity import PeerId
-from .attendance import AbsenceTerms, Attendance, Carry, StandingSnapshot
-from .differencing_protection import ACTIVE, Absences, Decision, ReleasePlanner, Terms, find_latest
-from .groups import are_in_group, is_in_group
-from .participation_records import Offer, Version
-from .privacy_waivers import WaiverGraph
+from ..secagg.attendance import AbsenceTerms, Attendance, Carry, StandingSnapshot
+from ..secagg.groups import are_in_group, is_in_group
+from .planner import ReleasePlanner
+from .plans import ACTIVE, Absences, Decision, Terms, find_latest
+from .statements import Offer, Version
+from .waivers import WaiverGraph
 
 ABSENT: Final = "absent"
 """The cause of a decision that waits, for a bounded time, for devices whose rows the update would lose."""

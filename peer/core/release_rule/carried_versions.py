@@ -9,14 +9,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from protocol.identity import PeerId
-from protocol.secagg.absence_planning import find_origins
-from protocol.secagg.participation_records import Version
+from protocol.release_rule.absence_planner import find_origins
+from protocol.release_rule.statements import Version
 
 from ..events import TaskId
 
 if TYPE_CHECKING:
-    from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
-    from ..disclosure_ledger.dataset_history import Dataset
+    from .coordinator import LedgerCoordinator
+    from .ledger import Dataset
 
 
 def list_carried(ledger: LedgerCoordinator, version: Version) -> set[PeerId]:

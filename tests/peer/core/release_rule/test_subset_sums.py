@@ -3,7 +3,7 @@
 import pytest
 
 from peer.core import events as ev
-from protocol.secagg.differencing_protection import ReleasePlanner
+from protocol.release_rule.planner import ReleasePlanner
 from scenarios.sim.secagg_test_network import Consortium
 
 pytestmark = pytest.mark.slow

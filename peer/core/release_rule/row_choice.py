@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from protocol.secagg.differencing_protection import Terms
+from protocol.release_rule.plans import Terms
 
-from .dataset_history import Dataset, ScopeRecord
+from .ledger import Dataset, ScopeRecord
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,20 +14,20 @@ import msgspec
 
 from protocol.identity import PeerId
 from protocol.messages import MAX_MEMBERS
+from protocol.release_rule.plans import UNPLANNED, Terms
+from protocol.release_rule.statements import Version
 from protocol.secagg.cohort import ParticipantState, WaiverHistory, member_set_digest
-from protocol.secagg.differencing_protection import UNPLANNED, Terms
 from protocol.secagg.masking import hash_arrays
-from protocol.secagg.participation_records import Version
 from protocol.secagg.session import CohortReady
 
 from ..events import Action, Persist, TaskId, Train, Trained
 from ..persisted_records import Saved, StoreValue
+from ..secagg.contribution_history import NEITHER
+from ..secagg.statistics import SecureStatistics
 from ..tasks.participation import Participation
-from .contribution_history import NEITHER
-from .statistics import SecureStatistics
 
 if TYPE_CHECKING:
-    from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
+    from .coordinator import LedgerCoordinator
 
 NAMESPACE: Final = "waiver-history"
 

@@ -3,7 +3,7 @@
 import pytest
 
 from peer.core import events as ev
-from peer.core.disclosure_ledger import aggregation_permits
+from peer.core.release_rule import coordinator
 from scenarios.sim.backups import Backup
 from scenarios.sim.row_isolation import count_isolated_rows
 from scenarios.sim.secagg_test_network import MIN_ROWS, Consortium
@@ -36,7 +36,7 @@ def restore(world, backup, added_rows=0):
 @pytest.mark.parametrize("recovers", [True, False])
 def test_forgotten_rows_do_not_hide_a_single_new_row(monkeypatch, recovers):
     if not recovers:
-        monkeypatch.setattr(aggregation_permits, "recover_releases", lambda *_: False)
+        monkeypatch.setattr(coordinator, "recover_releases", lambda *_: False)
     world, _, backup = start(3, "per-site")
     append(world, world.devices[:1])
     restore(world, backup, added_rows=1)

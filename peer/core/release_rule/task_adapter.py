@@ -7,18 +7,18 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from protocol.identity import PeerId
+from protocol.release_rule.plans import ACTIVE, Terms
 from protocol.secagg.attendance import AbsenceTerms
 from protocol.secagg.cohort import ParticipantState
-from protocol.secagg.differencing_protection import ACTIVE, Terms
 
 from ..events import Action, Seconds, TaskId
+from ..secagg.absence_tracker import AbsenceTracker
+from ..secagg.model_coverage import CoverageReporter
+from ..secagg.statistics import SecureStatistics
 from ..tasks.participation import Participation
-from .absence_tracker import AbsenceTracker
-from .model_coverage import CoverageReporter
-from .statistics import SecureStatistics
 
 if TYPE_CHECKING:
-    from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
+    from .coordinator import LedgerCoordinator
 
 STALE_BOUND_S: Final = 3600
 """Seconds by which an idle task's bound on cohort numbers may lag. The bound allows for a day of clock skew."""

@@ -8,10 +8,10 @@ from typing import Final
 
 from protocol.identity import PeerId
 from protocol.messages import MAX_TASK_CARD_BYTES, Message
+from protocol.release_rule.plans import LOST_AFTER_S, OFFLINE_GRACE_S, Absences
+from protocol.release_rule.statements import MAX_BATCH, STATEMENT, Account, Offer, Statement, Statements, get_subject, open_statement
+from protocol.release_rule.waivers import WaiverGraph
 from protocol.secagg.attendance import ABSENT_DEVICES
-from protocol.secagg.differencing_protection import LOST_AFTER_S, OFFLINE_GRACE_S, Absences
-from protocol.secagg.participation_records import MAX_BATCH, STATEMENT, Account, Offer, Statement, Statements, get_subject, open_statement
-from protocol.secagg.privacy_waivers import WaiverGraph
 from protocol.signed_envelopes import sign_card
 from protocol.wire import WireError
 

@@ -12,11 +12,11 @@ from collections.abc import Collection, Iterable
 from typing import Any, Final
 
 from protocol.identity import PeerId
-from protocol.secagg.absence_planning import plan_aggregate
+from protocol.release_rule.absence_planner import plan_aggregate
+from protocol.release_rule.plans import ACTIVE, UNPLANNED, Absences, Decision, Terms, find_latest
+from protocol.release_rule.statements import Account, Offer, Statement, Version, get_owner
 from protocol.secagg.attendance import LEAVING
-from protocol.secagg.differencing_protection import ACTIVE, UNPLANNED, Absences, Decision, Terms, find_latest
 from protocol.secagg.groups import is_in_group
-from protocol.secagg.participation_records import Account, Offer, Statement, Version, get_owner
 from protocol.tasks import PER_SITE
 
 from ...consent.audit_log import AuditEntry
@@ -24,14 +24,14 @@ from ..egress import Consent
 from ..events import Action, ExtensionCommand, Notify, Persist, Seconds, TaskId, Train, Trained
 from ..persisted_records import Saved
 from ..protocol_extension import NodeContext
-from ..secagg.carried_versions import list_carried, record_carried_versions
 from . import owner_approvals
 from .blocking_reasons import LedgerReporter
-from .dataset_history import NAMESPACE, Dataset, DatasetTable
+from .carried_versions import list_carried, record_carried_versions
+from .ledger import NAMESPACE, Dataset, DatasetTable
 from .owner_approvals import PendingApproval
 from .replication import StatementGossip
 from .restored_backups import recover_releases
-from .task_state import Permit, ScopeState
+from .scope_state import Permit, ScopeState
 
 RESERVATION_S: Final = 20.0
 """Seconds for which one scope has the sole right to put a new snapshot of a dataset into a version."""

@@ -10,13 +10,13 @@ from typing import Any, Final
 from msgspec.structs import astuple
 
 from protocol.identity import PeerId
+from protocol.release_rule.plans import Decision, Plan, Terms
+from protocol.release_rule.statements import MAX_LISTED, Offer, Request, Version, get_owner
+from protocol.release_rule.waivers import WaiverGraph
 from protocol.secagg.attendance import LEAVING, Carry
-from protocol.secagg.differencing_protection import Decision, Plan, Terms
-from protocol.secagg.participation_records import MAX_LISTED, Offer, Request, Version, get_owner
-from protocol.secagg.privacy_waivers import WaiverGraph
 
 from ..egress import Consent
-from .dataset_history import Dataset, DatasetTable, ScopeRecord
+from .ledger import Dataset, DatasetTable, ScopeRecord
 from .row_choice import RowChoice, choose_rows
 
 SETTLE_S: Final = 0.5
