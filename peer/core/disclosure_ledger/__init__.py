@@ -1,0 +1,1 @@
+"""The former location of `peer.core.release_rule`."""
