@@ -1,1 +1,1 @@
-"""The ledger, which records the rows that entered each secure aggregate in order to prevent differencing attacks (SPEC 10)."""
+"""The former location of `peer.core.release_rule`."""
