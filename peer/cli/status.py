@@ -3,27 +3,23 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any, assert_never
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from ..core.tasks.activity import Activity
 from ..core.tasks.activity_kinds import list_activities
+from .activity_handlers import create_handler
 from .membership_diagnostics import find_membership_problems
 from .output import CommandOutput, format_duration, format_time, get_output, plural, truncate_text
 from .relay import format_broker_status as format_relay
 from .root_command import Command
 from .software_update import format_update_notice
-from .status_blocks import StatusBlock, format_block, format_commands
-from .studies.display import format_budget
-from .tasks.custom_models import format_custom_status
+from .status_blocks import format_block
 from .tasks.resolve import fetch_studies
-from .tasks.served_scores import fetch_served_scores
-from .tasks.status import build_task_block
-from .vertical.display import build_offer_blocks, build_vertical_block
+from .vertical.display import build_offer_blocks
 
 if TYPE_CHECKING:
-    from ..api_client import Control
+    pass
 
 
 @click.command(cls=Command)
@@ -39,7 +35,7 @@ def status() -> None:
         return
     now = time.time()
     activities = list_activities(response, response["tasks"], fetch_studies(control))
-    blocks = [format_activity(out, control, activity) for activity in activities if _is_shown(activity)]
+    blocks = [create_handler(out, control, activity).format_status() for activity in activities if not activity.is_over]
     blocks += [format_block(out, block) for block in build_offer_blocks(response)]
     problems = find_membership_problems(response, now)
     lines = _format_status(out, response, now)
@@ -130,30 +126,3 @@ def describe_connectivity(response: dict[str, Any], now: float) -> str:
         why = f"; last tried {response['why_alone']}" if response.get("why_alone") else ""
         return f"alone since {format_time(response['alone_since'], now)}{known}{why}"
     return f"peers {response['live_peers']} of {response['known_peers']} live"
-
-
-def format_activity(out: CommandOutput, control: Control, activity: Activity) -> list[str]:
-    """Format the status block of a task or study."""
-    entry = activity.description
-    match activity.kind:
-        case "task":
-            return format_block(out, build_task_block(out, entry, fetch_served_scores(control, entry)))
-        case "custom":
-            return format_custom_status(entry) + format_commands(out, [entry["next"]])
-        case "vertical":
-            return format_block(out, build_vertical_block(entry))
-        case "study":
-            progress = format_budget(entry).removesuffix(".")
-            block = StatusBlock("study", activity.name, f"by {activity.author}", activity.state, progress, [entry["why"]], [entry["next"]])
-            return format_block(out, block)
-        case _:
-            assert_never(activity.kind)
-
-
-def _is_shown(activity: Activity) -> bool:
-    """Return False for the studies and vertical tasks that are over and have left no model on this device."""
-    if activity.kind == "study":
-        return not activity.is_closed and (activity.decision != "left" or activity.description["is_analyst"])
-    if activity.kind == "vertical":
-        return activity.decision != "left" or bool(activity.description["report"].get("batches"))
-    return True

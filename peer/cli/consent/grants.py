@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Any
 
 import click
 
 from ...api_client import Control, ControlError, Exit, match_tasks, quote_segment
 from ...core.tasks.activity import list_sharing
+from ..activity_handlers import create_handler
 from ..duration_option import DurationOption
 from ..output import CommandOutput, format_duration, format_time, get_output
 from ..root_command import Command
 from ..tasks.resolve import fetch_activities
-from ..vertical.display import format_vertical_grant
+from .deadline_option import DeadlineOption
+from .grant_display import describe_disclosure, format_fields
 from .short_form import format_columns
+from .standing_consent import fetch_standing_grants, format_standing_requests
 
 
 @click.command(cls=Command, short_help="List what this device has agreed to share.")
@@ -30,12 +33,9 @@ def grants(details: bool) -> None:
     forms = {} if details else {activity.id: activity.description.get("form") for activity in activities}
     lines = [line for grant in response["grants"] for line in _format_grant(out, grant, forms.get(grant["id"]))]
     for activity in activities:
-        if activity.kind == "vertical":
-            response.setdefault("vertical", []).append(activity.description)
-            lines += format_vertical_grant(out, activity.description)
-        elif activity.kind == "study":
-            response.setdefault("studies", []).append(activity.description)
-            lines += _format_study(out, activity.description, forms.get(activity.id))
+        if activity.collection != "tasks":  # The grants of tasks are in the response already.
+            response.setdefault(activity.collection, []).append(activity.description)
+        lines += create_handler(out, control, activity).format_grant(has_details=details)
     if not lines:
         lines.append("This device takes part in no task or study, so it shares nothing derived from its rows.")
     for standing in fetch_standing_grants(control):
@@ -47,23 +47,6 @@ def grants(details: bool) -> None:
         out.next("chinwag grant TASK --hours 22:00-06:00", "to restrict a grant; chinwag leave TASK to end it")
 
 
-def fetch_standing_grants(control: Control) -> list[dict[str, Any]]:
-    """Fetch all standing grants. The daemon of a release without standing consent has none."""
-    try:
-        standing: list[dict[str, Any]] = control.get("/standing-grants")["grants"]
-    except ControlError as error:
-        if error.exit != Exit.USAGE:
-            raise
-        return []
-    return standing
-
-
-def format_standing_requests(grant: Mapping[str, Any]) -> list[str]:
-    """List the requests that a standing grant has accepted, and those that wait for the owner."""
-    lines = [f"  {'joined':<8}{request['name']} ({request['kind']}), {format_time(request['at'])}" for request in grant["accepted"]]
-    return lines + [f"  {'asks':<8}{request['name']} is not covered. {request['why']}" for request in grant["waiting"]]
-
-
 def _format_standing_grant(out: CommandOutput, grant: Mapping[str, Any], *, has_details: bool) -> list[str]:
     terms = grant["terms"]
     form = grant["form"]
@@ -73,26 +56,10 @@ def _format_standing_grant(out: CommandOutput, grant: Mapping[str, Any], *, has_
         fields["now"] = "nothing is accepted: this device did not sign the stored terms; give them again with chinwag allow"
     elif grant["state"] != "active":
         fields["now"] = f"{grant['state']}; still taking part in {', '.join(grant['running'])}"
-    lines = _format_fields(out, f"standing consent {grant['id'][:8]} for {terms['device_name']}", fields)
+    lines = format_fields(out, f"standing consent {grant['id'][:8]} for {terms['device_name']}", fields)
     if has_details:
         lines += [f"  {'':<8}{sentence}" for sentence in form["details"]]
     return lines + format_standing_requests(grant)
-
-
-def _format_study(out: CommandOutput, study: Mapping[str, Any], form: Mapping[str, Any] | None) -> list[str]:
-    fields = {"for": study["about"] or "(no description)", "reads": ", ".join(column["name"] for column in study["columns"])}
-    fields |= _describe_disclosure(" ".join(study["disclosure"]), form)
-    review = "each after your review" if study["is_reviewed"] else "without review"
-    fields["terms"] = f"answers the questions of {study['analyst']}, {review}; {study['asked']:,} of {study['questions']:,} asked"
-    return _format_fields(out, f"study {study['name']}", fields)
-
-
-def _describe_disclosure(full_text: str, form: Mapping[str, Any] | None) -> dict[str, str]:
-    return {"leaves": full_text} if form is None else {"leaves": form["sends"], "risk": form["risk"]}
-
-
-def _format_fields(out: CommandOutput, title: str, fields: Mapping[str, str]) -> list[str]:
-    return [out.strong(title), *(f"  {label:<8}{text}" for label, text in fields.items())]
 
 
 def _format_grant(out: CommandOutput, grant: dict[str, Any], form: Mapping[str, Any] | None = None) -> list[str]:
@@ -100,12 +67,12 @@ def _format_grant(out: CommandOutput, grant: dict[str, Any], form: Mapping[str, 
     fields = {
         "for": grant["about"] or "(no description)",
         "reads": columns,
-        **_describe_disclosure(grant["leaves"], form),
+        **describe_disclosure(grant["leaves"], form),
         "terms": describe_terms(grant),
     }
     if grant.get("shut"):
         fields["now"] = f"nothing leaves: {grant['shut']}"
-    return _format_fields(out, grant["name"], fields)
+    return format_fields(out, grant["name"], fields)
 
 
 def describe_terms(grant: dict[str, Any]) -> str:
@@ -134,17 +101,6 @@ class HoursOption(click.ParamType):  # type: ignore[type-arg]  # generic only in
         if parsed := re.fullmatch(r"(\d{1,2}:\d\d)\s*[-–]\s*(\d{1,2}:\d\d)", str(value).strip()):
             return [parsed[1], parsed[2]]
         self.fail(f"{value!r} is not a time window; write 22:00-06:00", param, ctx)
-
-
-class DeadlineOption(click.DateTime):
-    """A click parameter type for a local date and time. A date without a time means the end of that day."""
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> datetime:
-        parsed: datetime = super().convert(value, param, ctx)
-        try:
-            return (parsed + timedelta(days=":" not in str(value))).astimezone()
-        except (OverflowError, OSError, ValueError):
-            self.fail(f"{value!r} is out of range", param, ctx)
 
 
 @click.command(cls=Command, short_help="Restrict when and with whom a task shares.")

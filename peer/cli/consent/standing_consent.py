@@ -12,10 +12,10 @@ import click
 from ...api_client import READ_TIMEOUT_S, Control, ControlError, Exit
 from ...formatting import escape_unprintable
 from ..datasets.options import resolve_storable_source
-from ..output import CommandOutput, get_output
+from ..output import CommandOutput, format_time, get_output
 from ..root_command import Command
 from ..tasks.display import require_consent
-from .grants import DeadlineOption, fetch_standing_grants, format_standing_requests
+from .deadline_option import DeadlineOption
 from .short_form import format_request
 
 
@@ -154,3 +154,20 @@ def _is_first_request(control: Control, terms: Mapping[str, Any]) -> bool:
 def _format_outcome(out: CommandOutput, grant: Mapping[str, Any]) -> list[str]:
     terms = grant["terms"]
     return [f"{out.strong(terms['device_name'])} has standing consent for {terms['dataset_name']}.", *format_standing_requests(grant)]
+
+
+def fetch_standing_grants(control: Control) -> list[dict[str, Any]]:
+    """Fetch all standing grants. The daemon of a release without standing consent has none."""
+    try:
+        standing: list[dict[str, Any]] = control.get("/standing-grants")["grants"]
+    except ControlError as error:
+        if error.exit != Exit.USAGE:
+            raise
+        return []
+    return standing
+
+
+def format_standing_requests(grant: Mapping[str, Any]) -> list[str]:
+    """List the requests that a standing grant has accepted, and those that wait for the owner."""
+    lines = [f"  {'joined':<8}{request['name']} ({request['kind']}), {format_time(request['at'])}" for request in grant["accepted"]]
+    return lines + [f"  {'asks':<8}{request['name']} is not covered. {request['why']}" for request in grant["waiting"]]

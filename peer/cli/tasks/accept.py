@@ -1,4 +1,4 @@
-"""The `chinwag task accept` command, including the proposal of local classes and categories."""
+"""Acceptance of a task with a built-in model, including the proposal of local classes and categories."""
 
 from __future__ import annotations
 
@@ -6,20 +6,12 @@ from collections.abc import Mapping
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
-import click
-
 from ..consent.standing_consent import offer_standing_consent
-from ..datasets.options import accept_task, add_dataset_options, build_dataset_fields, parse_mapping, resolve_storable_source, select_sheet
+from ..datasets.options import accept_task, build_dataset_fields, parse_mapping, resolve_storable_source, select_sheet
 from ..datasets.profile_cache import is_large
-from ..output import CommandOutput, get_output
-from ..sectioned_help import SectionedCommand, add_section
-from ..vertical.handlers import accept_vertical_task
-from ..vertical.options import VERTICAL_ACCEPT_OPTIONS, reject_vertical_options
-from .custom_models import accept_custom
+from ..output import CommandOutput
 from .display import describe_at_once, format_acceptance, format_consent_request, require_consent
 from .local_choices import add_local_choices
-from .options import share_rare_columns_option
-from .resolve import resolve_task
 
 if TYPE_CHECKING:
     from ...api_client import Control
@@ -27,39 +19,10 @@ if TYPE_CHECKING:
 NO_PROPOSAL: Final[Mapping[str, Any]] = {"classes": [], "categories": {}, "doubtful": []}
 
 
-@click.command(cls=SectionedCommand)
-@click.argument("name", metavar="TASK")
-@click.option(
-    "--map", "texts", metavar="THEIRS=OURS", multiple=True, help="Map a column of the task to a local column, as in `chinwag data map`."
-)
-@click.option("--at-once", is_flag=True, help="With secure aggregation, waive differencing protection: do not wait for new rows elsewhere.")
-@click.option(
-    "--propose/--no-propose",
-    default=None,
-    help="Add the classes and frequent categories that the card lacks (default: unless a class looks like a renamed one).",
-)
-@click.option("--cluster", metavar="NAME", help='Train only with the devices that declare the same cluster. "" removes the declaration.')
-@share_rare_columns_option
-@add_dataset_options
-@add_section("Vertical tasks", *VERTICAL_ACCEPT_OPTIONS)
-def accept(name: str, **chosen: Any) -> None:
-    """Review TASK and take part in it with local data."""
-    from ...api_client import Control, ControlError, Exit, check_task_supported
+def accept_built_in(out: CommandOutput, control: Control, card: dict[str, Any], chosen: dict[str, Any]) -> None:
+    """Show the terms of a task with a built-in model, ask the owner for consent, and join the task with local data."""
+    from ...api_client import ControlError, Exit
 
-    out = get_output()
-    control = Control.of(out.home)
-    activity = resolve_task(out, control, name, study_command="accept")
-    if activity.kind == "vertical":
-        accept_vertical_task(out, activity.description, chosen)
-        return
-    reject_vertical_options()
-    card = dict(activity.description)
-    check_task_supported(card)
-    if card.get("is_closed"):
-        raise ControlError(f"{card['author_name']} has closed {card['name']}.", "chinwag task list", Exit.REFUSED)
-    if "custom" in card:
-        accept_custom(out, control, card, chosen)
-        return
     mapping, source = parse_mapping(chosen["texts"], card), select_sheet(out, chosen["source"], chosen["sheet"])
     fields = build_dataset_fields(source, chosen["test"], chosen["holdout"])
     fields |= {"at_once": True} if chosen["at_once"] else {}

@@ -7,19 +7,21 @@ from typing import Any, Final
 import click
 
 from ...core.tasks.activity import Activity, describe_activity, is_paused
-from ...core.tasks.references import format_reference
+from ..activity_handlers import create_handler
+from ..datasets.options import add_dataset_options
 from ..output import CommandOutput, align_columns, get_output
 from ..root_command import Command, Group, UnknownCommand
+from ..sectioned_help import SectionedCommand, add_section
 from ..status_blocks import format_block
 from ..vertical.commands import answer, extend
-from ..vertical.display import build_offer_blocks, format_vertical_card, format_vertical_task
-from .accept import accept
+from ..vertical.display import build_offer_blocks
+from ..vertical.options import VERTICAL_ACCEPT_OPTIONS
 from .decline import decline
-from .display import format_task_card
 from .leave import leave
 from .lifecycle import close, delete_copy, revise, start
 from .new import new
-from .resolve import fetch_activities, resolve_task
+from .options import share_rare_columns_option
+from .resolve import fetch_activities, resolve_activity
 
 DECLINED: Final = {"later": "not now", "forever": "author blocked"}
 """Labels for declined tasks in `chinwag task list`."""
@@ -42,7 +44,7 @@ def task() -> None:
     """Create, accept and manage learning tasks."""
 
 
-for _command in (new, accept, decline, leave, start, revise, close, delete_copy, extend, answer):
+for _command in (new, decline, leave, start, revise, close, delete_copy, extend, answer):
     task.add_command(_command)
 
 
@@ -55,7 +57,7 @@ def list_tasks() -> None:
     control = Control.of(out.home)
     status = control.get("/status")
     activities = fetch_activities(control, status)
-    response: dict[str, Any] = {"tasks": [activity.description for activity in activities if activity.kind in ("task", "custom")]}
+    response: dict[str, Any] = {"tasks": [activity.description for activity in activities if activity.collection == "tasks"]}
     if "vertical" in status:
         response["vertical"] = status["vertical"]
     response["activities"] = [describe_activity(activity) for activity in activities]
@@ -74,11 +76,8 @@ def list_tasks() -> None:
 
 
 def _format_row(out: CommandOutput, activity: Activity) -> list[str]:
-    description = activity.description
-    model = description.get("model", "study")
-    if activity.kind == "vertical":
-        model = f"vertical {model}"
-    return [out.strong(activity.name), activity.id[:8], description.get("target") or "–", model, activity.author, _describe_state(activity)]
+    target = activity.description.get("target") or "–"
+    return [out.strong(activity.name), activity.id[:8], target, activity.model, activity.author, _describe_state(activity)]
 
 
 def _describe_state(activity: Activity) -> str:
@@ -102,15 +101,31 @@ def show(name: str) -> None:
     from ...api_client import Control
 
     out = get_output()
-    activity = resolve_task(out, Control.of(out.home), name, study_command="status")
-    card = dict(activity.description)
-    if activity.kind == "vertical":
-        out.print_result(card, *format_vertical_card(out, card), "", *format_vertical_task(out, card))
-    elif card.get("obstacle"):
-        lines = [f"task {out.strong(card['name'])} by {card['author_name']}"]
-        lines += [f"  {text}" for text in (card["about"], card["obstacle"]) if text]
-        out.print_result(card, *lines, f"  this version does not know: {', '.join(card['unknown'])}")
-    else:
-        out.print_result(card, *format_task_card(out, card), f"  here      {card['decision']}")
-        if activity.decision == "offered" and not activity.is_closed:
-            out.next(f"chinwag task accept {format_reference(name, activity.id)}")
+    control = Control.of(out.home)
+    activity = resolve_activity(out, control, name)
+    create_handler(out, control, activity).show(name)
+
+
+@task.command(cls=SectionedCommand)
+@click.argument("name", metavar="TASK")
+@click.option(
+    "--map", "texts", metavar="THEIRS=OURS", multiple=True, help="Map a column of the task to a local column, as in `chinwag data map`."
+)
+@click.option("--at-once", is_flag=True, help="With secure aggregation, waive differencing protection: do not wait for new rows elsewhere.")
+@click.option(
+    "--propose/--no-propose",
+    default=None,
+    help="Add the classes and frequent categories that the card lacks (default: unless a class looks like a renamed one).",
+)
+@click.option("--cluster", metavar="NAME", help='Train only with the devices that declare the same cluster. "" removes the declaration.')
+@share_rare_columns_option
+@add_dataset_options
+@add_section("Vertical tasks", *VERTICAL_ACCEPT_OPTIONS)
+def accept(name: str, **chosen: Any) -> None:
+    """Review TASK and take part in it with local data."""
+    from ...api_client import Control
+
+    out = get_output()
+    control = Control.of(out.home)
+    activity = resolve_activity(out, control, name)
+    create_handler(out, control, activity).accept(chosen)

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any
 
 from ...api_client import ControlError, Exit, match_tasks
 from ...core.tasks.activity_kinds import StudyActivity, VerticalActivity, list_activities
-from ...core.tasks.references import format_reference
 from ..output import CommandOutput
 from ..vertical.selection import find_vertical_task
 from .display import find_task
@@ -32,15 +31,6 @@ def fetch_studies(control: Control) -> list[dict[str, Any]]:
             raise
         return []
     return studies
-
-
-def resolve_task(out: CommandOutput, control: Control, reference: str, *, study_command: str) -> Activity:
-    """Return the task of any kind that `reference` names. For a study, raise a ControlError that suggests its `study_command`."""
-    activity = resolve_activity(out, control, reference)
-    if activity.kind == "study":
-        command = f"chinwag study {study_command} {format_reference(activity.name, activity.id)}"
-        raise ControlError(f"{activity.name} is a study, not a task.", command, Exit.USAGE)
-    return activity
 
 
 def resolve_activity(out: CommandOutput, control: Control, reference: str) -> Activity:

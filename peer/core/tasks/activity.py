@@ -63,10 +63,18 @@ class Activity(Protocol):
     def kind(self) -> ActivityKind: ...
 
     @property
+    def collection(self) -> str:
+        """The key under which JSON responses list the activities of this kind."""
+
+    @property
     def id(self) -> str: ...
 
     @property
     def name(self) -> str: ...
+
+    @property
+    def model(self) -> str:
+        """A short label for the model or analysis, such as "ridge"."""
 
     @property
     def author(self) -> str:
@@ -79,6 +87,10 @@ class Activity(Protocol):
     @property
     def is_closed(self) -> bool:
         """True if the author has ended the activity on all devices."""
+
+    @property
+    def is_over(self) -> bool:
+        """True if the activity has ended on this device and has left no model here."""
 
     @property
     def is_device_paused(self) -> bool:

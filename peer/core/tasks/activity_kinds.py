@@ -51,6 +51,18 @@ class TaskActivity(_Described):
         return "task"
 
     @property
+    def collection(self) -> str:
+        return "tasks"
+
+    @property
+    def model(self) -> str:
+        return str(self.description["model"])
+
+    @property
+    def is_over(self) -> bool:
+        return False  # Its model stays usable.
+
+    @property
     def author(self) -> str:
         return str(self.description["author_name"] or self.description["author"][:SHORT_ID_DIGITS])
 
@@ -106,6 +118,18 @@ class VerticalActivity(_Described):
         return "vertical"
 
     @property
+    def collection(self) -> str:
+        return "vertical"
+
+    @property
+    def model(self) -> str:
+        return f"vertical {self.description['model']}"
+
+    @property
+    def is_over(self) -> bool:
+        return self.decision == "left" and not self.description["report"].get("batches")
+
+    @property
     def author(self) -> str:
         return str(self.description["parties"][0]["name"])
 
@@ -148,6 +172,18 @@ class StudyActivity(_Described):
     @property
     def kind(self) -> ActivityKind:
         return "study"
+
+    @property
+    def collection(self) -> str:
+        return "studies"
+
+    @property
+    def model(self) -> str:
+        return "study"
+
+    @property
+    def is_over(self) -> bool:
+        return self.is_closed or (self.decision == "left" and not self.description["is_analyst"])
 
     @property
     def author(self) -> str:

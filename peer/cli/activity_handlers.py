@@ -1,0 +1,202 @@
+"""The behaviour of `status`, `grants`, `leave`, `task show` and `task accept` for each kind of activity.
+
+A command resolves its argument to an `Activity` and calls that activity's handler, so no command tests the kind itself. The code that only
+one command needs is imported on use, which keeps `status` fast.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from typing import Any, Final, NoReturn
+
+import click
+
+from ..api_client import Control, ControlError, Exit, check_task_supported, quote_segment
+from ..core.tasks.activity import Activity, ActivityKind
+from ..core.tasks.references import format_reference
+from .consent.grant_display import format_study_grant
+from .output import CommandOutput
+from .status_blocks import StatusBlock, format_block, format_commands
+from .studies.display import format_budget
+from .tasks.custom_models import accept_custom, format_custom_status
+from .tasks.display import describe_at_once, format_task_card, require_consent
+from .tasks.removal import describe_removal
+from .tasks.served_scores import fetch_served_scores
+from .tasks.status import build_task_block
+from .vertical.display import build_vertical_block, format_vertical_card, format_vertical_grant, format_vertical_task
+from .vertical.options import reject_horizontal_options, reject_vertical_options
+
+
+class ActivityHandler(ABC):
+    """The commands that apply to every kind of activity. `reference` is the name or id that the user typed."""
+
+    def __init__(self, out: CommandOutput, control: Control, activity: Activity) -> None:
+        self._out = out
+        self._control = control
+        self._activity = activity
+        self._description = dict(activity.description)
+
+    @abstractmethod
+    def format_status(self) -> list[str]:
+        """Format the activity's block in `chinwag status`."""
+
+    @abstractmethod
+    def format_grant(self, *, has_details: bool) -> list[str]:
+        """Format the owner's consent for `chinwag grants`, unless `GET /grants` lists it."""
+
+    @abstractmethod
+    def show(self, reference: str) -> None:
+        """Print the activity's definition and disclosures."""
+
+    @abstractmethod
+    def accept(self, chosen: dict[str, Any]) -> None:
+        """Ask the owner for consent and join the activity. `chosen` holds the options of `chinwag task accept`."""
+
+    @abstractmethod
+    def leave(self, reference: str, *, erase: bool, at_once: bool, is_sure: bool) -> None:
+        """Withdraw this device, and print what becomes of its earlier contributions."""
+
+
+class TaskHandler(ActivityHandler):
+    """The commands for a task with a built-in model, or for one that needs a newer release."""
+
+    def format_status(self) -> list[str]:
+        scores = fetch_served_scores(self._control, self._description)
+        block = build_task_block(self._out, self._description, scores)
+        return format_block(self._out, block)
+
+    def format_grant(self, *, has_details: bool) -> list[str]:
+        return []
+
+    def show(self, reference: str) -> None:
+        out = self._out
+        card = self._description
+        if card.get("obstacle"):
+            lines = [f"task {out.strong(card['name'])} by {card['author_name']}"]
+            lines += [f"  {text}" for text in (card["about"], card["obstacle"]) if text]
+            out.print_result(card, *lines, f"  this version does not know: {', '.join(card['unknown'])}")
+            return
+        out.print_result(card, *format_task_card(out, card), f"  here      {card['decision']}")
+        if self._activity.decision == "offered" and not self._activity.is_closed:
+            out.next(f"chinwag task accept {format_reference(reference, self._activity.id)}")
+
+    def accept(self, chosen: dict[str, Any]) -> None:
+        from .tasks.accept import accept_built_in
+
+        self._check_acceptable()
+        accept_built_in(self._out, self._control, self._description, chosen)
+
+    def leave(self, reference: str, *, erase: bool, at_once: bool, is_sure: bool) -> None:
+        request = {"erase": erase}
+        if at_once:
+            self._confirm_waiver(is_sure)
+            request["at_once"] = True
+        answer = self._control.post(f"/tasks/{quote_segment(reference)}/leave", request)
+        outcome = "its model and state were deleted from this device" if erase else "its model stays here for predictions"
+        removal, lines = self._describe_removal(at_once)
+        self._out.print_result(answer | {"left": True, "erased": erase} | removal, f"Left {reference}; {outcome}.", *lines)
+        self._out.next(removal.get("next"))
+
+    def _check_acceptable(self) -> None:
+        card = self._description
+        reject_vertical_options()
+        check_task_supported(card)
+        if self._activity.is_closed:
+            raise ControlError(f"{card['author_name']} has closed {card['name']}.", "chinwag task list", Exit.REFUSED)
+
+    def _confirm_waiver(self, is_sure: bool) -> None:
+        if self._description.get("privacy") == "sums":
+            self._out.print_info(describe_at_once(self._description))
+            require_consent(self._out, is_sure, "Leave anyway?")
+
+    def _describe_removal(self, at_once: bool) -> tuple[dict[str, Any], list[str]]:
+        return describe_removal(self._control, self._description, at_once=at_once)
+
+
+class CustomHandler(TaskHandler):
+    """The commands for a task whose model the owner's own script trains."""
+
+    def format_status(self) -> list[str]:
+        return format_custom_status(self._description) + format_commands(self._out, [self._description["next"]])
+
+    def accept(self, chosen: dict[str, Any]) -> None:
+        self._check_acceptable()
+        accept_custom(self._out, self._control, self._description, chosen)
+
+    def _confirm_waiver(self, is_sure: bool) -> None:
+        """Ask nothing, because the release rule does not govern custom models."""
+
+    def _describe_removal(self, at_once: bool) -> tuple[dict[str, Any], list[str]]:
+        return {}, [self._description["removal"]]
+
+
+class VerticalHandler(ActivityHandler):
+    """The commands for a vertical task."""
+
+    def format_status(self) -> list[str]:
+        return format_block(self._out, build_vertical_block(self._description))
+
+    def format_grant(self, *, has_details: bool) -> list[str]:
+        return format_vertical_grant(self._out, self._description)
+
+    def show(self, reference: str) -> None:
+        card = self._description
+        self._out.print_result(card, *format_vertical_card(self._out, card), "", *format_vertical_task(self._out, card))
+
+    def accept(self, chosen: dict[str, Any]) -> None:
+        from .vertical.handlers import accept_vertical_task
+
+        accept_vertical_task(self._out, self._description, chosen)
+
+    def leave(self, reference: str, *, erase: bool, at_once: bool, is_sure: bool) -> None:
+        reject_horizontal_options(("erase", "is_sure"))
+        answer = self._control.post(f"{self._activity.path}/leave", {"erase": erase})
+        outcome = "Joint predictions stop, but results that other devices have received cannot be recalled."
+        self._out.print_result(answer, f"Left {self._activity.name}. {outcome}")
+
+
+class StudyHandler(ActivityHandler):
+    """The commands for a study. Those under `chinwag task` refer the user to `chinwag study`."""
+
+    def format_status(self) -> list[str]:
+        activity = self._activity
+        study = self._description
+        progress = format_budget(study).removesuffix(".")
+        block = StatusBlock("study", activity.name, f"by {activity.author}", activity.state, progress, [study["why"]], [study["next"]])
+        return format_block(self._out, block)
+
+    def format_grant(self, *, has_details: bool) -> list[str]:
+        form = None if has_details else self._description.get("form")
+        return format_study_grant(self._out, self._description, form)
+
+    def show(self, reference: str) -> None:
+        self._refer_to("status")
+
+    def accept(self, chosen: dict[str, Any]) -> None:
+        self._refer_to("accept")
+
+    def leave(self, reference: str, *, erase: bool, at_once: bool, is_sure: bool) -> None:
+        name = self._activity.name
+        if erase or at_once:
+            raise click.UsageError("--erase and --at-once do not apply to studies.")
+        require_consent(self._out, is_sure or not self._out.is_terminal, f"Leave the study {name}?")
+        answer = self._control.post(f"{self._activity.path}/leave")
+        self._out.print_result(answer, f"This device answers no questions of {name}. Earlier answers cannot be recalled.")
+
+    def _refer_to(self, verb: str) -> NoReturn:
+        name = self._activity.name
+        command = f"chinwag study {verb} {format_reference(name, self._activity.id)}"
+        raise ControlError(f"{name} is a study, not a task.", command, Exit.USAGE)
+
+
+HANDLERS: Final[dict[ActivityKind, type[ActivityHandler]]] = {
+    "task": TaskHandler,
+    "custom": CustomHandler,
+    "vertical": VerticalHandler,
+    "study": StudyHandler,
+}
+
+
+def create_handler(out: CommandOutput, control: Control, activity: Activity) -> ActivityHandler:
+    """Return the object that runs commands on an activity."""
+    return HANDLERS[activity.kind](out, control, activity)

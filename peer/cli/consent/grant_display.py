@@ -1,0 +1,27 @@
+"""The layout of the entries that `chinwag grants` lists."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from ..output import CommandOutput
+
+
+def format_study_grant(out: CommandOutput, study: Mapping[str, Any], form: Mapping[str, Any] | None) -> list[str]:
+    """Format the owner's consent to a study. Without the short `form`, the disclosures are given in full."""
+    fields = {"for": study["about"] or "(no description)", "reads": ", ".join(column["name"] for column in study["columns"])}
+    fields |= describe_disclosure(" ".join(study["disclosure"]), form)
+    review = "each after your review" if study["is_reviewed"] else "without review"
+    fields["terms"] = f"answers the questions of {study['analyst']}, {review}; {study['asked']:,} of {study['questions']:,} asked"
+    return format_fields(out, f"study {study['name']}", fields)
+
+
+def describe_disclosure(full_text: str, form: Mapping[str, Any] | None) -> dict[str, str]:
+    """Return the labelled fields that say what leaves this device."""
+    return {"leaves": full_text} if form is None else {"leaves": form["sends"], "risk": form["risk"]}
+
+
+def format_fields(out: CommandOutput, title: str, fields: Mapping[str, str]) -> list[str]:
+    """Format a title and its labelled fields as lines of text."""
+    return [out.strong(title), *(f"  {label:<8}{text}" for label, text in fields.items())]
