@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Final, TypeVar
+from collections.abc import Iterable
+from typing import TypeVar
 
 from protocol.identity import PeerId
 from protocol.messages import Message
@@ -10,7 +11,9 @@ from protocol.studies.messages import LARGE_STUDIES, STUDIES_2
 
 from .custom_models.training_coordinator import CustomModels
 from .events import Action, ExtensionCommand, Seconds, Trained
+from .exchange_coordinator import ExchangeCoordinator
 from .overlay.connection_table import Link
+from .owner_commands import OwnerCommands
 from .persisted_records import Saved
 from .protocol_extension import Extension, NodeContext
 from .release_rule.coordinator import LedgerCoordinator
@@ -21,27 +24,34 @@ from .studies.coordinator import Studies
 from .tasks.lifecycle import TaskLifecycle
 from .vertical.coordinator import VerticalCoordinator
 
-EXTENSIONS: Final[list[type[Extension]]] = [
-    # Every node creates one instance of each class.
-    TaskLifecycle,
-    LedgerCoordinator,
-    GroupRuns,
-    Studies,
-    VerticalCoordinator,
-    CustomModels,
-    Releases,
-    StatisticsForwarding,
-]
-
 E = TypeVar("E", bound=Extension)
 
 
-class ExtensionRouter:
-    """Creates a peer's protocol extensions and routes messages, connection changes, user commands and job results to them."""
+def create_extensions(context: NodeContext, saved: Saved, exchanges: ExchangeCoordinator, commands: OwnerCommands) -> list[Extension]:
+    """Create a peer's protocol extensions, in the order in which they handle each event."""
+    lifecycle = TaskLifecycle(context, saved, exchanges, commands)
+    ledger = LedgerCoordinator(context, saved)
+    exchanges.secagg.attach_ledger(ledger, saved)
+    group_runs = GroupRuns(context, saved, exchanges.secagg)
+    exchanges.secagg.attach_group_runs(group_runs)
+    return [
+        lifecycle,
+        ledger,
+        group_runs,
+        Studies(context, saved, ledger),
+        VerticalCoordinator(context, saved),
+        CustomModels(context, saved),
+        Releases(context, saved),
+        StatisticsForwarding(context, saved),
+    ]
 
-    def __init__(self, context: NodeContext, saved: Saved) -> None:
+
+class ExtensionRouter:
+    """Routes messages, connection changes, user commands and job results to a peer's protocol extensions."""
+
+    def __init__(self, context: NodeContext, extensions: Iterable[Extension]) -> None:
         self._context = context
-        self._by_name = {kind.name: kind(context, saved) for kind in EXTENSIONS}
+        self._by_name = {extension.name: extension for extension in extensions}
         self._all = tuple(self._by_name.values())
         self._by_message = {kind: extension for extension in self._all for kind in extension.messages}
         self._links_version = (0, 0)

@@ -55,7 +55,7 @@ from .connections import MAX_ANSWERED, MAX_LINKS, TARGET_LINKS, ConnectionManage
 from .egress import EgressGate
 from .events import Action, Address, Disconnect, Event, LinkId, Notify, Persist, Seconds, Send, TaskId, Trained
 from .exchange_coordinator import ExchangeCoordinator
-from .extension_registry import ExtensionRouter
+from .extension_registry import ExtensionRouter, create_extensions
 from .overlay.connection_table import Link, Links
 from .overlay.dissemination import Dissemination
 from .overlay.membership import Membership
@@ -144,7 +144,9 @@ class Node:
         self._commands = OwnerCommands(*shared, self._connections, self._exchanges, self._cards)
         self._status = StatusReporter(*shared, self._connections, self._exchanges, config.name)
         self._saved_records = dict(saved.records)
-        self.extensions = ExtensionRouter(NodeContext(self._me, *shared, self._exchanges, self._commands, self.reputation, random), saved)
+        grouping = self._exchanges.secagg.grouping
+        context = NodeContext(self._me, *shared, self._exchanges, self._exchanges.sums, grouping, self.reputation, random)
+        self.extensions = ExtensionRouter(context, create_extensions(context, saved, self._exchanges, self._commands))
         self.ledger = self.extensions.get(LedgerCoordinator)
         self._exchanges.is_pinned = self.extensions.is_pinned
         self._connections.extension_capabilities = self.extensions.capabilities

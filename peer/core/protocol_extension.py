@@ -25,14 +25,18 @@ if TYPE_CHECKING:
     from .overlay.membership import Membership
     from .overlay.partial_view import View
     from .overlay.reputation import Reputation
-    from .owner_commands import OwnerCommands
     from .persisted_records import Saved
+    from .secagg.group_assignment import GroupAssigner
+    from .secagg.sum_runner import SumRunner
     from .tasks.table import TaskTable
 
 
 @dataclass(frozen=True, slots=True)
 class NodeContext:
-    """The peer's shared services, such as its connections, task table and consent checks, for use by protocol extensions."""
+    """The peer's shared services, such as its connections, task table and consent checks, for use by protocol extensions.
+
+    None of them depends on an extension. An extension that needs another one, or a coordinator above it, receives that as an argument.
+    """
 
     me: PeerId
     membership: Membership
@@ -41,7 +45,8 @@ class NodeContext:
     table: TaskTable
     gate: EgressGate
     exchanges: ExchangeCoordinator
-    commands: OwnerCommands
+    sums: SumRunner
+    grouping: GroupAssigner
     reputation: Reputation
     random: Random
 

@@ -82,7 +82,7 @@ class UpdateAgent:
             if self._is_launched and (due := self._status["install_at"]) is not None and time.time() >= max(due, self._retry_at):
                 await self._install()
         deadline = time.monotonic() + DRAIN_TIMEOUT_S
-        while releases.context.exchanges.sums.members and time.monotonic() < deadline:  # noqa: ASYNC110 (the core has no such event)
+        while releases.context.sums.members and time.monotonic() < deadline:  # noqa: ASYNC110 (the core has no such event)
             await asyncio.sleep(0.2)
         raise ControlError(f"Restarting to switch to Chinwag {self._status['release']}.", None, RESTART_EXIT)
 

@@ -41,7 +41,7 @@ class Aggregation:
     def __init__(self, owner: RoundProtocol, roster: Roster, update: Update, now: Seconds, context: bytes = b"") -> None:
         assert owner.run.checkpoint is not None
         self._owner, self.roster, self._update, self._before = owner, roster, update, owner.run.checkpoint.progress
-        self._channel, self._sums = owner.channel, owner.channel.context.exchanges.sums
+        self._channel, self._sums = owner.channel, owner.channel.context.sums
         self.session = hashlib.sha256(b"chinwag round\0" + owner.run.task_id + update.base + roster.encode() + context).digest()
         self.members = [PeerId(member) for member in roster.members]
         self._links = {member: self._channel.links[member] for member in self.members if member != owner.me}
@@ -100,7 +100,7 @@ class Aggregation:
         metrics = [update.metrics[name] for name in self.roster.metrics]
         values = [update.examples, update.is_retry, *(count for _, count in metrics), *(value * count for value, count in metrics)]
         values += (self._weight * update.delta.scales).tolist()
-        return self._owner.record_release(self) + self._sums.contribute(self.session, encode_wide(values), now)
+        return self._owner.record_release(self.members) + self._sums.contribute(self.session, encode_wide(values), now)
 
     def on_total(self, total: FixedPointVector, now: Seconds) -> list[Action]:
         owner = self._owner

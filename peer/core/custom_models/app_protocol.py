@@ -89,10 +89,9 @@ class AppProtocol(SynchronousProtocol):
             return f"downloading earlier steps from {self.channel.format_names(ahead)}"
         return "running the app" if self.script == "training" else self._waiting_for
 
-    def record_release(self, attempt: Aggregation) -> list[Action]:
-        assert isinstance(attempt, StepAggregation)
-        self._spent_with = hash_contributors(attempt.contributors)
-        return super().record_release(attempt) if self._offer and self._offer.values else []
+    def record_release(self, contributors: list[PeerId]) -> list[Action]:
+        self._spent_with = hash_contributors(contributors)
+        return super().record_release(contributors) if self._offer and self._offer.values else []
 
     # The network
 
@@ -181,7 +180,7 @@ class AppProtocol(SynchronousProtocol):
     def _create_attempt(self, roster: Roster, now: Seconds) -> Aggregation:
         assert isinstance(self.update, StepUpdate)
         offers = {peer: offer for peer, offer in self._collect_offers().items() if peer in roster.members}
-        return StepAggregation(self, roster, self.update, offers, now)
+        return StepAggregation(self, self.step_transfers, roster, self.update, offers, now)
 
     def _apply_result(self, attempt: Aggregation, now: Seconds) -> list[Action]:
         assert isinstance(attempt, StepAggregation)

@@ -10,7 +10,7 @@ import hashlib
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Any, Final, Literal
 
 from protocol.custom_models.app_steps import StepRequest
 from protocol.custom_models.messages import CUSTOM, ModelRefusal, ModelRequest, Progress, Roster, RunStatus, RunWithdrawal
@@ -26,9 +26,6 @@ from .checkpoints import Checkpoint, StoreCheckpoint
 from .model_transfers import Transfers
 from .peer_messaging import Channel
 from .training_run import CustomRun
-
-if TYPE_CHECKING:
-    from .aggregation import Aggregation
 
 MIN_TURN_S: Final = 0.03
 """Minimum seconds between turns. A round takes up to nine messages per link, of which four are refunded; a peer accepts 200 a second."""
@@ -128,8 +125,8 @@ class RoundProtocol(ABC):
         if self._too_few_examples_in is None and not self._is_ready and not self._is_finished:
             self.update = update
 
-    def record_release(self, attempt: Aggregation) -> list[Action]:
-        """Count an update that is about to enter `attempt` towards the task's privacy loss. The count is stored first."""
+    def record_release(self, contributors: list[PeerId]) -> list[Action]:
+        """Count an update that is about to be added to those of `contributors` towards the privacy loss. The count is stored first."""
         if not self.settings.is_private:
             return []
         self.run.releases += 1

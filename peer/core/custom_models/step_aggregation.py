@@ -10,7 +10,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
 
 import numpy as np
 from numpy.typing import NDArray
@@ -24,9 +23,8 @@ from ...learning.custom_models.weight_updates import Delta, Layout, Update
 from ...learning.secagg.wide_range_sums import decode_wide, encode_wide
 from ..events import Action, Seconds
 from .aggregation import Aggregation
-
-if TYPE_CHECKING:
-    from .app_protocol import AppProtocol
+from .base import RoundProtocol
+from .step_transfers import StepTransfers
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,9 +59,17 @@ def select_contributors(offers: Mapping[PeerId, StepOffer], quorum: int) -> list
 class StepAggregation(Aggregation):
     """One device's state in an attempt to complete a step. `offers` holds the offer of every member."""
 
-    def __init__(self, owner: AppProtocol, roster: Roster, update: StepUpdate, offers: Mapping[PeerId, StepOffer], now: Seconds) -> None:
+    def __init__(
+        self,
+        owner: RoundProtocol,
+        transfers: StepTransfers,
+        roster: Roster,
+        update: StepUpdate,
+        offers: Mapping[PeerId, StepOffer],
+        now: Seconds,
+    ) -> None:
         self.contributors = select_contributors(offers, owner.task.quorum)
-        self._app = owner
+        self._transfers = transfers
         self._offers = [offers[member] for member in self.contributors]
         self._shape = self._offers[0] if self._offers else StepOffer(update.offer.request, 0, 0, 0, 0)
         self.is_contributing = self._shape.is_masked and owner.me in self.contributors
@@ -107,7 +113,7 @@ class StepAggregation(Aggregation):
 
     def advance(self, now: Seconds) -> list[Action]:
         """Request the missing replies, and contribute to the secure sum once none is missing."""
-        transfers = self._app.step_transfers
+        transfers = self._transfers
         missing = {offer.reply: member for member, offer in zip(self.contributors, self._offers, strict=True)}
         missing = {digest: member for digest, member in missing.items() if digest not in self._replies}
         actions: list[Action] = []
@@ -119,7 +125,7 @@ class StepAggregation(Aggregation):
         self.is_spent = True
         self.expires_at = now + self._owner.settings.deadline
         if self.is_contributing:
-            actions += self._owner.record_release(self)
+            actions += self._owner.record_release(self.contributors)
         # The leading zero gives an unmasked step something to sum.
         values = [0.0, *self._input.numbers.tolist(), *(self._weight * self._input.delta.scales).tolist()]
         return actions + self._sums.contribute(self.session, encode_wide(values), now)

@@ -12,6 +12,7 @@ from protocol.secagg.groups import is_in_group
 
 from ..overlay.neighbour import is_unresponsive
 from ..protocol_extension import NodeContext
+from ..release_rule.coordinator import LedgerCoordinator
 from ..tasks.participation import Participation
 from .statistics import SecureStatistics
 
@@ -28,12 +29,12 @@ TRANSIENT_CAUSES: Final = ("loading", "waiving")
 class GroupReadiness:
     """Derives the state of this device's group in one task from the release ledger and the known participants."""
 
-    def __init__(self, context: NodeContext, participation: Participation, part: SecureStatistics) -> None:
+    def __init__(self, context: NodeContext, ledger: LedgerCoordinator, participation: Participation, part: SecureStatistics) -> None:
         self._context = context
         self._participation = participation
         self._part = part
         self._task = participation.task_id
-        self._ledger = context.exchanges.secagg.ledger
+        self._ledger = ledger
         self._partner_count = 0
         self._unheard_since: dict[PeerId, float] = {}
         self.settled_at = -math.inf
@@ -42,7 +43,7 @@ class GroupReadiness:
     def observe_participants(self, now: float) -> None:
         view = self._context.view
         count = len(view.partners(self._task, with_lost=True))
-        is_large = len(view.neighbours) >= self._context.exchanges.secagg.grouping.max_cohort_size
+        is_large = len(view.neighbours) >= self._context.grouping.max_cohort_size
         if count > self._partner_count and is_large:
             self.settled_at = now + SETTLE_S
         self._partner_count = count

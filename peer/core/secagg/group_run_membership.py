@@ -26,6 +26,7 @@ from protocol.secagg.group_run_messages import (
 
 from ..events import Action, Seconds, TaskId
 from ..protocol_extension import NodeContext
+from .group_run_sessions import GroupSessions
 from .group_run_transport import Arrival, RunTransport
 from .training_run import Roster, TaskRun
 
@@ -36,8 +37,18 @@ PEER_TIMEOUT_S: Final = 10.0
 class RunMembership:
     """Connects the secure aggregation session of this device's group with the other groups of one run."""
 
-    def __init__(self, context: NodeContext, transport: RunTransport, task: TaskId, run: Epoch, session: TaskRun, now: Seconds) -> None:
+    def __init__(
+        self,
+        context: NodeContext,
+        sessions: GroupSessions,
+        transport: RunTransport,
+        task: TaskId,
+        run: Epoch,
+        session: TaskRun,
+        now: Seconds,
+    ) -> None:
         self._context = context
+        self._sessions = sessions
         self._transport = transport
         self._task = task
         self._session = session
@@ -75,7 +86,7 @@ class RunMembership:
 
     def advance(self, now: Seconds) -> list[Action]:
         """Pass on a completed group total, apply the next step, and notice the end of the session or the loss of a connection."""
-        if self._context.exchanges.secagg.get_run(self._task) is not self._session:
+        if self._sessions.get_run(self._task) is not self._session:
             self._report_end(now)
             return []
         if self.upstream == self._context.me or self._context.view.is_linked(self.upstream):
@@ -110,7 +121,6 @@ class RunMembership:
     def _apply(self, arrival: Arrival, now: Seconds) -> list[Action]:
         step = arrival.message
         assert isinstance(step, RunStep)
-        secagg = self._context.exchanges.secagg
         members = self._session.cohort.members
         expected_size = self._total_size
         self._step = step.step
@@ -122,15 +132,15 @@ class RunMembership:
             if step.offset + len(members) > step.devices or step.result <= self._session.cohort.number or not is_plausible:
                 return self._abort("the run's description does not fit this group", now)
             position = step.offset + members.index(self._context.me)
-            return secagg.start_in_groups(self._task, Roster(epoch, step.devices, position, step.groups))
+            return self._sessions.start_in_groups(self._task, Roster(epoch, step.devices, position, step.groups))
         if len(arrival.payload) != expected_size:
             return self._abort("size", now)
         self._session.remaining_devices = step.devices
         total = np.frombuffer(arrival.payload, "<i8").astype(np.int64)
-        return secagg.use_total(self._task, total, now)
+        return self._sessions.use_total(self._task, total, now)
 
     def _abort(self, reason: str, now: Seconds) -> list[Action]:
-        actions = self._context.exchanges.secagg.abort(self._task, reason, now)
+        actions = self._sessions.abort(self._task, reason, now)
         self._report_end(now)
         return actions
 

@@ -33,6 +33,7 @@ from ..protocol_extension import NodeContext
 from ..tasks.participation import Participation
 from .group_readiness import GroupReadiness
 from .group_run_membership import PEER_TIMEOUT_S, RunMembership
+from .group_run_sessions import GroupSessions
 from .group_run_transport import Arrival, RunTransport
 from .statistics import SecureStatistics
 
@@ -53,13 +54,21 @@ PHASE_LIFETIME_S: Final = ANSWER_TIMEOUT_S + PEER_TIMEOUT_S
 class RunSchedule:
     """Tracks the latest call and outcome of one task, and acts as starter, leader or member as they require."""
 
-    def __init__(self, context: NodeContext, transport: RunTransport, participation: Participation, outcome: RunOutcome | None) -> None:
+    def __init__(
+        self,
+        context: NodeContext,
+        sessions: GroupSessions,
+        transport: RunTransport,
+        participation: Participation,
+        outcome: RunOutcome | None,
+    ) -> None:
         assert isinstance(participation.statistics, SecureStatistics)
         self._context = context
         self._transport = transport
         self._task = participation.task_id
         self._part = participation.statistics
-        self._ledger = context.exchanges.secagg.ledger
+        self._sessions = sessions
+        self._ledger = sessions.ledger
         self._called_at = -math.inf
         self._ended_at = -math.inf
         self._unlinked_since: dict[PeerId, float] = {}
@@ -74,7 +83,7 @@ class RunSchedule:
         self._is_forced = False
         self._is_waiting_to_call = False
         self.participation = participation
-        self.readiness = GroupReadiness(context, participation, self._part)
+        self.readiness = GroupReadiness(context, self._ledger, participation, self._part)
         self.call: RunCall | None = None
         self.is_open = False
         """True until the latest call has ended or its starter is presumed gone."""
@@ -229,15 +238,14 @@ class RunSchedule:
         return actions
 
     def _advance_membership(self, now: Seconds) -> list[Action]:
-        secagg = self._context.exchanges.secagg
         actions: list[Action] = []
         if self.membership is None:
-            session = secagg.get_run(self._task)
+            session = self._sessions.get_run(self._task)
             if session is None or not session.is_grouped:
                 return []
             if self.call is None:
-                return secagg.abort(self._task, "no run was called", now)
-            self.membership = RunMembership(self._context, self._transport, self._task, self.call.run, session, now)
+                return self._sessions.abort(self._task, "no run was called", now)
+            self.membership = RunMembership(self._context, self._sessions, self._transport, self._task, self.call.run, session, now)
             self._joined_run = self.call.run
             if self._early_start is not None:
                 actions += self.membership.receive(self._early_start, now)

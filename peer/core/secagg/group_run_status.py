@@ -14,18 +14,19 @@ from ..tasks.references import format_reference
 
 if TYPE_CHECKING:
     from ..protocol_extension import NodeContext
+    from ..release_rule.coordinator import LedgerCoordinator
     from .group_run_schedule import RunSchedule
 
 MAX_NAMED: Final = 5
 """Number of devices that one sentence names. The status lists all of them."""
 
 
-def describe_group_runs(context: NodeContext, schedule: RunSchedule, status: Mapping[str, Any], now: float) -> dict[str, Any]:
+def describe_group_runs(ledger: LedgerCoordinator, schedule: RunSchedule, status: Mapping[str, Any], now: float) -> dict[str, Any]:
     """Return the status fields to replace in a task with several groups. The ledger's own fields describe this device's group only."""
-    changes = _describe_contributors(context, schedule) if schedule.is_outcome_current else {}
+    changes = _describe_contributors(ledger.context, schedule) if schedule.is_outcome_current else {}
     if status["state"] not in ("running", "blocked") or status["approval"] is not None or schedule.membership is not None:
         return changes
-    return changes | _describe_wait(context, schedule, status, now)
+    return changes | _describe_wait(ledger, schedule, status, now)
 
 
 def _describe_contributors(context: NodeContext, schedule: RunSchedule) -> dict[str, Any]:
@@ -54,14 +55,15 @@ def _describe_contributors(context: NodeContext, schedule: RunSchedule) -> dict[
     return changes
 
 
-def _describe_wait(context: NodeContext, schedule: RunSchedule, status: Mapping[str, Any], now: float) -> dict[str, Any]:
+def _describe_wait(ledger: LedgerCoordinator, schedule: RunSchedule, status: Mapping[str, Any], now: float) -> dict[str, Any]:
     """Explain why this device's rows are not being trained on, unless the ledger names a cause within the group."""
+    context = ledger.context
     participation = schedule.participation
     if schedule.is_final:
         is_included = not schedule.is_outcome_current or shorten_id(context.me) in schedule.contributors
         why = None if is_included else "the private model was trained once, without this device: this device only uses it"
         return _explain(why)
-    if context.exchanges.secagg.ledger.scopes[participation.task_id].decision.cause is not None:
+    if ledger.scopes[participation.task_id].decision.cause is not None:
         return {}
     # From here on, the ledger would mistake a session that waits for a run for one that cannot start.
     if schedule.phase in (CALLING, FORMING):
@@ -76,7 +78,7 @@ def _describe_wait(context: NodeContext, schedule: RunSchedule, status: Mapping[
         return _block("start", awaited, f"waiting for {_name_some(awaited)} to accept the task", command)
     if not schedule.was_refused:
         return _explain("the groups of devices are getting ready to train")
-    failure = context.exchanges.secagg.ledger.scopes[participation.task_id].failure
+    failure = ledger.scopes[participation.task_id].failure
     if failure is not None:
         return _block(
             "failed", [], f"the last attempt to train with the other groups failed and will be repeated: {failure}", "chinwag doctor"

@@ -23,6 +23,7 @@ from ..overlay.connection_table import Link
 from ..persisted_records import Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
 from .group_run_schedule import RunSchedule
+from .group_run_sessions import GroupSessions
 from .group_run_transport import RunTransport
 
 NAMESPACE: Final = "run-outcomes"
@@ -40,8 +41,9 @@ class GroupRuns(Extension):
     name = GROUP_RUNS
     messages = (RunCall, RunOutcome, GroupReport, GroupTotal, RunStep)
 
-    def __init__(self, context: NodeContext, saved: Saved) -> None:
+    def __init__(self, context: NodeContext, saved: Saved, sessions: GroupSessions) -> None:
         super().__init__(context, saved)
+        self._sessions = sessions
         self._stored = dict(saved.values.get(NAMESPACE, {}))
         self._transport = RunTransport(self)
         self._schedules: dict[TaskId, RunSchedule] = {}
@@ -52,7 +54,6 @@ class GroupRuns(Extension):
         self._now = Seconds(0.0)
         self._is_dirty = False
         """True if a schedule has changed in a way that the task must see without waiting for another event."""
-        context.exchanges.secagg.attach_group_runs(self)
 
     def get_schedule(self, task: TaskId) -> RunSchedule | None:
         """Return the state of a task's runs, or None if the task is unknown or never has any."""
@@ -62,7 +63,7 @@ class GroupRuns(Extension):
                 return None
             stored = self._stored.pop(task.hex(), None)
             outcome = decode(RunOutcome, stored) if stored else None
-            self._schedules[task] = RunSchedule(self.context, self._transport, participation, outcome)
+            self._schedules[task] = RunSchedule(self.context, self._sessions, self._transport, participation, outcome)
         return self._schedules[task]
 
     # Handlers

@@ -245,7 +245,7 @@ class SecAggCoordinator:
             status |= self._ledger_tasks.describe(participation, status, now)
             schedule = self._get_schedule(participation)
             if schedule is not None:
-                status |= describe_group_runs(self.ledger.context, schedule, status, now)
+                status |= describe_group_runs(self.ledger, schedule, status, now)
             if not participation.has_ended(now) and (block := self._noisy_tasks.find_block(participation)) is not None:
                 status |= {"state": "blocked", "blocked": block, "why": block["why"], "next": block["next"]}
             return status

@@ -21,6 +21,7 @@ from ..events import Action, ExtensionCommand, LinkId, Notify, Persist, Seconds,
 from ..overlay.connection_table import Link
 from ..persisted_records import Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
+from ..release_rule.coordinator import LedgerCoordinator
 from .analyst import Analyst
 from .circuit_router import Channel, Circuit, CircuitRouter
 from .commands import COMMANDS, CommandRefused, replan_outdated
@@ -52,8 +53,9 @@ class Studies(Extension):
     name = STUDIES
     messages = (StudyOffer, StudyState, StudyReport, StudyAsk, StudyAnswer, StudySpellings, Cells)
 
-    def __init__(self, context: NodeContext, saved: Saved) -> None:
+    def __init__(self, context: NodeContext, saved: Saved, ledger: LedgerCoordinator) -> None:
         super().__init__(context, saved)
+        self._ledger = ledger
         self.members: dict[bytes, Member] = {}
         self.analysts: dict[bytes, Analyst] = {}
         self.router = CircuitRouter(context, self)
@@ -273,7 +275,7 @@ class Studies(Extension):
     def _register(self, log: StudyLog) -> None:
         if log.card.is_large:
             self._star_sums[log.id] = StarSumRunner(self.context, self.router, log.analyst)
-        self.members[log.id] = Member(self.context, log, self._star_sums.get(log.id, self.context.exchanges.sums))
+        self.members[log.id] = Member(self.context, self._ledger, log, self._star_sums.get(log.id, self.context.sums))
         if log.analyst == self.context.me:
             self.analysts[log.id] = Analyst(self.members[log.id])
 

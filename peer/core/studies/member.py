@@ -33,8 +33,9 @@ class Member:
     Setting `is_dirty` requests a call of `advance`. Persistent state is in `log`.
     """
 
-    def __init__(self, context: NodeContext, log: StudyLog, sums: SumRunner | StarSumRunner) -> None:
+    def __init__(self, context: NodeContext, ledger: LedgerCoordinator, log: StudyLog, sums: SumRunner | StarSumRunner) -> None:
         self.context = context
+        self.ledger = ledger
         self.log = log
         self.sums = sums
         self.is_dirty = True
@@ -53,10 +54,6 @@ class Member:
         """The other devices of this one's release group while a discovery is being formed. Connections to them must stay open."""
         if card.is_large and card.is_per_site:
             self._terms = replace(self._terms, group=find_release_group(card, context.me, ()), floor=1)
-
-    @property
-    def ledger(self) -> LedgerCoordinator:
-        return self.context.exchanges.secagg.ledger
 
     @property
     def has_data(self) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 import numpy as np
 
@@ -13,18 +13,40 @@ from protocol.studies.messages import Attempt
 
 from ...learning.secagg.multi_step_algorithm import Step
 from ...privacy.mechanism import GaussianMechanism
+from ..egress import Consent
 from ..events import Action, Notify, Persist, Seconds, Trained, merge_persists
+from ..privacy_budgets import BudgetExceeded
+from ..protocol_extension import NodeContext
+from ..secagg.sum_runner import SumRunner
 from ..secagg.trainer_jobs import Failed, Finished, StepJobs
-from .stored_state import Checkpoint
+from .star_sum_runner import StarSumRunner
+from .stored_state import Checkpoint, StudyLog
 
-if TYPE_CHECKING:
-    from .member import Member
+
+class SessionOwner(Protocol):
+    """The services that a session needs from this device's side of the study, `member.Member`."""
+
+    context: NodeContext
+    log: StudyLog
+    sums: SumRunner | StarSumRunner
+    is_dirty: bool
+
+    @property
+    def consent(self) -> Consent: ...
+
+    def describe_dataset(self) -> dict[str, Any]: ...
+
+    def get_cost(self, number: int) -> float: ...
+
+    def find_budget_problem(self, rho: float) -> BudgetExceeded | None: ...
+
+    def commit_permit(self, attempt: Attempt) -> tuple[str, list[Action]] | None: ...
 
 
 class QuerySession:
     """Runs this device's side of the secure aggregation that answers one statistical query, adding privacy noise if required."""
 
-    def __init__(self, member: Member, attempt: Attempt) -> None:
+    def __init__(self, member: SessionOwner, attempt: Attempt) -> None:
         self._member, self._context, self._log, self.attempt = member, member.context, member.log, attempt
         self._sums = member.sums
         self._enrolment = self._log.record.enrolment if self._context.me in attempt.members else None

@@ -30,8 +30,10 @@ from protocol.tasks import MAX_EXPECTED, TASK, Task
 from protocol.wire import OutOfBounds, WireError
 
 from ..events import Action, ExtensionCommand, Notify, Persist, Seconds, TaskId, merge_persists
+from ..exchange_coordinator import ExchangeCoordinator
 from ..overlay.connection_table import Link
 from ..overlay.peer_versions import MemberVersions
+from ..owner_commands import OwnerCommands
 from ..persisted_records import KeepGrant, KeepTask, Saved
 from ..protocol_extension import Extension, NodeContext
 from .notices import CLUSTER_BYTES, NoticeBoard, amend_task, assign_cluster, merge_proposals
@@ -45,8 +47,10 @@ class TaskLifecycle(Extension):
     name = NOTICES
     messages = (Notices,)
 
-    def __init__(self, context: NodeContext, saved: Saved) -> None:
+    def __init__(self, context: NodeContext, saved: Saved, exchanges: ExchangeCoordinator, commands: OwnerCommands) -> None:
         super().__init__(context, saved)
+        self._exchanges = exchanges
+        self._commands = commands
         self.versions = MemberVersions(context.links, context.view, saved)
         self._board = NoticeBoard(saved)
         self._table, self._tasks, self._lineage = context.table, context.table.supported, context.table.lineage
@@ -130,7 +134,7 @@ class TaskLifecycle(Extension):
         if verb == "declare" and isinstance(known, Participation):
             problem = self._check_cluster(known, arguments["cluster"])
             return _refuse(problem) if problem else self._declare(known, arguments["cluster"], now)
-        if verb == "start" and (ended := self.context.exchanges.secagg.end_wait(known.task_id)):
+        if verb == "start" and (ended := self._exchanges.secagg.end_wait(known.task_id)):
             return ended  # Any member can end the wait for absent devices, because the author may be among them.
         if task.author != self.context.me:
             return _refuse(f"only {self.context.view.name(PeerId(task.author))}, the author of {task.name}, can {verb} it")
@@ -239,7 +243,7 @@ class TaskLifecycle(Extension):
         participants = self.list_participants(participation.task_id, now)
         card = self._sign_task(drop_default_needs(participation.task, participants, int(now)))
         successor = TaskId(card_id(card))
-        actions = self.context.commands.add_task(card, now)
+        actions = self._commands.add_task(card, now)
         if successor not in self._tasks:
             return actions
         self._consented_successors.add(successor)
@@ -294,7 +298,7 @@ class TaskLifecycle(Extension):
 
     def _move(self, old: Participation, new: Participation, now: Seconds) -> list[Action]:
         """Move this device from one cluster's copy of a task to another's, keeping the owner's sharing restrictions."""
-        actions = self.context.commands.leave(old.task_id, False, now) if old.decision == "accepted" else []
+        actions = self._commands.leave(old.task_id, False, now) if old.decision == "accepted" else []
         records = (*self._lineage.supersede(old.task_id, new.task_id), *self._copy_restrictions(old, new, now))
         return [Persist(records), *actions]
 
@@ -309,7 +313,7 @@ class TaskLifecycle(Extension):
         pruned = self._board.prune(_get_original_id(current), task.author)
         actions: list[Action] = [Persist(tuple(pruned))] if pruned else []
         if not current.is_closed:
-            actions += self.context.exchanges.abandon(current, task.parts, now)
+            actions += self._exchanges.abandon(current, task.parts, now)
         successor = self._tasks.get(self._lineage.find_newest(TaskId(successor_id or b"")))
         if successor is None or successor is current or (successor.task.author, successor.task.name) != (task.author, task.name):
             return actions
@@ -330,12 +334,12 @@ class TaskLifecycle(Extension):
         """
         grant = self.context.gate.grant(old)
         records: list[Any] = [*self._lineage.supersede(old.task_id, new.task_id), KeepTask(old.task_id, old.card, "offered")]
-        actions = self.context.exchanges.abandon(old, old.task.parts, now)
+        actions = self._exchanges.abandon(old, old.task.parts, now)
         old.retire()
         self._update_flags()
         records += self._copy_restrictions(old, new, now)
         if keeps_consent and grant is not None and grant.is_whole and new.decision == "offered":
-            actions += self.context.commands.accept(new.task_id, now, at_once=False)
+            actions += self._commands.accept(new.task_id, now, at_once=False)
         return [Persist(tuple(records)), *actions, Notify("task.revised", {"task": new.task.name, "id": new.task_id.hex()})]
 
     def _update_flags(self) -> None:
