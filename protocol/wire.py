@@ -13,6 +13,7 @@ from __future__ import annotations
 import math
 import unicodedata
 from dataclasses import dataclass, field, fields
+from enum import StrEnum
 from typing import Any, ClassVar, NoReturn, Protocol, TypeVar
 
 import msgpack
@@ -181,16 +182,16 @@ class Text:
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """An enumeration field whose value is one of the strings in `words`."""
+    """An enumeration field whose value is one of the strings in `words`. If they are the members of a StrEnum, so is the value."""
 
     words: tuple[str, ...]
 
     def check(self, value: Any, where: str) -> str:
-        if type(value) is not str:
+        if type(value) is not str and not isinstance(value, StrEnum):
             raise WrongType(f"{where}: text is needed")
         if value not in self.words:
             raise OutOfBounds(f"{where}: not one of {', '.join(self.words)}")
-        return value
+        return self.words[self.words.index(value)]
 
     def plain(self, value: str) -> str:
         return value

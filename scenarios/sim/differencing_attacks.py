@@ -14,14 +14,14 @@ from typing import Any
 
 import numpy as np
 
-from peer.core.disclosure_ledger.task_state import Permit, ScopeState
 from peer.core.events import TaskId
 from peer.core.persisted_records import KeepShown
+from peer.core.release_rule.scope_state import Permit, ScopeState
 from peer.core.secagg.statistics import SecureStatistics
 from peer.learning.encoded_dataset import Rows
 from peer.learning.secagg.row_fingerprints import fingerprint_rows
 from protocol.exchange import Epoch
-from protocol.secagg.participation_records import get_owner
+from protocol.release_rule.statements import get_owner
 from protocol.tasks import DEFAULT_COLLUDERS
 
 from .host import SimulatedHost

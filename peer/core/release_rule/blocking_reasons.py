@@ -19,7 +19,7 @@ from .owner_approvals import PendingApproval
 from .scope_state import ScopeState
 
 if TYPE_CHECKING:
-    from .coordinator import LedgerCoordinator
+    from .ledger_state import LedgerState
 
 PATIENCE_S: Final = 10.0
 """Seconds for which loading rows or agreeing on an aggregate may take before the scope is reported as blocked."""
@@ -38,7 +38,7 @@ def _asks_itself(peer: PeerId, offer: Offer) -> bool:
 class LedgerReporter:
     """Explains blocked aggregates and approval requests, as JSON values for `chinwag status`, the web page and notebooks."""
 
-    def __init__(self, ledger: LedgerCoordinator) -> None:
+    def __init__(self, ledger: LedgerState) -> None:
         self._ledger, self._context = ledger, ledger.context
 
     def get_name(self, scope: bytes) -> str:

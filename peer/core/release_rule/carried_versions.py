@@ -15,11 +15,11 @@ from protocol.release_rule.statements import Version
 from ..events import TaskId
 
 if TYPE_CHECKING:
-    from .coordinator import LedgerCoordinator
     from .ledger import Dataset
+    from .ledger_state import LedgerState
 
 
-def list_carried(ledger: LedgerCoordinator, version: Version) -> set[PeerId]:
+def list_carried(ledger: LedgerState, version: Version) -> set[PeerId]:
     """Return the members that were carried into a version. If no offer tells, return all that may have been."""
     origins = find_origins(version, ledger.offers)
     if origins is not None:
@@ -33,7 +33,7 @@ def list_carried(ledger: LedgerCoordinator, version: Version) -> set[PeerId]:
     return set(version.members).difference(version.fresh_members)
 
 
-def record_carried_versions(ledger: LedgerCoordinator, dataset: Dataset) -> frozenset[bytes]:
+def record_carried_versions(ledger: LedgerState, dataset: Dataset) -> frozenset[bytes]:
     """Record this device's standing snapshot in each version that carried it, so that other tasks can repeat the version.
 
     Return the ids of the versions that carried or may have carried this device and that it could not record.
@@ -52,7 +52,7 @@ def record_carried_versions(ledger: LedgerCoordinator, dataset: Dataset) -> froz
     return frozenset(unrecorded)
 
 
-def _find_standing_view(ledger: LedgerCoordinator, dataset: Dataset, version: Version) -> str | None:
+def _find_standing_view(ledger: LedgerState, dataset: Dataset, version: Version) -> str | None:
     """Return the id of the rows that a version carried for this device, or None if they are unknown."""
     origins = find_origins(version, ledger.offers)
     if origins is None:

@@ -9,14 +9,13 @@ from __future__ import annotations
 import hashlib
 import math
 from collections.abc import Collection, Iterable
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from protocol.identity import PeerId
 from protocol.release_rule.absence_planner import plan_aggregate
-from protocol.release_rule.plans import ACTIVE, UNPLANNED, Absences, Decision, Terms, find_latest
+from protocol.release_rule.plans import ACTIVE, UNPLANNED, Decision, Terms
 from protocol.release_rule.statements import Account, Offer, Statement, Version, get_owner
 from protocol.secagg.attendance import LEAVING
-from protocol.secagg.groups import is_in_group
 from protocol.tasks import PER_SITE
 
 from ...consent.audit_log import AuditEntry
@@ -27,9 +26,9 @@ from ..protocol_extension import NodeContext
 from . import owner_approvals
 from .blocking_reasons import LedgerReporter
 from .carried_versions import list_carried, record_carried_versions
-from .ledger import NAMESPACE, Dataset, DatasetTable
+from .ledger import Dataset
+from .ledger_state import LedgerState
 from .owner_approvals import PendingApproval
-from .replication import StatementGossip
 from .restored_backups import recover_releases
 from .scope_state import Permit, ScopeState
 
@@ -49,7 +48,18 @@ RENOUNCE_IN_GROUPS_AFTER_S: Final = 45.0
 """Seconds before a device may renounce a version in a run over groups, which allows its members 40 s to complete key agreement."""
 
 
-class LedgerCoordinator(StatementGossip):
+class HistoryMigration(Protocol):
+    """Imports the contributions that release 0.2.0 recorded. No rows are compared before it has finished."""
+
+    @property
+    def is_migrated(self) -> bool: ...
+
+    def start_migration(self) -> list[Action]: ...
+
+    def import_history(self, opened: Trained) -> list[Action]: ...
+
+
+class LedgerCoordinator(LedgerState):
     """Prevents differencing attacks by deciding which secure aggregates this device's rows may enter.
 
     It shares the device's release history with other members and issues a `Permit` for each safe aggregate. A `scope` is the id of a task
@@ -58,10 +68,6 @@ class LedgerCoordinator(StatementGossip):
 
     def __init__(self, context: NodeContext, saved: Saved) -> None:
         super().__init__(context, saved)
-        self.datasets = DatasetTable(saved.values.get(NAMESPACE, {}))
-        self.scopes: dict[bytes, ScopeState] = {}
-        self.pending: dict[bytes, PendingApproval] = {}
-        self.absences = Absences()
         self._due = math.inf
         self._now = Seconds(0.0)
         self._conditions: object = None
@@ -70,7 +76,10 @@ class LedgerCoordinator(StatementGossip):
         self._announced: dict[bytes, tuple[str | None, int]] = {}
         self._asked_to_correct: set[bytes] = set()
         self._reporter = LedgerReporter(self)
-        context.exchanges.secagg.attach_ledger(self, saved)
+
+    def attach_migration(self, migration: HistoryMigration) -> None:
+        """Set the component that imports the history of release 0.2.0. Call this before the first event."""
+        self._migration = migration
 
     # Interface for tasks and studies
 
@@ -95,12 +104,6 @@ class LedgerCoordinator(StatementGossip):
     def get_permit(self, scope: bytes) -> Permit | None:
         """Return this device's permission to join the next secure aggregation of the task or study `scope`, or None if it must wait."""
         return self.scopes[scope].permit if scope in self.scopes else None
-
-    def get_latest(self, scope: bytes) -> tuple[int, tuple[PeerId, ...]]:
-        """Return the session number and contributors of a task's or study's latest aggregate in this device's aggregation group."""
-        group = self.scopes[scope].terms.group if scope in self.scopes else ""
-        offers = self.offers.get(scope, {}).items()
-        return find_latest(o for peer, o in offers if peer not in self.absences.revoked and is_in_group(group, peer))
 
     def commit(self, scope: bytes, digest: bytes) -> list[Action] | None:
         """Record that local rows are about to enter a secure aggregate, so that later aggregates cannot expose them by differencing.
@@ -145,15 +148,6 @@ class LedgerCoordinator(StatementGossip):
     def describe(self, scope: bytes, now: Seconds) -> dict[str, Any]:
         """Return why a task or study is blocked, any approval request and its contributors, as JSON values."""
         return self._reporter.describe(scope, now)
-
-    def find_requester(self, scope: bytes) -> bytes:
-        """Return the id of the task that awaits the owner's privacy approval, defaulting to the task id `scope`.
-
-        Each cluster of devices runs a task under its own id, so the ids of the other clusters are checked too.
-        """
-        known = self.context.table.supported.get(TaskId(scope))
-        clusters = (scope, *(known.other_clusters if known is not None else ()))
-        return next((key for key in clusters if key in self.pending and self.pending[key].kind is not None), scope)
 
     # Owner commands
 
@@ -234,7 +228,7 @@ class LedgerCoordinator(StatementGossip):
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
         if result.job == "ledger.open":
             self.is_dirty = True
-            return self.context.exchanges.secagg.legacy.import_history(result)
+            return self._migration.import_history(result)
         if result.job == "ledger.compare":
             state = self.scopes[result.task]
             if related := result.facts.get("related"):
@@ -432,9 +426,8 @@ class LedgerCoordinator(StatementGossip):
 
     def _request_comparisons(self, now: Seconds) -> list[Action]:
         """Return worker jobs that check how each task's or study's rows differ from those in earlier aggregates, if unknown."""
-        legacy = self.context.exchanges.secagg.legacy
-        if not legacy.is_migrated and any(state.status == "ready" for state in self.scopes.values()):
-            return legacy.start_migration()
+        if not self._migration.is_migrated and any(state.status == "ready" for state in self.scopes.values()):
+            return self._migration.start_migration()
         jobs: list[Action] = []
         for scope, state in self.scopes.items():
             self._due = min(self._due, state.retry_at if now < state.retry_at else math.inf)

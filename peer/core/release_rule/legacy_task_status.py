@@ -11,13 +11,18 @@ from ..secagg.statistics import SecureStatistics
 from ..tasks.activity import Blocker
 from ..tasks.participation import Participation
 from ..tasks.references import format_reference
+from .legacy_tasks import LegacyTasks
 
 if TYPE_CHECKING:
     from ..protocol_extension import NodeContext
 
 
 def describe_legacy_task(
-    context: NodeContext, participation: Participation, status: Mapping[str, Any], shortfall: tuple[int, list[PeerId]] | None
+    context: NodeContext,
+    legacy: LegacyTasks,
+    participation: Participation,
+    status: Mapping[str, Any],
+    shortfall: tuple[int, list[PeerId]] | None,
 ) -> dict[str, Any]:
     """Return the status fields (`why`, `blocked`) that explain what a secure aggregation task in the 0.2.0 format is waiting for.
 
@@ -31,14 +36,14 @@ def describe_legacy_task(
     if status["why"]:
         return {}
     if part.is_left_out:
-        limit = context.exchanges.secagg.grouping.max_cohort_size
+        limit = context.grouping.max_cohort_size
         return {"why": f"the task has reached its limit of {limit} contributing devices: this device only uses their model"}
     if part.is_aggregated and not part.is_counted:
         return {"why": f"its {status['rows']:,} rows go in as soon as the other devices have also updated their sums"}
     if part.is_counted and part.contributions.is_outdated:
         why = f"the latest changes to its rows go in once {task.thresholds.min_rows} or more rows have changed"
         return _format_block(context, "new-rows", [context.me], why, None)
-    return {} if shortfall is None or part.is_counted else _describe_pending_session(context, participation, *shortfall)
+    return {} if shortfall is None or part.is_counted else _describe_pending_session(context, legacy, participation, *shortfall)
 
 
 def _describe_missing_peers(context: NodeContext, participation: Participation, why: str) -> dict[str, Any]:
@@ -48,11 +53,13 @@ def _describe_missing_peers(context: NodeContext, participation: Participation, 
     return _format_block(context, "quorum", [context.me, *partners], why, f"on another device: {_format_accept(participation)}")
 
 
-def _describe_pending_session(context: NodeContext, participation: Participation, count: int, silent: list[PeerId]) -> dict[str, Any]:
+def _describe_pending_session(
+    context: NodeContext, legacy: LegacyTasks, participation: Participation, count: int, silent: list[PeerId]
+) -> dict[str, Any]:
     why = f"its {participation.facts.get('train_rows', 0):,} rows go in with the next sum"
     if silent:
         return _describe_offline_peers(context, silent, f"{why}, for which {' and '.join(map(context.view.name, silent))} must answer")
-    if context.exchanges.secagg.legacy.shares_protected_rows(participation):
+    if legacy.shares_protected_rows(participation):
         why = "its rows were already used in a newer kind of task: update Chinwag on all devices and create this task again"
         return _format_block(context, "format", [context.me], why, None)
     if not count:

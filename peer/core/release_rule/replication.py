@@ -174,7 +174,7 @@ class StatementGossip(Extension):
     def _should_relay(self, signer: PeerId, link: Link) -> bool:
         assert link.peer is not None
         offer_counts = {scope: len(offers) for scope, offers in self.offers.items() if signer in offers}
-        return self.context.exchanges.secagg.grouping.may_need_statements(link.peer, signer, offer_counts)
+        return self.context.grouping.may_need_statements(link.peer, signer, offer_counts)
 
     def on_own_statement(self, statement: Statement, now: Seconds) -> list[Action]:
         """Handle a statement of this device that a member has returned."""

@@ -70,6 +70,7 @@ class SecAggCoordinator:
         """Set the ledger, the component that checks each aggregation for differencing attacks. Call this before the first event."""
         self.ledger, self._ledger_tasks = ledger, LedgerTasks(ledger, self._tasks)
         self.legacy = LegacyTasks(ledger, self._tasks, saved)
+        ledger.attach_migration(self.legacy)
 
     def attach_group_runs(self, group_runs: GroupRuns) -> None:
         """Set the component that adds the totals of several groups. Call this before the first event."""
@@ -251,7 +252,7 @@ class SecAggCoordinator:
             return status
         snapshot = self.ledger.describe(participation.task_id, now)["snapshot"]
         shortfall = self._sums.get_shortfall(participation.task_id)
-        return status | describe_legacy_task(self.ledger.context, participation, status, shortfall) | {"snapshot": snapshot}
+        return status | describe_legacy_task(self.ledger.context, self.legacy, participation, status, shortfall) | {"snapshot": snapshot}
 
     # Callbacks for protocol.secagg.session.AggregationContext
 

@@ -1,1 +1,0 @@
-"""The former location of `peer.core.release_rule`."""

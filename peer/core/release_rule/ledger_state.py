@@ -1,0 +1,46 @@
+"""The state on which the release rule works: the local ledgers, the members' statements, and each scope's latest decision."""
+
+from __future__ import annotations
+
+from protocol.identity import PeerId
+from protocol.release_rule.plans import Absences, find_latest
+from protocol.secagg.groups import ROOT_GROUP, is_in_group
+
+from ..events import TaskId
+from ..persisted_records import Saved
+from ..protocol_extension import NodeContext
+from .ledger import NAMESPACE, DatasetTable
+from .owner_approvals import PendingApproval
+from .replication import StatementGossip
+from .scope_state import ScopeState
+
+
+class LedgerState(StatementGossip):
+    """The data of `LedgerCoordinator`, for the modules that read it without driving the rule."""
+
+    def __init__(self, context: NodeContext, saved: Saved) -> None:
+        super().__init__(context, saved)
+        self.datasets = DatasetTable(saved.values.get(NAMESPACE, {}))
+        self.scopes: dict[bytes, ScopeState] = {}
+        self.pending: dict[bytes, PendingApproval] = {}
+        self.absences = Absences()
+
+    def get_latest(self, scope: bytes) -> tuple[int, tuple[PeerId, ...]]:
+        """Return the number and the contributors of a scope's latest aggregate in this device's group."""
+        group = ROOT_GROUP
+        if scope in self.scopes:
+            group = self.scopes[scope].terms.group
+        offers = self.offers.get(scope, {})
+        peers = [peer for peer in offers if peer not in self.absences.revoked and is_in_group(group, peer)]
+        return find_latest(offers[peer] for peer in peers)
+
+    def find_requester(self, scope: bytes) -> bytes:
+        """Return the scope whose request for approval concerns a task. Each cluster of devices runs the task under its own id."""
+        candidates = [scope]
+        known = self.context.table.supported.get(TaskId(scope))
+        if known is not None:
+            candidates += known.other_clusters
+        for candidate in candidates:
+            if candidate in self.pending and self.pending[candidate].kind is not None:
+                return candidate
+        return scope
