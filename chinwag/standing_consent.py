@@ -27,6 +27,7 @@ def allow(
     updates: str | None = None,
     trees: bool = False,
     exact_answers: bool = False,
+    exact_times: bool = False,
     epsilon: float | None = None,
     noisy_only: bool = False,
     until: date | str | None = None,
@@ -48,7 +49,9 @@ def allow(
     updates : {"batched", "per-site", "immediate"}, optional
         The least protective update policy to accept. By default, it is the device's default policy.
     trees, exact_answers : bool
-        Whether to accept boosted trees and studies without noise. Both can reveal single rows.
+        Whether to accept boosted trees and k-means, and studies, without noise. They often reveal single rows.
+    exact_times : bool
+        Whether studies with exact answers may also show the time of each event.
     epsilon : float, optional
         The largest privacy cost of one differentially private request. By default, such requests ask.
     noisy_only : bool
@@ -72,6 +75,8 @@ def allow(
         raise ValueError("noisy_only excludes updates, which applies to requests without noise.")
     folder = Home.find(home).path
     body: dict[str, Any] = {"device": device, "trees": trees, "exact_answers": exact_answers, "epsilon": epsilon, "dry_run": dry_run}
+    if exact_times:
+        body["exact_times"] = True
     if columns is not None:
         body["columns"] = [columns] if isinstance(columns, str) else list(columns)
     if updates is not None or noisy_only:

@@ -18,7 +18,7 @@ from peer.home.config import Home
 from peer.home.model_checkpoints import read_checkpoint
 from peer.learning.custom_models.weight_updates import Delta, Layout, encode_delta
 from peer.privacy.accounting import DELTA
-from peer.privacy.device_level import compute_epsilon, compute_unit, privatize_update
+from peer.privacy.device_level import compute_unit, privatize_update
 from peer.training_script_client import RETRY_S, ScriptClient
 from protocol.custom_models import tensor_groups
 from protocol.custom_models.messages import MAX_EXAMPLES, MAX_MAGNITUDE, MAX_METRICS
@@ -209,7 +209,10 @@ class TrainingRun:
 
     @property
     def epsilon(self) -> float | None:
-        """The privacy loss of this device so far, at a delta of 1e-6, or None if the task does not use differential privacy."""
+        """The privacy loss of this device so far, at a delta of 1e-6, or None if the task does not use differential privacy.
+
+        It includes the rounds before an extension.
+        """
         return self._read_status().get("epsilon")
 
     def load_best(self) -> int:
@@ -317,7 +320,15 @@ class TrainingRun:
         if is_grouped:
             save_tensor_list(self._home, task_id, self._layout.tensors)
         if task.training.is_private:
-            self._reporter.report(f"epsilon will be {compute_epsilon(task):.3g} at delta {DELTA:g} for this device's data as a whole")
+            self._report_total_epsilon()
+
+    def _report_total_epsilon(self) -> None:
+        # Only the daemon knows how many updates this device sent in the tasks that this one continues.
+        cards = Control.of(self._home).get("/tasks")["tasks"]
+        card = next(card for card in cards if card["id"] == self._task_id)
+        epsilon = card["custom"].get("total_epsilon")
+        if epsilon is not None:  # The daemon of release 0.4.0 does not report it.
+            self._reporter.report(f"epsilon will be {epsilon:g} in total at delta {DELTA:g} for this device's data as a whole")
 
     def _compare_settings(self, task: CustomTask) -> None:
         """Warn about script settings that differ from those of the existing task. Raises ModelError if one affects privacy."""

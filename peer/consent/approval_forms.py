@@ -10,9 +10,10 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from .short_forms import ShortForm
+from .disclosures import TRUST_WARNING
+from .short_forms import ShortForm, describe_participants
 
-MAX_CAUSE_WORDS: Final = 16
+MAX_CAUSE_WORDS: Final = 10
 """Length above which the list of changes to the rows is replaced by their number."""
 
 # One approval can expose several things. These phrases mark the ledger's sentence about each.
@@ -20,7 +21,7 @@ _CHANGED_ROWS: Final = "the statistics of these rows"
 _UNCHANGED_ROWS: Final = "shared together with them"
 _ABSENT_DEVICES: Final = "absent for 30 days"
 
-_SENDS: Final = "New encrypted sums over your rows. The others see the new totals and can compare them with earlier ones."
+_SENDS: Final = "New encrypted sums, whose totals can be compared with earlier ones."
 
 
 class _Wording(NamedTuple):
@@ -31,21 +32,20 @@ class _Wording(NamedTuple):
 
 _WAIVER: Final = _Wording(
     "give up the protection of your totals",
-    "The next update cannot go ahead while your totals stay hidden.",
-    "The others can work out this dataset's totals and every later change, down to one row. This applies to all its tasks and studies.",
+    "The next update cannot keep your totals hidden.",
+    "This exposes your totals and every later change, in all tasks and studies.",
 )
 
 _PER_SITE: Final = _Wording(
     "reveal your site's totals",
     _WAIVER.purpose,
-    "The others can work out your site's totals, even for small groups, but not single later edits. This applies to all tasks and "
-    "studies on this dataset.",
+    "This exposes your site's totals, even for small groups, in all tasks and studies.",
 )
 
 _LOST_DEVICE: Final = _Wording(
     "go on without an absent device",
-    "The next update waits for a device that has been absent for 30 days or more.",
-    "The others can work out the absent device's earlier totals, although its owner has not agreed.",
+    "A device has been absent for 30 days or more.",
+    "This exposes its earlier totals, although its owner has not agreed.",
 )
 
 
@@ -81,8 +81,8 @@ def _describe_correction(approval: Mapping[str, Any]) -> _Wording:
     cause = approval["exposes"].partition(". ")[0]
     if len(cause.split()) > MAX_CAUSE_WORDS:
         cause = f"{approval['rows']:,} rows differ from those shared before"
-    risk = "The others can work out the totals of the rows that differ, and their exact values if they are few."
-    return _Wording("approve a change to your rows", f"{cause}. The next update cannot hide this change.", risk)
+    risk = "This exposes the changed rows' totals, and their values if they are few."
+    return _Wording("approve a change to your rows", f"{cause}. The update cannot hide this.", risk)
 
 
 def _describe_further_risk(approval: Mapping[str, Any]) -> str:
@@ -91,9 +91,9 @@ def _describe_further_risk(approval: Mapping[str, Any]) -> str:
     if approval["kind"] == "waiver" and _ABSENT_DEVICES in exposes:
         return "It also exposes an absent device's totals."
     if approval["kind"] == "lost-device" and _CHANGED_ROWS in exposes:
-        return "They can do the same for your changed rows, and get exact values if these are few."
+        return "It also exposes your changed rows."
     if _UNCHANGED_ROWS in exposes:
-        return "The same holds for your unchanged rows that were first shared with those rows."
+        return "It also exposes your unchanged rows that were shared with them."
     return ""
 
 
@@ -108,18 +108,20 @@ def _build_form(name: str, approval: Mapping[str, Any], subject: ShortForm | Non
         requester=name,
         request=wording.request,
         purpose=wording.purpose,
-        reads=f"Nothing new. This concerns the rows that you have already shared{dataset}.",
-        sends="Your approval. The others can then compare new totals with earlier ones that hold your rows.",
-        risk=f"{wording.risk} {_describe_further_risk(approval)}".strip(),
-        stop="If you decline, the update waits. An approval cannot be undone.",
+        who=describe_participants(),
+        reads=f"Only the rows that you have already shared{dataset}.",
+        sends="Your approval. New totals can then be compared with earlier ones.",
+        risk=" ".join(filter(None, [wording.risk, _describe_further_risk(approval), TRUST_WARNING])),
+        stop="Declining delays the update. Approval is final.",
         details=details,
     )
     if subject is None:
-        return replace(form, stop=f"{form.stop} Pausing this device stops all further sharing.")
+        return replace(form, stop=f"{form.stop} Pausing stops all sharing.")
     return replace(
         form,
         subject=subject.kind,
         requester=f"The {subject.kind} {name}",
+        who=subject.who,
         reads=subject.reads,
         columns=subject.columns,
         targets=subject.targets,

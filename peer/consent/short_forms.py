@@ -1,8 +1,8 @@
 """The short form of each kind of request: the text that an owner reads before deciding.
 
-Every form answers the same questions in the same order: who asks and why, what is read, what is sent and who sees it, the one main risk,
-and what stopping achieves. The CLI and the web page show these sentences unchanged. Each adds the dataset's name and its own command or
-control. The remaining caveats are in `details`.
+Every form answers the same questions in the same order: who asks and why, who may take part, what is read, what is sent and who sees it,
+the risk, and what stopping achieves. A form summarizes a `DisclosureRecord`, whose full text is in `details`. The CLI and the web page show
+these sentences unchanged. Each adds the dataset's name and its own command or control.
 
 A form must be understood without the documentation. It therefore calls masked sums "encrypted", names the requester instead of a role,
 and explains epsilon wherever it appears.
@@ -16,13 +16,11 @@ from typing import Any, Final, Literal
 import msgspec
 
 from protocol.custom_models.task_definition import CustomTask
-from protocol.model_registry import KINDS
 from protocol.studies.study_definition import StudyCard
 from protocol.tasks import Task
 from protocol.vertical import VerticalCard
 
-from ..privacy.device_level import compute_epsilon
-from .standing_consent import MIN_CELL, StandingTerms
+from .disclosures import TRUST_WARNING, DisclosureRecord, Kind
 
 MAX_WORDS: Final = 120
 """Maximum length of a displayed form, without its list of columns. It takes about half a minute to read."""
@@ -31,11 +29,12 @@ MAX_ABOUT_WORDS: Final = 12
 MAX_ABOUT_CHARACTERS: Final = 90
 """Limits on the requester's own description. It could otherwise push the risk off the screen."""
 
+MAX_LISTED_MEMBERS: Final = 4
+"""Number of devices that a form names. It covers the others in a consortium of five, and keeps the form within its length."""
+
 RequestKind = Literal["task", "custom", "study", "question", "vertical", "scores", "approval", "standing"]
 
-_ENCRYPTED_SUMS: Final = "Encrypted sums over your rows."
-
-_PERMANENCE: Final = "This permanently weakens the dataset's protection in your other tasks too."
+PERMANENCE: Final = "This permanently weakens protection in your other tasks too."
 
 _RISK_OF_NOISE: Final = "The noise hides one row at a time, so a person with several rows is less protected."
 
@@ -44,26 +43,14 @@ _PURPOSES_WITHOUT_TARGET: Final = {
     "clusters": "To find groups of similar rows.",
 }
 
-_RISKS_OF_SHOWN_VALUES: Final = {
-    "min-max-scaling": "The smallest and largest value of each column belong to single rows, and everyone in the task sees them.",
-    "categories": "Everyone in the task sees every text value in these columns, even one that occurs in a single row.",
-}
-
-_STANDING_AUDIENCES: Final = {
-    None: "The others see only results with random noise.",
-    "batched": "The others see results and totals over three or more devices.",
-    "per-site": "The others see results and can work out your site's totals, but not single edits.",
-    "immediate": "The others see results and can work out each change to your rows.",
-}
-
 
 class ShortForm(msgspec.Struct, frozen=True, kw_only=True):
     """The consent text of one request.
 
     `requester` asks the owner to do what `request` says. It is null for a task, whose description names the author. `about` is the start
-    of the requester's own description. `reads` is empty if the request reads `columns` and `targets` from a dataset of the owner's
-    choice. `stop` says what stopping achieves, and `details` lists every disclosure in full. For an approval, `subject` is the kind of
-    work that the owner could leave instead, or null if the device does not take part in it.
+    of the requester's own description. `who` says who may take part, now and later. `reads` is empty if the request reads `columns` and
+    `targets` from a dataset of the owner's choice. `stop` says what stopping achieves, and `details` lists every disclosure in full. For
+    an approval, `subject` is the kind of work that the owner could leave instead, or null if the device does not take part in it.
     """
 
     kind: RequestKind
@@ -72,6 +59,7 @@ class ShortForm(msgspec.Struct, frozen=True, kw_only=True):
     request: str
     purpose: str
     about: str = ""
+    who: str = ""
     reads: str = ""
     columns: list[str] = msgspec.field(default_factory=list)
     targets: list[str] = msgspec.field(default_factory=list)
@@ -86,149 +74,147 @@ class ShortForm(msgspec.Struct, frozen=True, kw_only=True):
         return msgspec.structs.asdict(self)
 
 
-def build_task_form(task: Task, details: Sequence[str]) -> ShortForm:
-    """Build the short form of a task with a built-in model."""
-    targets = [target.name for target in (task.target, *(task.extra_targets or ())) if target.name]
-    columns = list(dict.fromkeys(column.origin for column in task.columns))
-    if len(targets) > 1:
-        purpose = f"To train models that predict {len(targets)} targets."
-    elif task.is_validated:
-        purpose = f"To predict {targets[0]}, and show the others how accurate the model is at each named site."
-    elif targets:
-        purpose = f"To train a model that predicts {targets[0]}."
-    else:
-        purpose = _PURPOSES_WITHOUT_TARGET[task.does]
+def describe_participants(members: Sequence[str] = ()) -> str:
+    """Say who may take part in a task or study, given the names of the network's other known members."""
+    names = sorted(members)[:MAX_LISTED_MEMBERS]
+    if len(members) > MAX_LISTED_MEMBERS:
+        names[-1] += "…"
+    listed = f" ({', '.join(names)})" if names else ""
+    return f"Any device in your network{listed}, including those invited later."
+
+
+def _describe_content(record: DisclosureRecord, *, is_masked: bool) -> str:
+    """Name everything that is sent, and state the total epsilon if there is noise."""
+    nouns = [disclosure.noun for disclosure in record.disclosures if disclosure.noun]
+    content = nouns[-1]
+    if len(nouns) > 1:
+        content = f"{', '.join(nouns[:-1])} and {content}"
+    if is_masked:
+        content = f"encrypted {content}"
+    if record.epsilon is None:
+        return f"{content.capitalize()} from your rows."
+    return f"{content.capitalize()} from your rows, with random noise ({_describe_epsilon(record.epsilon)})."
+
+
+def _describe_epsilon(epsilon: float) -> str:
+    return f"total privacy loss epsilon {epsilon:g}; lower is safer"
+
+
+def _describe_audience(record: DisclosureRecord, results: str, quorum: int) -> str:
+    """Say how much of this device's own contribution the others see, besides the `results`."""
+    kinds = record.kinds
+    if record.epsilon is not None:
+        return f"The others see only {results} and noisy totals."
+    if Kind.STORED_SUMS in kinds:
+        return "Your whole network can read your own sums, even while this device is off."
+    if Kind.OWN_SUMS in kinds:
+        return f"The others see {results} and can read your own sums."
+    if Kind.ROW_CHANGES in kinds:
+        return f"The others can work out each change to your rows. {PERMANENCE}"
+    if Kind.SITE_TOTALS in kinds:
+        return f"The others can work out your site's totals. {PERMANENCE}"
+    return f"The others see {results} and totals over {quorum} or more devices."
+
+
+def _describe_risk(record: DisclosureRecord) -> str:
+    if record.epsilon is not None:
+        return _RISK_OF_NOISE
+    return f"{TRUST_WARNING} {record.find_warning()}".strip()
+
+
+def build_task_form(task: Task, record: DisclosureRecord, withdrawal: str) -> ShortForm:
+    """Build the short form of a task with a built-in model. `withdrawal` says in full what leaving achieves."""
+    content = _describe_content(record, is_masked=task.has_private_sums)
+    audience = _describe_audience(record, "the model", task.quorum)
     return ShortForm(
         kind="task",
         name=task.name,
         request=f"join the task {task.name}",
-        purpose=purpose,
+        purpose=_describe_task_purpose(task, record),
         about=_shorten(task.about),
-        columns=columns,
-        targets=targets,
-        sends=_describe_task_traffic(task),
-        risk=_describe_task_risk(task),
+        who=describe_participants(),
+        columns=list(record.columns),
+        targets=list(record.targets),
+        sends=f"{content} {audience}",
+        risk=_describe_risk(record),
         stop=_describe_task_stop(task),
-        details=_list_details(task.about, details),
+        details=_list_details(task.about, [*record.list_details(), withdrawal]),
     )
 
 
-def _describe_noisy_sums(epsilon: float) -> str:
-    return f"Encrypted sums over your rows, with random noise (privacy loss epsilon {epsilon:g}; lower is safer)."
-
-
-def _describe_task_traffic(task: Task) -> str:
-    if task.epsilon is not None:
-        return f"{_describe_noisy_sums(task.epsilon)} Everyone in the task sees only the model and noisy totals."
-    if not task.has_private_sums and task.stores_statistics:
-        return "Sums over your rows. Everyone who has joined your Chinwag network can read your own sums, even while this device is off."
-    if not task.has_private_sums:
-        weights = ", and weights trained on them" if KINDS[task.model].is_trained else ""
-        return f"Sums over your rows{weights}. Everyone in the task sees the model and can read your own sums."
-    if task.updates == "immediate":
-        audience = f"sees the model and can work out each change to your rows. {_PERMANENCE}"
-    elif task.updates == "per-site":
-        audience = f"sees the model and can work out your site's totals, but not single edits. {_PERMANENCE}"
-    else:
-        audience = f"sees only the model and totals over {task.quorum} or more devices."
-    return f"{_ENCRYPTED_SUMS} Everyone in the task {audience}"
-
-
-def _describe_task_risk(task: Task) -> str:
-    """Return the task's most serious risk. The conditions are ordered by how directly they expose a single row."""
-    if task.epsilon is not None:
-        return _RISK_OF_NOISE
-    if task.model in _RISKS_OF_SHOWN_VALUES:
-        return _RISKS_OF_SHOWN_VALUES[task.model]
-    if KINDS[task.model].is_boosted:
-        return "The totals for trees can reveal single rows: anyone who knows a person's other columns can often read their target."
-    if not task.has_private_sums:
-        return "Your sums expose rare cases, such as the only row of a class, and every row that you add or edit later."
-    if task.updates == "immediate":
-        return "If you add, edit or remove one row, the others can work out its exact values."
-    if task.extra_targets:
-        return "By comparing the totals for different targets, the others can work out a single row that lacks one of them."
-    if task.updates == "per-site":
-        return "Your site's totals include small groups, so they can expose a rare case, such as a category's only row."
-    return f"If {task.colluders + 1} of the others cooperate, they may work out your own sums, which can expose a rare case."
+def _describe_task_purpose(task: Task, record: DisclosureRecord) -> str:
+    if not record.targets:
+        return _PURPOSES_WITHOUT_TARGET[task.does]
+    if len(record.targets) > 1:
+        return f"To predict {len(record.targets)} targets."
+    if Kind.SITE_SCORES in record.kinds:
+        return f"To predict {record.targets[0]}, and share each named site's accuracy."
+    return f"To train a model that predicts {record.targets[0]}."
 
 
 def _describe_task_stop(task: Task) -> str:
     if task.epsilon is not None:
         return "The model is trained once, so your rows stay in it."
-    # A device that leaves a task with carried totals may still send one sum, which subtracts its earlier statistics.
-    effect = "No new data is sent" if task.carries_totals else "Nothing more is sent"
     if task.has_private_sums and task.updates in (None, "batched"):
-        return f"{effect}. Your rows stay in the model until enough other devices have new rows."
-    return f"{effect}, but nothing sent can be recalled."
+        return "Your rows stay in the model until enough others have new rows."
+    return "Nothing sent can be recalled."
 
 
-def build_custom_form(task: CustomTask, details: Sequence[str]) -> ShortForm:
-    """Build the short form of a task that trains a user-defined model."""
-    risk = "A model can reveal your training examples, and Chinwag cannot check what the script puts into it."
-    if task.app is not None and not task.is_masked:
-        risk = "The script can return anything, including raw rows. Chinwag cannot check it."
+def build_custom_form(task: CustomTask, record: DisclosureRecord, withdrawal: str) -> ShortForm:
+    """Build the short form of a task that trains a user-defined model. `withdrawal` says in full what leaving achieves."""
+    risk = _describe_risk(record)
+    if record.epsilon is not None:
+        risk = f"Row counts and scores get no noise. {record.find_warning()}"
     return ShortForm(
         kind="custom",
         name=task.name,
         request=f"join the task {task.name}",
-        purpose="To train a custom model." if task.app is None else "To train a model with a Flower app, a script that you run.",
+        purpose="To train a custom model." if task.app is None else "To train a model with a Flower app.",
         about=_shorten(task.about),
-        reads="Only the files that your own training script opens when you run it.",
-        sends=_describe_custom_traffic(task),
+        who=describe_participants(),
+        reads="Whatever your own training script opens.",
+        sends=_describe_custom_traffic(task, record),
         risk=risk,
-        stop="What the model has learned stays in it.",
-        details=_list_details(task.about, details),
+        stop="The model keeps what it has learned.",
+        details=_list_details(task.about, [*record.list_details(), withdrawal]),
     )
 
 
-def _describe_custom_traffic(task: CustomTask) -> str:
-    if task.app is not None and not task.is_masked:
-        return (
-            "Whatever your script returns, such as a model trained on your data. Everyone in the task can read it, even if they join later."
-        )
-    content = "Each round, the model trained on your data, your row count and scores"
+def _describe_custom_traffic(task: CustomTask, record: DisclosureRecord) -> str:
+    if Kind.APP_REPLIES in record.kinds:
+        return "Whatever your script returns, such as a trained model. The others can read it, even if they join later."
+    content = "Each round, your trained model, row count and scores"
     if not task.is_masked:
-        return f"{content}. Everyone in the task can read them."
-    sends = f"{content}, encrypted. Everyone in the task sees only their average over {task.quorum} or more devices."
-    if task.training.is_private:
-        sends += f" The model gets random noise (privacy loss epsilon {compute_epsilon(task):.3g}; lower is safer)."
+        return f"{content}. The others can read them."
+    sends = f"{content}, encrypted. The others see averages over {task.quorum} or more devices."
+    if record.epsilon is not None:
+        sends += f" The model gets noise ({_describe_epsilon(record.epsilon)})."
     return sends
 
 
-def build_study_form(card: StudyCard, analyst: str, details: Sequence[str]) -> ShortForm:
-    """Build the short form of a study."""
-    if card.epsilon:
-        sends = f"{_describe_noisy_sums(card.epsilon)} Everyone in the study sees each question and its noisy answer."
-        risk = _RISK_OF_NOISE
-        if card.person:
-            risk = f"The noise hides each {card.person} on this device, so a person with rows at several sites is less protected."
-    else:
-        sends = f"{_ENCRYPTED_SUMS} Everyone in the study {_describe_study_audience(card)}"
-        if card.has_exact_times:
-            sends += " Survival curves show each event's time."
-        risk = f"By combining answers, {analyst} or anyone else in the study can work out single rows. Accept only if you trust them."
+def build_study_form(card: StudyCard, analyst: str, record: DisclosureRecord, members: Sequence[str] = ()) -> ShortForm:
+    """Build the short form of a study. `members` are the names of the network's other known members."""
+    content = _describe_content(record, is_masked=True)
+    results = "exact answers" if record.epsilon is None else "the questions"
+    audience = _describe_audience(record, results, card.quorum)
+    risk = _describe_risk(record)
+    if card.person:
+        risk = f"The noise hides each {card.person} on this device, so a person with rows at several sites is less protected."
+    precision = "exact" if record.epsilon is None else "noisy"
     return ShortForm(
         kind="study",
         name=card.name,
         requester=analyst,
         request=f"join the study {card.name}",
-        purpose=f"To ask up to {card.questions:,} statistical questions.",
+        purpose=f"To get {precision} answers to up to {card.questions:,} questions.",
         about=_shorten(card.about),
-        columns=[column.name for column in card.columns] + ([card.person] if card.person else []),
-        sends=sends,
+        who=describe_participants(members),
+        columns=list(record.columns),
+        sends=f"{content} {audience}",
         risk=risk,
         stop="Answers already given cannot be recalled.",
-        details=_list_details(card.about, details),
+        details=_list_details(card.about, record.list_details()),
     )
-
-
-def _describe_study_audience(card: StudyCard) -> str:
-    if card.update_policy == "immediate":
-        return f"sees each exact answer and can work out each change to your rows. {_PERMANENCE}"
-    if card.update_policy == "per-site":
-        return f"sees each exact answer and can work out your site's totals, even for small groups. {_PERMANENCE}"
-    return f"sees each exact answer, pooled over {card.quorum} or more devices. Groups under {card.min_cell} rows are hidden."
 
 
 def build_question_form(study: ShortForm, number: int, text: str) -> ShortForm:
@@ -244,30 +230,28 @@ def build_question_form(study: ShortForm, number: int, text: str) -> ShortForm:
     )
 
 
-def build_vertical_form(card: VerticalCard, position: int, lead: str, join_on: str, details: Sequence[str]) -> ShortForm:
-    """Build the short form of a vertical task for the party at `position`, which matches rows on its column `join_on`."""
-    is_lead = position == 0
-    if is_lead:
-        sends = "The others learn which rows you both have, and enough of the model to guess your target roughly from their own columns."
+def build_vertical_form(card: VerticalCard, record: DisclosureRecord, parties: Sequence[str], join_on: str) -> ShortForm:
+    """Build the short form of a vertical task whose rows are matched on `join_on`. `parties` are all names, with the lead's first."""
+    lead = parties[0]
+    if Kind.CROSS_PRODUCTS in record.kinds:
+        sends = f"{lead} learns which rows you both have, how your columns correlate with all others, and scores for some rows."
     else:
-        sends = (
-            f"{lead} learns which rows you both have, and how each of your columns correlates with every other column in the task. "
-            "If you allow predictions, it also gets a score per row."
-        )
+        sends = "The others learn which rows you both have, and enough of the model to guess your target roughly."
     goal = f"predict {card.target}" if card.target else "find patterns"
     return ShortForm(
         kind="vertical",
         name=card.name,
         requester=lead,
         request=f"join the vertical task {card.name}",
-        purpose=f"To {goal} from several devices' columns, matching rows by {join_on}.",
+        purpose=f"To {goal}, matching rows by {join_on}.",
         about=_shorten(card.about),
-        columns=[join_on, *card.parties[position].columns],
-        targets=[card.target] if is_lead and card.target else [],
+        who=f"Only {', '.join(parties)}. Nobody can join later.",
+        columns=[join_on, *record.columns],
+        targets=list(record.targets),
         sends=f"Encrypted columns and sums. {sends}",
-        risk="Anyone in the task can extract single rows by modifying the software. The method is experimental and has had no review.",
-        stop="Joint predictions end, but nothing sent can be recalled.",
-        details=_list_details(card.about, details),
+        risk=_describe_risk(record),
+        stop="Joint predictions end. Nothing sent can be recalled.",
+        details=_list_details(card.about, record.list_details()),
     )
 
 
@@ -284,61 +268,10 @@ def build_scores_form(task: ShortForm, rows: int, examples: Sequence[str]) -> Sh
         purpose="To make predictions for these rows:",
         about=_shorten(listed),
         sends=f"One rounded score for each row, computed from your columns. Only {task.requester} sees it.",
-        risk=f"{task.requester} knows how scores are computed, so each score reveals something about your values in that row.",
+        risk=f"{TRUST_WARNING} Each score reveals something about your values in that row.",
         stop="A score cannot be recalled.",
         details=_list_details(listed, task.details),
     )
-
-
-def build_standing_form(terms: StandingTerms, last_day: str) -> ShortForm:
-    """Build the short form of a standing grant. `last_day` is its end as a local date."""
-    kinds = []
-    if terms.updates is not None:
-        kinds.append("models, including boosted trees" if terms.trees else "models other than trees")
-    if terms.exact_answers:
-        kinds.append("studies with exact answers")
-    if terms.epsilon is not None:
-        kinds.append(f"requests with noise, up to privacy loss epsilon {terms.epsilon:g} (lower is safer)")
-    if terms.trees or terms.exact_answers:
-        risk = "The others can work out single rows from trees or exact answers, and you will not see each request first."
-    elif terms.updates == "immediate":
-        risk = "The others can work out any single row that you add, edit or remove, and you will not see each request first."
-    elif terms.updates is None:
-        risk = "The noise hides one row at a time, and each request spends privacy budget without your review."
-    else:
-        risk = "Totals can expose a rare case, and you will not see each request first."
-    sends = f"{_ENCRYPTED_SUMS} {_STANDING_AUDIENCES[terms.updates]}"
-    if terms.updates in ("per-site", "immediate"):
-        sends += f" {_PERMANENCE}"
-    return ShortForm(
-        kind="standing",
-        name=terms.device_name,
-        request=f"accept requests from {terms.device_name} automatically",
-        purpose=f"To join these until {last_day}: {'; '.join(kinds)}. You are still asked about anything else.",
-        columns=list(terms.columns),
-        sends=sends,
-        risk=risk,
-        stop="Tasks accepted so far go on until you leave them.",
-        details=_list_standing_details(terms, last_day),
-    )
-
-
-def _list_standing_details(terms: StandingTerms, last_day: str) -> list[str]:
-    details = [
-        "Each acceptance is announced on this device, and the audit log names this standing consent. Each task or study then has its own "
-        "details.",
-        f"After {last_day}, nothing more is accepted, and nothing more is shared for the tasks and studies accepted this way.",
-        "A task may add your classes and frequent categories to its definition, and a study lists frequent categories. Every member sees "
-        "these names, and whether your rows are new or have changed.",
-        "These still ask: every waiver or approval, unmasked tasks, custom models, vertical tasks, exact event times, cells with fewer "
-        f"than {MIN_CELL} rows, and a request with the name of one that you have left or declined.",
-        "If several other participants share what they know, they may be able to work out this device's own sums.",
-    ]
-    if terms.updates in ("per-site", "immediate"):
-        details.append(f"The first request with {terms.updates} updates ends the protection of batched updates for this dataset, for good.")
-    if terms.epsilon is not None:
-        details.append("The limit on epsilon applies to each request. The dataset's privacy budget limits their total.")
-    return details
 
 
 def _shorten(text: str) -> str:

@@ -1,22 +1,25 @@
 """Standing consent: the limits within which one device's tasks and studies are accepted without asking the owner.
 
-A request is covered only if every one of its properties is known to lie within the limits. A card field that this module does not know
-therefore makes the request ask, so fields added in the future are safe by default. Waivers and other approvals are never covered.
+This module lists the card fields, models and kinds of disclosure that standing consent covers. A request with any other one asks the
+owner, so whatever is added in the future is safe by default. Waivers and other approvals are never covered.
 
 This module performs no I/O. `peer/home/standing_grants.py` stores the grants, and `peer/web/standing_acceptance.py` applies them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import fields
 from typing import Final, Literal
 
 import msgspec
 
-from protocol.model_registry import KINDS
 from protocol.studies.study_definition import StudyCard
-from protocol.tasks import DEFAULT_MIN_ROWS, Task, is_at_least_as_strict
+from protocol.tasks import DEFAULT_MIN_ROWS, Task
+
+from .disclosures import DisclosureRecord, Kind
+from .study_disclosures import derive_study_record
+from .task_disclosures import derive_task_record
 
 UpdatePolicy = Literal["batched", "per-site", "immediate"]
 
@@ -26,13 +29,33 @@ MIN_CELL: Final = 5
 ABSENT: Final = "NA"
 """The mapping of a column that this device does not have."""
 
+COVERED_MODELS: Final = frozenset({
+    "lda", "qda", "gaussian-nb", "multinomial-nb", "bernoulli-nb", "ridge", "ridge-classifier", "rff-ridge", "rff-ridge-classifier",
+    "logistic", "svm", "linear-sgd", "poisson", "mlp-classifier", "mlp-regressor", "pca", "truncated-svd", "standard-scaling",
+    "imputation", "k-means", "boosted-classifier", "boosted-regressor",
+})  # fmt: skip
+"""The models whose disclosures `task_disclosures.py` is known to describe in full."""
+
+_ALWAYS_COVERED: Final = frozenset({Kind.GROUP_TOTALS, Kind.CATEGORY_NAMES, Kind.ROW_STATUS})
+
+_COVERED_BY_BATCHED: Final = frozenset({Kind.SUMS, Kind.GRADIENTS, Kind.SCORES})
+# Scores under a site's name and totals over subsets of the devices say no more than a site's own totals.
+_COVERED_BY_PER_SITE: Final = _COVERED_BY_BATCHED | {Kind.SITE_TOTALS, Kind.SITE_SCORES, Kind.SUBSET_TOTALS}
+_COVERED_BY_POLICY: Final = {
+    "batched": _COVERED_BY_BATCHED,
+    "per-site": _COVERED_BY_PER_SITE,
+    "immediate": _COVERED_BY_PER_SITE | {Kind.ROW_CHANGES},
+}
+
+_COVERED_BY_TREES: Final = frozenset({Kind.HISTOGRAMS, Kind.CENTRES})
+
 _KNOWN_TASK_FIELDS: Final = frozenset({
-    # The rules below examine these.
+    # The record of disclosures or the rules below examine these.
     "author", "columns", "target", "extra_targets", "model", "privacy", "updates", "epsilon", "thresholds", "clusters", "optional_columns",
-    "cluster", "cluster_names",
-    # These disclose nothing beyond the totals, or are stated in the consent text of every standing grant.
-    "name", "about", "alpha", "protocol", "encoding", "network", "created", "ends", "settings", "is_evaluated", "needs", "expected",
-    "is_extensible", "amends", "min_version", "prunes_clusters", "wait_for_absent", "is_validated",
+    "cluster", "cluster_names", "is_evaluated", "is_validated", "is_extensible",
+    # These disclose nothing beyond the totals.
+    "name", "about", "alpha", "protocol", "encoding", "network", "created", "ends", "settings", "needs", "expected", "amends",
+    "min_version", "prunes_clusters", "wait_for_absent",
 })  # fmt: skip
 
 _KNOWN_STUDY_FIELDS: Final = frozenset({
@@ -45,8 +68,9 @@ class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
     """The most that the requests of one device may disclose about one dataset.
 
     `device` and `dataset` are ids, and `columns` holds local column names. Nothing is accepted or shared from the Unix time `until` on.
-    `updates` is the least protective update policy allowed; null allows only requests with noise. `trees` and `exact_answers` allow
-    boosted trees and studies without noise. `epsilon` is the largest privacy cost of one request; null allows no request with noise.
+    `updates` is the least protective update policy allowed; null allows only requests with noise. `trees` allows boosted trees and
+    k-means without noise, `exact_answers` studies without noise, and `exact_times` exact event times in such studies. `epsilon` is the
+    largest privacy cost of one request; null allows no request with noise.
     """
 
     device: str
@@ -58,6 +82,7 @@ class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
     updates: UpdatePolicy | None = "batched"
     trees: bool = False
     exact_answers: bool = False
+    exact_times: bool = False
     epsilon: float | None = None
 
 
@@ -82,71 +107,84 @@ def find_excess_disclosure(terms: StandingTerms, card: Task | StudyCard) -> str 
     known = _KNOWN_TASK_FIELDS if isinstance(card, Task) else _KNOWN_STUDY_FIELDS
     if isinstance(card, Task) and not card.uses_ledger:
         return "it does not use secure aggregation with an update policy"
-    if isinstance(card, Task) and (card.cluster or card.cluster_names):
-        return "it needs your choice of a cluster"
+    if isinstance(card, Task) and card.model not in COVERED_MODELS:
+        return f"it trains the model {card.model}"
     for field in fields(card):
         if field.name not in known and getattr(card, field.name) is not None:
             return f"it uses the option {field.name}"
-    if card.epsilon is not None:
-        return _find_excess_epsilon(terms, card.epsilon)
-    if terms.updates is None:
-        return "it adds no noise"
-    policy = card.updates if isinstance(card, Task) else card.update_policy
-    if not is_at_least_as_strict(policy, terms.updates):
-        return f"its updates are {policy}"
-    if isinstance(card, Task):
-        return _find_excess_of_task(terms, card)
-    return _find_excess_of_study(terms, card)
+
+    record = _derive_record(card)
+    excess = _find_excess_of_level(terms, record) or _find_uncovered_kind(terms, record)
+    if excess is not None or record.epsilon is not None:
+        return excess
+    return _find_low_threshold(card)
+
+
+def list_covered_kinds(terms: StandingTerms) -> frozenset[Kind]:
+    """Return the kinds of disclosure that the terms allow."""
+    kinds = _ALWAYS_COVERED
+    if terms.epsilon is not None:
+        kinds |= {Kind.NOISY_SUMS}
+    if terms.updates is not None:
+        kinds |= _COVERED_BY_POLICY[terms.updates]
+    if terms.trees:
+        kinds |= _COVERED_BY_TREES
+    if terms.exact_answers:
+        kinds |= {Kind.ANSWERS}
+    if terms.exact_times:
+        kinds |= {Kind.EVENT_TIMES}
+    return kinds
 
 
 def list_local_columns(card: Task | StudyCard, mapping: Mapping[str, str]) -> list[str]:
     """Return the local names of all columns that a task or study reads."""
-    names: Iterable[str | None]
-    if isinstance(card, Task):
-        targets = (card.target, *(card.extra_targets or ()))
-        names = [*(column.origin for column in card.columns), *(target.name for target in targets)]
-    else:
-        names = [*(column.name for column in card.columns), card.person]
-    local_names = [mapping.get(name) or name for name in names if name and mapping.get(name) != ABSENT]
+    record = _derive_record(card)
+    local_names = [mapping.get(name) or name for name in (*record.columns, *record.targets) if mapping.get(name) != ABSENT]
     return list(dict.fromkeys(local_names))
-
-
-def _find_excess_epsilon(terms: StandingTerms, epsilon: float) -> str | None:
-    if terms.epsilon is None:
-        return "it spends the privacy budget"
-    if not epsilon <= terms.epsilon:
-        return f"its epsilon is {epsilon:g}"
-    return None
-
-
-def _find_excess_of_task(terms: StandingTerms, task: Task) -> str | None:
-    if KINDS[task.model].is_boosted and not terms.trees:
-        return "it trains boosted trees"
-    # The update policies hide an edit among this many rows, so a lower minimum would weaken them.
-    if task.thresholds.min_rows < DEFAULT_MIN_ROWS:
-        return f"it sums fewer than {DEFAULT_MIN_ROWS} rows of a device"
-    # Scores under a site's name are among its own totals, and the card's update policy has been checked above.
-    # Totals over subsets of the devices say more than batched updates promise, but no more than a site's own totals.
-    if task.has_submodels and terms.updates == "batched":
-        return "it sums over subsets of the devices"
-    return None
-
-
-def _find_excess_of_study(terms: StandingTerms, study: StudyCard) -> str | None:
-    if not terms.exact_answers:
-        return "it gives exact answers"
-    if study.min_cell < MIN_CELL:
-        return f"it shows cells with fewer than {MIN_CELL} rows"
-    if study.has_exact_times:
-        return "it reveals exact event times"
-    return None
 
 
 def derive_limits(terms: StandingTerms, card: Task | StudyCard) -> StandingTerms:
     """Return `terms` with the narrowest limits on disclosure that correspond to a task or study."""
-    if card.epsilon is not None:
-        return msgspec.structs.replace(terms, updates=None, trees=False, exact_answers=False, epsilon=card.epsilon)
+    record = _derive_record(card)
+    updates = card.updates if isinstance(card, Task) else card.update_policy
+    return msgspec.structs.replace(
+        terms,
+        updates=updates if record.epsilon is None else None,
+        trees=bool(record.kinds & _COVERED_BY_TREES),
+        exact_answers=Kind.ANSWERS in record.kinds,
+        exact_times=Kind.EVENT_TIMES in record.kinds,
+        epsilon=record.epsilon,
+    )
+
+
+def _derive_record(card: Task | StudyCard) -> DisclosureRecord:
     if isinstance(card, Task):
-        is_boosted = KINDS[card.model].is_boosted
-        return msgspec.structs.replace(terms, updates=card.updates, trees=is_boosted, exact_answers=False, epsilon=None)
-    return msgspec.structs.replace(terms, updates=card.update_policy, trees=False, exact_answers=True, epsilon=None)
+        return derive_task_record(card)
+    return derive_study_record(card)
+
+
+def _find_excess_of_level(terms: StandingTerms, record: DisclosureRecord) -> str | None:
+    if record.epsilon is None:
+        return "it adds no noise" if terms.updates is None else None
+    if terms.epsilon is None:
+        return "it spends the privacy budget"
+    if not record.epsilon <= terms.epsilon:
+        return f"its epsilon is {record.epsilon:g}"
+    return None
+
+
+def _find_uncovered_kind(terms: StandingTerms, record: DisclosureRecord) -> str | None:
+    covered = list_covered_kinds(terms)
+    for disclosure in record.disclosures:
+        if disclosure.kind not in covered:
+            return f"it discloses {disclosure.kind.value}"
+    return None
+
+
+def _find_low_threshold(card: Task | StudyCard) -> str | None:
+    # The update policies mix an edit with this many rows, so a lower minimum would weaken them.
+    if isinstance(card, Task) and card.thresholds.min_rows < DEFAULT_MIN_ROWS:
+        return f"it sums fewer than {DEFAULT_MIN_ROWS} rows of a device"
+    if isinstance(card, StudyCard) and card.min_cell < MIN_CELL:
+        return f"it shows cells with fewer than {MIN_CELL} rows"
+    return None

@@ -145,6 +145,10 @@ class PrivacyBudgets:
             self._reserved[holder] = dataset, max(self._reserved[holder][1] - rho, 0.0)
         return self._encode(dataset)
 
+    def get_cap(self, dataset: str) -> float:
+        """Return the total epsilon that a dataset may spend."""
+        return self._budgets.get(self.resolve(dataset), _Budget()).cap
+
     def get_spent(self, holder: bytes) -> float:
         """Return the privacy cost (zCDP rho) that the task or study `holder` has incurred across all datasets."""
         return sum(budget.charges.get(holder.hex(), ("", 0.0))[1] for budget in self._budgets.values())

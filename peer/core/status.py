@@ -6,6 +6,7 @@ from typing import Any
 
 from protocol.identity import PeerId, format_short_id
 
+from ..consent.short_forms import describe_participants
 from .connections import ConnectionManager
 from .custom_models.training_run import CustomRun
 from .egress import EgressGate
@@ -75,9 +76,13 @@ class StatusReporter:
     def describe_tasks(self) -> list[dict[str, Any]]:
         """Return each known task's definition and consent terms as JSON values, for `chinwag task list` and `chinwag task show`."""
         descriptions = []
+        participants = describe_participants([self._view.name(peer) for peer in self._view.neighbours])
         for known in self._table.list_newest():
+            description = known.describe()
+            if description["form"] is not None:
+                description["form"]["who"] = participants
             grant = self._gate.describe_grant(known) if isinstance(known, Participation | CustomRun) else None
             details = {"author_name": self._view.name(PeerId(known.task.author)), "grant": grant}
             former = [task.hex() for task in self._table.lineage.list_former(known.task_id)]
-            descriptions.append({**known.describe(), **details, "former_ids": former, "is_closed": known.task_id in self._table.closed})
+            descriptions.append({**description, **details, "former_ids": former, "is_closed": known.task_id in self._table.closed})
         return descriptions

@@ -30,17 +30,25 @@ def compute_unit(task: CustomTask) -> float:
     return task.training.clip_norm / NORM_UNITS
 
 
-def compute_epsilon(task: CustomTask, releases: int | None = None) -> float:
-    """Return the epsilon that a device spends on `releases` updates, by default one in each round of the task.
+def compute_epsilon(task: CustomTask, releases: int | None = None, *, earlier_rho: float = 0.0) -> float:
+    """Return the epsilon that a device has spent after `releases` updates, by default one in each round of the task.
+
+    `earlier_rho` is its cost in the tasks that this one continues. Costs in zCDP add up, whereas epsilons do not.
+    """
+    if releases is None:
+        releases = task.training.rounds
+    return rho_to_epsilon(earlier_rho + compute_rho(task, releases))
+
+
+def compute_rho(task: CustomTask, releases: int) -> float:
+    """Return the privacy cost (zCDP) of `releases` updates of one device.
 
     Colluding devices can subtract their own noise, so only the shares of the other devices in the smallest round count.
     """
     multiplier = task.training.noise_multiplier
     assert multiplier is not None
-    if releases is None:
-        releases = task.training.rounds
     honest_share = 1 - (task.thresholds.colluders or 0) / task.quorum
-    return rho_to_epsilon(releases / (2 * multiplier**2 * honest_share))
+    return releases / (2 * multiplier**2 * honest_share)
 
 
 def privatize_update(task: CustomTask, change: NDArray[np.floating], random_bytes: RandomBytes) -> NDArray[np.int32]:

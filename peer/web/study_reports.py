@@ -13,11 +13,11 @@ from protocol.identity import PeerId
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import MAX_DEVICES, MAX_SITES, Question, Site, StudyCard
 
-from ..analytics.consent_text import OPTIONAL_WARNING, list_disclosures
 from ..analytics.display import format_display
 from ..analytics.query_results import Answer
 from ..analytics.titles import format_title
 from ..consent.short_forms import ShortForm, build_question_form, build_study_form
+from ..consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
 from ..core.events import Seconds
 from ..core.studies.analyst import Wait
 from ..core.studies.coordinator import Studies
@@ -61,11 +61,14 @@ class StudyReporter:
 
     @property
     def disclosure(self) -> list[str]:
-        return list_disclosures(self.log.card, self._context.view.name(self.log.analyst))
+        return derive_study_record(self.log.card, self._context.view.name(self.log.analyst)).list_details()
 
     @property
     def form(self) -> ShortForm:
-        return build_study_form(self.log.card, self._context.view.name(self.log.analyst), self.disclosure)
+        view = self._context.view
+        analyst = view.name(self.log.analyst)
+        members = [view.name(peer) for peer in view.neighbours]
+        return build_study_form(self.log.card, analyst, derive_study_record(self.log.card, analyst), members)
 
     def get_answer(self, number: int) -> Answer | None:
         """Return the stored result of the study's query with this sequence number, or None if it is missing or malformed."""

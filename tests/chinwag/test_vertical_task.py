@@ -6,7 +6,8 @@ import pandas as pd
 import pytest
 
 from chinwag import NetworkWarning, VerticalTask, VerticalTaskError
-from peer.core.vertical.task_summary import OFFER_DISCLOSURE, WARNING
+from peer.consent.vertical_disclosures import WARNING
+from peer.core.vertical.task_summary import OFFER_DISCLOSURE
 from scenarios.testbed.devices import until
 from tests.lan.test_vertical import write_tables
 from tests.peer.daemon.test_process_lifecycle import ONE

@@ -127,7 +127,7 @@ def test_owner_gives_and_revokes_standing_consent(window: MonitoredWindow) -> No
     page.locator("summary", has_text="requests in advance").click()
     page.get_by_label("Device", exact=True).select_option(label="nas")
     page.get_by_role("button", name="Review the consent").click()
-    window.wait_for_text("You are still asked about anything else")
+    window.wait_for_text("Anything else still asks")
     assert audit_page(page, "standing-form", ["light"]) == []
     page.locator("section", has_text="Standing consent").get_by_role("button", name="Accept", exact=True).click()
     page.get_by_role("button", name="Revoke", exact=True).click()

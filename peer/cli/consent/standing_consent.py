@@ -28,8 +28,9 @@ from .short_form import format_request
     type=click.Choice(["batched", "per-site", "immediate"]),
     help="The least protective update policy to accept (default: this device's default).",
 )
-@click.option("--trees", is_flag=True, help="Also accept boosted trees without noise, whose totals can reveal single rows.")
+@click.option("--trees", is_flag=True, help="Also accept boosted trees and k-means without noise, which often reveal single rows.")
 @click.option("--exact-answers", is_flag=True, help="Also accept studies without noise, whose answers can reveal single rows.")
+@click.option("--exact-times", is_flag=True, help="With --exact-answers, also accept studies that show the time of each event.")
 @click.option("--epsilon", type=click.FloatRange(0.1, 100), help="Also accept differentially private requests up to this cost each.")
 @click.option("--noisy-only", is_flag=True, help="With --epsilon, accept nothing without noise.")
 @click.option("--until", type=DeadlineOption(["%Y-%m-%d"]), help="The last day of the consent (default: in 90 days).")
@@ -42,6 +43,7 @@ def allow(
     updates: str | None,
     trees: bool,
     exact_answers: bool,
+    exact_times: bool,
     epsilon: float | None,
     noisy_only: bool,
     until: datetime | None,
@@ -61,6 +63,8 @@ def allow(
     if noisy_only and updates is not None:
         raise click.UsageError("--noisy-only excludes --updates, which applies to requests without noise.")
     body: dict[str, Any] = {"device": device, "trees": trees, "exact_answers": exact_answers, "epsilon": epsilon}
+    if exact_times:
+        body["exact_times"] = True
     if source is not None:
         body["source"] = resolve_storable_source(source)
     if columns:
@@ -137,7 +141,7 @@ def offer_standing_consent(out: CommandOutput, request_id: str, *, is_sure: bool
         return
     body: dict[str, Any] = {"like": request_id}
     if terms["updates"] is not None and not terms["trees"]:
-        body["trees"] = click.confirm("Also boosted trees, whose totals can reveal single rows?", default=False)
+        body["trees"] = click.confirm("Also boosted trees and k-means, which often reveal single rows?", default=False)
     draft = control.post("/standing-grants", body | {"dry_run": True}, READ_TIMEOUT_S)
     out.print_info(*format_request(out, draft, dataset=terms["dataset_name"], details="afterwards, chinwag grants --details"), "")
     if click.confirm("Give this standing consent?", default=False):

@@ -125,6 +125,7 @@ def _list_details(card: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
         ("settings", settings),
         ("training", _describe_protocol(card)),
         ("privacy", _describe_privacy(card)),
+        ("disclosed in training", "; ".join(card.get("disclosures", ()))),
         ("prediction rule", card.get("predicts", "")),
         ("classes without training rows", ", ".join(card.get("classes_without_rows", ()))),
         ("written", f"{card['made']}, by Chinwag {card['version']}"),
@@ -140,13 +141,14 @@ def _describe_protocol(card: Mapping[str, Any]) -> str:
 
 
 def _describe_privacy(card: Mapping[str, Any]) -> str:
-    if card["privacy"] == "open":
-        return "open: the partner of an exchange sees this device's sums"
+    if card.get("epsilon") is not None:
+        return f"the shared model is differentially private, with a total epsilon of {card['epsilon']:g}"
     parts = ["each device's sums were masked, and the members saw their total"]
+    if card["privacy"] == "open":
+        parts = ["open: the partner of an exchange sees this device's sums"]
     if card.get("updates"):
         parts.append(f"update policy: {card['updates']}")
-    if card.get("epsilon") is not None:
-        parts.append(f"the shared model is differentially private, with epsilon {card['epsilon']:g}")
+    parts.append("no noise was added, so anyone who took part can sometimes work out one person's values")
     return "; ".join(parts)
 
 

@@ -167,10 +167,13 @@ def export(task: str, target: Path, form: str | None, use: str | None, personali
 
 def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
     """Build the model card, which records the model's description, participants and scores."""
+    from ...consent.disclosures import Kind
+    from ...consent.task_disclosures import derive_task_record
     from .loader import fetch_task_status
     from .participants import list_participants, load_device_names
     from .training_rows import describe_risk_model
 
+    record = derive_task_record(stored.task)
     names = load_device_names(home, stored)
     points = stored.saved.scores.get(stored.task_id, ())
     live = fetch_task_status(home, stored)
@@ -188,6 +191,7 @@ def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
         "protocol": "secure-aggregation" if stored.task.has_private_sums else stored.task.protocol,
         "epsilon": stored.task.epsilon,
         "privacy": stored.task.privacy,
+        "disclosures": [kind.value for kind in Kind if kind in record.kinds],
         "encoding": stored.task.encoding,
         "epoch": stored.result.epoch.number,
         "took_part": list_participants(home, stored, names),

@@ -73,7 +73,7 @@ def request_validation(out: CommandOutput, control: Control, card: dict[str, Any
     """Revise a task so that it is validated by site, accept the revision on this device, and return its id."""
     route = f"/tasks/{card['id']}/revise"
     preview = control.post(route, {"is_validated": True, "is_preview": True})
-    added = [sentence for sentence in preview["task"]["disclosure"][1:] if sentence not in card["disclosure"]]
+    added = [sentence for sentence in preview["task"]["disclosure"] if sentence not in card["disclosure"]]
     for line in (*added, *preview["warnings"]):
         out.note(line)
     require_consent(out, is_sure, f"Ask the other owners to accept {card['name']} again, with validation?")

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from protocol.custom_models.task_definition import MAX_PARAMETERS, MAX_ROBUST_PARTNERS, OPTIMIZER_SLOTS, AppSettings, CustomTask
 
+from ...consent.custom_disclosures import derive_custom_record
 from ...consent.grants import DenialReason
 from ...consent.short_forms import build_custom_form
 from ...formatting import format_bytes
-from ...privacy.accounting import DELTA
-from ...privacy.device_level import compute_epsilon
+from ...privacy.device_level import compute_epsilon, compute_rho
 from ..tasks.summary import UnsupportedTaskOffer
 from .checkpoints import Checkpoint
 
@@ -28,6 +29,8 @@ class CustomRun(UnsupportedTaskOffer):
     """This device's state in a task that trains a user-defined model: its definition, consent, latest checkpoint and traffic."""
 
     definition: CustomTask
+    all_runs: Iterable[CustomRun] = field(default=(), repr=False)
+    """A live view of this device's custom tasks, among which are those that this one continues."""
     checkpoint: Checkpoint | None = None
     cluster: str = ""
     denial: DenialReason | None = None
@@ -45,9 +48,27 @@ class CustomRun(UnsupportedTaskOffer):
         """True if the device's owner has accepted this task, sharing is currently allowed, and the task is not closed."""
         return self.decision == "accepted" and self.denial is None and not self.is_closed
 
+    def compute_earlier_rho(self) -> float:
+        """Return the privacy cost (zCDP) of this device's updates in the tasks that this one continues.
+
+        A card does not name its predecessors. They have the same author and name, and they begin at an earlier round.
+        """
+        task = self.definition
+        first_round = task.training.earlier_rounds or 0
+        rho = 0.0
+        for run in self.all_runs:
+            other = run.definition
+            is_namesake = other.author == task.author and other.name == task.name
+            is_earlier = (other.training.earlier_rounds or 0) < first_round
+            if is_namesake and is_earlier and other.training.is_private:
+                rho += compute_rho(other, run.releases)
+        return rho
+
     def describe(self) -> dict[str, Any]:
         """Return the task's definition, resource costs, privacy disclosures and acceptance status as JSON values."""
-        task, disclosures = self.definition, list_disclosures(self.definition)
+        task = self.definition
+        record = derive_custom_record(task, self.compute_earlier_rho())
+        disclosures = record.list_details()
         custom = {
             "protocol": task.protocol,
             "parameters": task.size,
@@ -55,12 +76,13 @@ class CustomRun(UnsupportedTaskOffer):
             "memory_bytes": estimate_memory(task),
             "terms": describe_terms(task),
             "earlier_rounds": task.training.earlier_rounds or 0,
+            "total_epsilon": record.epsilon,
         }
         return UnsupportedTaskOffer.describe(self) | {
             "thresholds": {"min_rows": task.thresholds.min_rows, "min_peers": task.quorum},
             "privacy": task.privacy,
             "disclosure": disclosures,
-            "form": build_custom_form(task, [*disclosures, REMOVAL]).to_dict(),
+            "form": build_custom_form(task, record, REMOVAL).to_dict(),
             "leaves": " ".join(disclosures),
             "removal": REMOVAL,
             "stopping": f"You can stop at any time, and nothing more leaves this device. {REMOVAL}",
@@ -80,10 +102,13 @@ class CustomRun(UnsupportedTaskOffer):
         completed = progress.round if progress else 0
         if self.definition.app is not None:  # The checkpoint of an app counts steps, and its script reports the rounds.
             completed = history[-1].round if history else 0
+        epsilon = None
+        if settings.is_private:
+            epsilon = compute_epsilon(self.definition, self.releases, earlier_rho=self.compute_earlier_rho())
         training = {
             "round": earlier + completed,
             "rounds": earlier + max(settings.rounds, completed),
-            "epsilon": compute_epsilon(self.definition, self.releases) if settings.is_private else None,
+            "epsilon": epsilon,
             "cluster": self.cluster or None,
             "stopped": progress.stopped if progress else None,
             "history": [{"round": earlier + s.round, "devices": s.devices, "examples": s.examples, "metrics": s.metrics} for s in history],
@@ -170,49 +195,3 @@ def _describe_app_terms(task: CustomTask, app: AppSettings) -> dict[str, str]:
         "deadline": f"{settings.deadline:g} s for a slow device",
         "stops": "when the app ends",
     }
-
-
-def list_disclosures(task: CustomTask) -> list[str]:
-    """Describe the data that a participating device discloses, and the limits of its protection."""
-    closing = "Chinwag cannot check what a script puts into its tensors. No code is sent or received."
-    side_effects = "This device runs the app's ServerApp too, so that code writes its files and contacts its services from here."
-    if task.app is not None and not task.is_masked:
-        return [
-            "Every reply of your Flower app, unmasked, to every device in the task, including those that join later. They store it.",
-            "A reply can contain anything that the app puts there, including raw rows. Chinwag cannot check it.",
-            side_effects,
-        ]
-    if task.app is not None:
-        return [
-            "Each round, the arrays, number of examples and numeric metrics in your Flower app's replies.",
-            *_describe_protection(task),
-            "Others also see the names and shapes in a reply, the training time, and the initial weights if the app asks this device.",
-            side_effects,
-            closing,
-        ]
-    return [
-        f"Each round, {task.size:,} values that your script trained, its number of examples and the metrics that it submits.",
-        *_describe_protection(task),
-        "Others also see the metric names, the training time, and the initial weights if this device is the author or clusters are used.",
-        closing,
-    ]
-
-
-def _describe_protection(task: CustomTask) -> list[str]:
-    settings = task.training
-    if not task.is_masked:
-        return ["They are not masked: other devices see them, and trained weights can reveal training examples."]
-    sentences = [
-        f"They are masked, so others see only totals over {task.quorum} or more devices, from which each can subtract its own part. "
-        f"More than {task.thresholds.colluders} of them working together may isolate this device, and the shared model can reveal "
-        "training examples."
-    ]
-    if not settings.fixed_roster:
-        sentences.append("Comparing rounds with and without this device reveals its number of examples and approximates its update.")
-    if settings.is_private:
-        sentences.append(
-            f"Updates are clipped and noised: epsilon {compute_epsilon(task):.3g} at delta {DELTA:g} over this task's {settings.rounds:,} "
-            "rounds, and more if a round is repeated. This protects a device's data as a whole, and needs many devices to leave a "
-            "useful model. Metrics and numbers of examples get no noise."
-        )
-    return sentences

@@ -13,10 +13,11 @@ from protocol.wire import OutOfBounds, WireError
 
 from ... import __version__
 from ...consent.short_forms import build_task_form
+from ...consent.task_disclosures import derive_task_record
 from ...learning.local_statistics import layout
 from ...learning.multi_model_tasks.consent_text import describe_structure
 from ..events import TaskId
-from .consent_text import WAIVER_SCOPE, describe_removal, describe_withdrawal, disclosure_summary, list_disclosures
+from .consent_text import WAIVER_SCOPE, describe_removal, describe_withdrawal, disclosure_summary
 
 NEEDS_UPDATE: Final = "made with a newer Chinwag; update to take part"
 """Message shown for a task that this version does not support."""
@@ -119,6 +120,8 @@ def decode_stored_task(card: bytes) -> Task | UnsupportedTask | None:
 
 def describe(task_id: bytes, task: Task) -> dict[str, Any]:
     """Return a task's definition and privacy disclosures as JSON values for the CLI and the REST API."""
+    record = derive_task_record(task)
+    details = record.list_details()
     return {
         "id": task_id.hex(),
         "name": task.name,
@@ -151,9 +154,9 @@ def describe(task_id: bytes, task: Task) -> dict[str, Any]:
         "accepts_proposals": accepts_classes(task) or bool(task.is_extensible and (list_categories(task) or list_extra_classes(task))),
         "original_id": (task.amends or task_id).hex(),
         "expected": [peer.hex() for peer in task.expected or ()],
-        "leaves": " ".join(disclosure := list_disclosures(task)),
-        "disclosure": disclosure,
-        "form": build_task_form(task, [*disclosure, describe_withdrawal(task)]).to_dict(),
+        "leaves": " ".join(details),
+        "disclosure": details,
+        "form": build_task_form(task, record, describe_withdrawal(task)).to_dict(),
         "removal": describe_removal(task),
         "waiver": WAIVER_SCOPE if task.uses_ledger else None,
         "leaving": disclosure_summary(task),

@@ -41,7 +41,7 @@ class TaskTable:
         """Register a task and restore any state that `saved` holds for it."""
         if isinstance(task, UnsupportedTask):
             if (definition := open_custom_task(record.card)) is not None:
-                self.custom[record.task] = CustomRun(record.task, record.card, record.decision, task, definition)
+                self.custom[record.task] = CustomRun(record.task, record.card, record.decision, task, definition, self.custom.values())
             else:
                 self.unsupported[record.task] = UnsupportedTaskOffer(record.task, record.card, record.decision, task)
             return

@@ -16,6 +16,7 @@ from protocol.wire import decode
 from ...consent.audit_log import CARD
 from ...consent.grants import Grant
 from ...consent.signed_grant import SignedGrant
+from ...consent.vertical_disclosures import derive_vertical_record
 from ..egress import Consent
 from ..events import Action, ExtensionCommand, LinkId, Notify, Persist, Seconds, Trained
 from ..overlay.connection_table import Link
@@ -23,7 +24,7 @@ from ..persisted_records import KeepGrant, Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
 from .message_routing import Run, RunTable, get_consent
 from .stored_state import LocalOffer, TableSettings, VerticalTask, VerticalTerms
-from .task_summary import WARNING, describe_task, list_disclosures
+from .task_summary import describe_task
 
 TASKS: Final = "vertical-tasks"
 OFFERS: Final = "vertical-offers"
@@ -144,7 +145,8 @@ class VerticalCoordinator(Extension):
         task.report.pop("request", None)
         name_of = self.context.view.name
         chosen = ", ".join(f"{name}={value}" for name, value in msgspec.structs.asdict(terms).items())
-        text = " ".join([*list_disclosures(task, name_of(task.peers[0])), WARNING, f"Terms: {chosen}."])
+        disclosed = derive_vertical_record(task.card, task.position, name_of(task.peers[0]))
+        text = " ".join([*disclosed.list_details(), f"Terms: {chosen}."])
         columns = [{"name": name} for name in task.table.columns]
         shown = {"name": task.card.name, "about": task.card.about, "columns": columns, "leaves": text, "ends": None}
         grant, key = Grant(only=tuple(task.counterparties)), self.context.membership.identity.key

@@ -7,16 +7,12 @@ from collections.abc import Mapping, Sequence
 from itertools import combinations
 from typing import Any, Final
 
-from protocol.vertical import MAX_EVALUATION_ROWS, VerticalCard, count_blocks
+from protocol.vertical import VerticalCard, count_blocks
 
 from ...consent.short_forms import build_scores_form, build_vertical_form
+from ...consent.vertical_disclosures import WARNING, derive_vertical_record
 from ..tasks.references import format_reference
 from .stored_state import VerticalTask
-
-WARNING: Final = (
-    "This protects only against participants who follow the protocol: one who runs modified software can extract individual records. "
-    "The construction is experimental and has had no cryptographic review."
-)
 
 REUSE_WARNING: Final = "If identifiers are reused, anyone who has the results of both tasks can compute the rows in which they differ."
 
@@ -50,24 +46,6 @@ def estimate_cost(card: VerticalCard) -> tuple[int, int]:
     return math.ceil(seconds), size
 
 
-def list_disclosures(task: VerticalTask, lead: str) -> list[str]:
-    """Return the sentences that tell a device's owner what the other parties in a vertical learning task learn about its data."""
-    shared = "Both sides learn which identifiers they share, and how many the other has."
-    if task.is_lead:
-        return [
-            shared,
-            "Each partner learns all column names and the model's weights for its own, with which it can partly predict the target.",
-            "When you predict, a partner learns which of its identifiers you ask about.",
-        ]
-    return [
-        shared,
-        f"{lead} learns cross-tabulations of your columns with each other and with all other columns, and may add new rows later.",
-        f"If you allow predictions, {lead} receives a rounded score for each row that it asks about. To test the model, it also receives "
-        f"scores for up to {MAX_EVALUATION_ROWS:,} held-out rows per batch, without asking and outside the quota.",
-        "Scores are withheld if they would reveal the values of a column, unless you allow that too.",
-    ]
-
-
 def _reveals_values(task: VerticalTask) -> bool:
     """Return True if this device's scores need the owner's permission to disclose values."""
     if task.is_lead:
@@ -94,8 +72,8 @@ def describe_task(
         state = "ready"
     else:
         state = "failed" if task.error else "waiting"
-    disclosures = list_disclosures(task, names[0])
-    form = build_vertical_form(card, task.position, names[0], task.table.join_on, [*disclosures, WARNING])
+    record = derive_vertical_record(card, task.position, names[0])
+    form = build_vertical_form(card, record, names, task.table.join_on)
     request_form = None
     if "request" in task.report:
         request = task.report["request"]
@@ -117,7 +95,7 @@ def describe_task(
         "estimated_bytes": size,
         "form": form.to_dict(),
         "request_form": request_form,
-        "disclosures": disclosures,
+        "disclosures": [disclosure.detail for disclosure in record.disclosures],
         "warning": WARNING,
         "reuse_warning": REUSE_WARNING,
         "disclose_values": task.terms.disclose_values,

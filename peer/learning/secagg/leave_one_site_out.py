@@ -98,17 +98,3 @@ def _score(task: Task, parts: TrainedParts | None, rows: Rows, peer: bytes) -> S
         return SiteScores(peer, Status.NO_MODEL)
     risks = model.predict_proba(rows.X)[:, 1]
     return SiteScores(peer, Status.SCORED, validate_risks(is_event, risks))
-
-
-def edit_validation_disclosures(task: Task, sentences: list[str]) -> list[str]:
-    """Return the consent text of a task, extended with what validation by site discloses."""
-    if not task.is_validated:
-        return sentences
-    first = sentences[0].replace("so that others see only the total of all devices", "so that others see totals of several devices")
-    return [
-        first,
-        "For validation, the model is also trained without each site in turn. Comparing those totals gives this site's own.",
-        "All members see, under this device's name, its numbers of rows and events and how well the others' model predicts its rows: "
-        f"AUC, Brier score and calibration. They are withheld if a class has fewer than {MIN_CLASS_ROWS} rows here.",
-        *sentences[1:],
-    ]

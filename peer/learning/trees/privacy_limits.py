@@ -41,24 +41,6 @@ def describe_bins(task: Task) -> str:
     return f"{resolve_tree_settings(task).bins} bins"
 
 
-def edit_tree_disclosures(task: Task, sentences: list[str]) -> list[str]:
-    """Adapt the privacy notice shown before a user joins a task, warning that noise-free gradient histograms can reveal individual rows.
-
-    For tasks that aggregate no such histograms, return `sentences` unchanged.
-    """
-    if not _sums_histograms(task):
-        return sentences
-    settings, scores = resolve_tree_settings(task), " and sums of how well the model does on held-out rows" if task.is_evaluated else ""
-    return [
-        f"Up to {settings.size} rounds of histograms of its rows{scores}, masked, so that others see only the total of all devices.",
-        "These totals can reveal single rows. Many rows, and in a small table most, are at some point alone in a histogram cell. A "
-        f"participant who knows a person's other columns can then read that person's {task.target.name}. The bins also locate outliers.",
-        f"The trees have at least {settings.min_leaf:,} rows per leaf, {describe_bins(task)} per column and depth {settings.depth}. Larger "
-        "leaves, fewer bins and less depth expose fewer rows, but only differential privacy gives a guarantee.",
-        *sentences[1:],
-    ]
-
-
 def find_exceeded_limits(settings: TreeSettings, min_leaf: int | None, max_bins: int | None, max_depth: int | None) -> dict[str, int]:
     """Check the leaf size, bin count and depth of boosted trees against the device owner's privacy limits.
 

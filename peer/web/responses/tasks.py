@@ -12,7 +12,10 @@ from .device_status import Outlet
 
 
 class CustomModel(ResponseModel, frozen=True):
-    """A summary of a user-defined model: its parameter count, its memory use and, in `terms`, its training settings as text."""
+    """A summary of a user-defined model: its parameter count, its memory use and, in `terms`, its training settings as text.
+
+    `total_epsilon` is this device's privacy loss after all rounds, including those of earlier tasks, or null without noise.
+    """
 
     protocol: str
     parameters: int
@@ -20,6 +23,7 @@ class CustomModel(ResponseModel, frozen=True):
     memory_bytes: int
     terms: dict[str, str]
     earlier_rounds: int
+    total_epsilon: float | None
 
 
 class Column(ResponseModel, frozen=True):

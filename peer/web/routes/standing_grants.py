@@ -12,8 +12,9 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from ...api_client import ControlError, Exit
-from ...consent.short_forms import ShortForm, build_standing_form
+from ...consent.short_forms import ShortForm
 from ...consent.standing_consent import StandingTerms, UpdatePolicy, derive_limits, find_excess_disclosure, list_local_columns
+from ...consent.standing_form import build_standing_form
 from ...core.events import ExtensionCommand, LeaveTask, TaskId
 from ...core.studies.coordinator import Studies
 from ...home.config import load_config
@@ -53,6 +54,7 @@ class NewStandingGrant(RequestModel, frozen=True):
     updates: UpdatePolicy | UnsetType | None = UNSET
     trees: bool | UnsetType = UNSET
     exact_answers: bool | UnsetType = UNSET
+    exact_times: bool | UnsetType = UNSET
     epsilon: Annotated[float, Meta(ge=0.1, le=100)] | UnsetType | None = UNSET
     dry_run: bool = False
 
@@ -159,7 +161,9 @@ class StandingGrantApi:
 
     def _sign(self, terms: StandingTerms) -> StandingGrant:
         last_day = time.strftime("%Y-%m-%d", time.localtime(terms.until - 1))
-        statement = Statement(terms, build_standing_form(terms, last_day), self._daemon.clock.now())
+        budget = self._daemon.datasets.require(terms.dataset).budget
+        form = build_standing_form(terms, last_day, self._daemon.node.budgets.get_cap(budget))
+        statement = Statement(terms, form, self._daemon.clock.now())
         return StandingGrant.sign(statement, self._daemon.identity.key)
 
     async def revoke(self, request: Request) -> Mapping[str, Any]:
@@ -190,7 +194,7 @@ class StandingGrantApi:
             terms = await self._build_default_terms(str(params.device), params.source)
         else:
             terms = await self._build_terms_like(params.like)
-        names = ("columns", "until", "updates", "trees", "exact_answers", "epsilon")
+        names = ("columns", "until", "updates", "trees", "exact_answers", "exact_times", "epsilon")
         given = {name: getattr(params, name) for name in names if getattr(params, name) is not UNSET}
         terms = msgspec.structs.replace(terms, **given)
         self._check_terms(terms)
@@ -250,6 +254,8 @@ class StandingGrantApi:
             raise ControlError(message, None, Exit.USAGE)
         if not terms.until > self._daemon.clock.now():
             raise ControlError("The end date has passed.", None, Exit.USAGE)
+        if terms.exact_times and not terms.exact_answers:
+            raise ControlError("Exact event times belong to studies with exact answers, so allow those too.", None, Exit.USAGE)
         if terms.updates is None and (terms.epsilon is None or terms.trees or terms.exact_answers):
             message = "A grant only for requests with noise needs an epsilon, and cannot allow trees or answers without noise."
             raise ControlError(message, None, Exit.USAGE)

@@ -19,13 +19,13 @@ from protocol.studies.study_definition import STUDY, Question, StudyCard
 from protocol.tasks import DEFAULT_MIN_ROWS, PER_SITE
 from protocol.wire import decode
 
-from ...analytics.consent_text import OPTIONAL_WARNING, list_disclosures
 from ...analytics.display import format_csv
 from ...analytics.plots import is_drawable, render_svg
 from ...analytics.query_results import Answer
 from ...analytics.request_schemas import StudyOptions
 from ...api_client import ControlError, Exit, match_tasks
 from ...consent.short_forms import build_study_form
+from ...consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
 from ...core.events import ExtensionCommand, Seconds
 from ...core.studies.commands import find_repeat
 from ...core.studies.coordinator import Studies
@@ -168,9 +168,11 @@ class StudyApi:
             notes.append(SPELLINGS_NOTE.format(min_cell=card.min_cell))
         notes += describe_size(card, 1 + len(self._studies.context.view.neighbours))
         fields |= {"updates": card.update_policy, "notes": notes}
-        analyst = self._studies.context.view.name(identity.peer)
-        disclosure = list_disclosures(card, analyst)
-        return fields | {"disclosure": disclosure, "form": build_study_form(card, analyst, disclosure).to_dict()}
+        view = self._studies.context.view
+        analyst = view.name(identity.peer)
+        record = derive_study_record(card, analyst)
+        form = build_study_form(card, analyst, record, [view.name(peer) for peer in view.neighbours])
+        return fields | {"disclosure": record.list_details(), "form": form.to_dict()}
 
     async def check(self, request: Request) -> Mapping[str, Any]:
         """Read a dataset as a study would, and list the values that the analyst spells differently. This shares nothing."""

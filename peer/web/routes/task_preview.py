@@ -14,8 +14,10 @@ from protocol.multi_model_tasks import MAX_TARGETS
 from protocol.tasks import Task
 
 from ...api_client import ControlError, Exit
+from ...consent.disclosures import describe_update_policies
 from ...consent.short_forms import ShortForm, build_task_form
-from ...core.tasks.consent_text import describe_removal, describe_update_policies, list_disclosures, list_published
+from ...consent.task_disclosures import derive_task_record
+from ...core.tasks.consent_text import describe_removal, list_published
 from ...drafting.builder import Draft, build_task
 from ...drafting.network_view import NetworkView
 from ...drafting.options import DraftError, TaskOptions, UpdatePolicy, parse_clusters
@@ -106,12 +108,13 @@ def routes(daemon: Daemon) -> list[Route]:
         card = msgspec.to_builtins(draft.request)
         enforce_tree_limits(daemon, task)
         trees = suggest_tree_model(card)
+        record = derive_task_record(task)
         return {
             "card": card,
             "published": [*list_published(task), *describe_structure(task)],
-            "disclosure": list_disclosures(task),
+            "disclosure": record.list_details(),
             "removal": describe_removal(task),
-            "form": build_task_form(task, [*list_disclosures(task), describe_removal(task)]).to_dict(),
+            "form": build_task_form(task, record, describe_removal(task)).to_dict(),
             "open_reason": draft.open_reason,
             "warnings": list(draft.warnings),
             "members": status["members"],

@@ -137,7 +137,7 @@ def test_script_waits_for_consent(peers, command):
     run = chinwag.participate("consent", make_model(1.0), home=peers[1].home, timeout=0.1)
     with run, pytest.raises(ControlError, match="chinwag task accept consent"):
         next(run.rounds())
-    assert "can reveal your training examples" in command("task", "accept", "consent", "--cluster", "south", "--yes")
+    assert "can sometimes work out one person's values" in command("task", "accept", "consent", "--cluster", "south", "--yes")
     with chinwag.participate("consent", make_model(1.0), home=peers[1].home, timeout=100) as run:
         assert next(run.rounds()).number == 1
     assert json.loads(command("status", "--json"))["tasks"][-1]["custom"]["cluster"] == "south"

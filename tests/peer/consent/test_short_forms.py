@@ -6,11 +6,16 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from peer.analytics import consent_text as study_text
 from peer.cli.consent.short_form import format_columns, format_request
 from peer.cli.output import CommandOutput, GlobalOptions
 from peer.consent import approval_forms, short_forms
+from peer.consent.custom_disclosures import derive_custom_record
+from peer.consent.disclosures import TRUST_WARNING
 from peer.consent.standing_consent import StandingTerms
+from peer.consent.standing_form import build_standing_form
+from peer.consent.study_disclosures import derive_study_record
+from peer.consent.task_disclosures import derive_task_record
+from peer.consent.vertical_disclosures import derive_vertical_record
 from peer.core.custom_models import training_run
 from peer.core.release_rule.exposure_text import PER_SITE_EXPOSURE, WAIVER_EXPOSURE, count_exposed_rows, describe_correction
 from peer.core.tasks import consent_text, summary
@@ -38,22 +43,23 @@ def make_task(model="lda", updates=None, about="", names=COLUMNS):
 
 
 def describe_task(task):
-    disclosures = [*consent_text.list_disclosures(task), consent_text.describe_withdrawal(task)]
+    disclosures = [*derive_task_record(task).list_details(), consent_text.describe_withdrawal(task)]
     return summary.describe(bytes(32), task) | {"author_name": "north"}, disclosures
 
 
 def describe_custom(settings, **fields):
     task = draft_custom_task("x-rays", [SharedTensor("weights", "F32", (10,))], settings, **fields)
-    disclosures = training_run.list_disclosures(task)
-    return {"form": short_forms.build_custom_form(task, disclosures).to_dict(), "author_name": "north"}, disclosures
+    record = derive_custom_record(task)
+    form = short_forms.build_custom_form(task, record, training_run.REMOVAL)
+    return {"form": form.to_dict(), "author_name": "north"}, record.list_details()
 
 
 def make_study(about, **terms):
     columns = tuple(StudyColumn(name, True, low=0.0, high=100.0) for name in COLUMNS)
     card = StudyCard(bytes(32), bytes(32), bytes(16), "cohort", about, columns, 5, 500, 1, False)
     card = replace(card, **terms)
-    disclosures = study_text.list_disclosures(card, "north")
-    return short_forms.build_study_form(card, "north", disclosures), disclosures
+    record = derive_study_record(card, "north")
+    return short_forms.build_study_form(card, "north", record), record.list_details()
 
 
 def describe_vertical(position, about, key="form"):
@@ -62,7 +68,7 @@ def describe_vertical(position, about, key="form"):
     task = VerticalTask(card.encode(), position, TableSettings("customers.csv", "customer", columns=dict.fromkeys(COLUMNS, "number")))
     task.report["request"] = {"digest": "", "rows": 40, "examples": ["c-001", "c-002", "c-003", "c-004", "c-005"]}
     description = task_summary.describe_task(task, ["north", "south"], {})
-    return {"form": description[key]}, [*task_summary.list_disclosures(task, "north"), task_summary.WARNING]
+    return {"form": description[key]}, derive_vertical_record(card, position, "north").list_details()
 
 
 def describe_change(**counts):
@@ -141,10 +147,11 @@ def list_requests(about):
     widest = StandingTerms(device="", device_name="north", dataset="", dataset_name="patients", columns=list(COLUMNS), until=0.0)
     limits = {
         "standing consent": {},
-        "widest standing consent": {"updates": "per-site", "trees": True, "exact_answers": True, "epsilon": 3},
+        "widest standing consent": {"updates": "per-site", "trees": True, "exact_answers": True, "exact_times": True, "epsilon": 3},
+        "private standing consent": {"updates": None, "epsilon": 3},
     }
     for name, changes in limits.items():
-        form = short_forms.build_standing_form(msgspec.structs.replace(widest, **changes), "2027-03-31")
+        form = build_standing_form(msgspec.structs.replace(widest, **changes), "2027-03-31", 10.0)
         requests[name] = {"form": form.to_dict()}, [sentence for sentence in form.details if "every waiver" in sentence]
     return requests
 
@@ -153,6 +160,11 @@ REQUESTS = list_requests(LONG_ABOUT)
 
 
 def render(description):
+    """Render a form as the CLI does, in a network with more devices than a form names."""
+    form = description["form"]
+    if form["who"] == short_forms.describe_participants():
+        members = ["east", "hill", "north", "south", "west"]
+        description = description | {"form": form | {"who": short_forms.describe_participants(members)}}
     return format_request(CommandOutput(GlobalOptions()), description, dataset="patients")
 
 
@@ -161,12 +173,26 @@ def small_terminal(monkeypatch):
     monkeypatch.setenv("COLUMNS", "80")
 
 
+def count_words(description):
+    text = " ".join(" ".join(render(description)).split())
+    return len(text.replace(format_columns(description["form"]), "").split())
+
+
 @pytest.mark.parametrize("kind", REQUESTS)
 def test_form_is_within_the_word_limit(kind):
     description, _ = REQUESTS[kind]
-    text = " ".join(" ".join(render(description)).split())
-    without_columns = text.replace(format_columns(description["form"]), "")
-    assert len(without_columns.split()) <= short_forms.MAX_WORDS
+    assert count_words(description) <= short_forms.MAX_WORDS
+
+
+@pytest.mark.parametrize("kind", REQUESTS)
+def test_form_states_one_of_the_two_levels_and_who_may_join(kind):
+    text = " ".join(" ".join(render(REQUESTS[kind][0])).split())
+    if "private" in kind:
+        assert re.search(r"total privacy loss epsilon \d|\d in total", text)
+        assert TRUST_WARNING not in text
+    else:
+        assert TRUST_WARNING in text
+    assert "including those invited later" in text or "Only north, south. Nobody can join later" in text
 
 
 @pytest.mark.parametrize("kind", REQUESTS)
@@ -231,7 +257,7 @@ def test_wide_table_fits_a_small_terminal_and_shows_its_target(updates):
     lines = render(description)
     assert len(lines) <= 20  # The question and a few notes follow.
     assert max(map(len, lines)) <= 80
-    assert "From patients: death (the target), measurement_0," in lines[3] + lines[4]
+    assert "From patients: death (the target), measurement_0," in "".join(lines)
     assert description["form"]["columns"] == names
 
 

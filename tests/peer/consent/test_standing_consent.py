@@ -6,8 +6,9 @@ import msgspec
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from peer.consent.short_forms import build_standing_form
-from peer.consent.standing_consent import StandingTerms, find_excess
+from peer.consent import standing_consent
+from peer.consent.standing_consent import StandingTerms, derive_limits, find_excess
+from peer.consent.standing_form import build_standing_form
 from peer.home.standing_grants import StandingGrant, Statement
 from protocol.keys import key_from_seed
 from protocol.studies.queries import StudyColumn
@@ -52,6 +53,7 @@ def standing_terms(draw):
         updates=draw(st.none() | policies | policies),
         trees=draw(st.booleans()),
         exact_answers=draw(st.booleans()),
+        exact_times=draw(st.booleans()),
         epsilon=draw(st.sampled_from([None, 3.0])),
     )
 
@@ -122,8 +124,24 @@ def test_no_study_outside_the_grant_is_accepted(terms, analyst, names, mapping, 
         card = replace(card, updates=None if policy == "batched" else policy, has_exact_times=has_option)
     expected = is_within(terms, analyst, [*names, *filter(None, [card.person])], mapping, epsilon, policy)
     if epsilon is None:
-        expected = expected and terms.exact_answers and min_cell >= 5 and not has_option
+        expected = expected and terms.exact_answers and min_cell >= 5 and (terms.exact_times or not has_option)
     assert (find_excess(terms, card, mapping, NOW) is None) == expected
+
+
+def test_k_means_is_covered_only_together_with_trees():
+    columns = tuple(Column(name, False) for name in NAMES)
+    task = draft_task(columns, Target("", ()), "k-means", author=ANALYST, privacy="sums", updates="batched", thresholds=Thresholds(20, 3))
+    assert find_excess(WIDE, task, {}, NOW) == "it discloses cluster centres, which can be single rows"
+    terms = derive_limits(WIDE, task)
+    assert terms.trees
+    assert find_excess(terms, task, {}, NOW) is None
+
+
+def test_model_that_is_not_listed_asks(monkeypatch):
+    task = build_task(ANALYST, NAMES, "lda", "batched", 20, None, False)
+    assert find_excess(WIDE, task, {}, NOW) is None
+    monkeypatch.setattr(standing_consent, "COVERED_MODELS", standing_consent.COVERED_MODELS - {"lda"})
+    assert find_excess(WIDE, task, {}, NOW) == "it trains the model lda"
 
 
 def test_altered_foreign_or_expired_grant_is_not_active():

@@ -34,13 +34,14 @@ function renderDetails(form, ...moreDetails) {
 	return details;
 }
 
-/** Render the five answers of a short form, followed by its details. `moreDetails` are further elements for those. */
+/** Render the answers of a short form, followed by its details. `moreDetails` are further elements for those. */
 export function renderShortForm(form, dataset, ...moreDetails) {
 	const control = STOP_CONTROLS[form.subject ?? form.kind];
 	const entries = h(
 		"dl",
 		{ class: "short-form" },
 		renderEntry("Why", form.about ? `${form.purpose} “${form.about}”` : form.purpose),
+		form.who && renderEntry("Who", form.who),
 		renderEntry("Reads", describeReading(form, dataset)),
 		renderEntry("Sends", form.sends),
 		renderEntry("Risk", form.risk, "risk"),

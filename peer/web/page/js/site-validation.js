@@ -55,7 +55,7 @@ function renderRequest(card) {
 	}
 	async function preview() {
 		const { task } = await post(route, { is_validated: true, is_preview: true });
-		const added = task.disclosure.slice(1).filter((sentence) => !card.disclosure.includes(sentence));
+		const added = task.disclosure.filter((sentence) => !card.disclosure.includes(sentence));
 		review.replaceChildren(
 			...renderParagraphs([...added, "The other owners must accept the task again."]),
 			h("div", {}, actionButton("Ask the other owners", "The validation was requested.", publish)),

@@ -9,7 +9,7 @@ import { renderAnswerButtons, renderRequestCard, renderShortForm } from "./reque
 import { state } from "./state.js";
 
 const PLAIN = { class: "button plain" };
-const TREES_LABEL = "Boosted trees, whose totals can reveal single rows";
+const TREES_LABEL = "Boosted trees and k-means, which often reveal single rows";
 const POLICIES = [...UPDATE_POLICIES, ["", "Only results with noise"]];
 
 let offer = null; // The card that follows a first acceptance, until the owner answers it.
@@ -78,6 +78,7 @@ function renderForm(peers) {
 	const policy = createSelect("standing-updates", POLICIES, state.defaultUpdates.updates ?? "batched");
 	const trees = createCheckbox();
 	const exactAnswers = createCheckbox();
+	const exactTimes = createCheckbox();
 	const epsilon = h("input", { id: "standing-epsilon", type: "number", min: 0.1, max: 100, step: "any" });
 	const until = h("input", { id: "standing-until", type: "date" });
 	const review = h("div");
@@ -94,6 +95,7 @@ function renderForm(peers) {
 			updates: policy.value || null,
 			trees: trees.checked,
 			exact_answers: exactAnswers.checked,
+			exact_times: exactTimes.checked,
 			epsilon: epsilon.valueAsNumber || null,
 			until: readEndOfDay(until.value) ?? undefined,
 		};
@@ -113,6 +115,7 @@ function renderForm(peers) {
 		renderField("The most that the others may work out", policy),
 		renderCheckbox(trees, TREES_LABEL),
 		renderCheckbox(exactAnswers, "Studies with exact answers, which can reveal single rows"),
+		renderCheckbox(exactTimes, "Exact event times in the survival curves of such studies"),
 		renderField("Requests with noise, up to this epsilon (optional)", epsilon),
 		renderField("Last day of the consent (by default in 90 days)", until),
 		h("div", {}, actionButton("Review the consent", "The terms are shown.", showReview, PLAIN)),

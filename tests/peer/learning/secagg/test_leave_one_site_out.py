@@ -109,4 +109,4 @@ def test_owners_are_asked_again_and_told_that_scores_are_named(make_task):
     task = make_validated(make_task())
     assert not is_covered_by_consent(replace_task(task, is_validated=None), task)
     assert "under this device's name" in describe_disclosure(task)
-    assert "only the total of all devices" not in describe_disclosure(task)
+    assert "Comparing those totals gives this site's own" in describe_disclosure(task)

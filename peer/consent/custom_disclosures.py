@@ -1,0 +1,74 @@
+"""The disclosures of a task that trains a custom model or runs a Flower app, derived from its card (see `disclosures.py`)."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from protocol.custom_models.task_definition import CustomTask
+
+from ..privacy.accounting import DELTA
+from ..privacy.device_level import compute_epsilon
+from .disclosures import Disclosure, DisclosureRecord, Kind
+
+_SIDE_EFFECTS: Final = "This device runs the app's ServerApp too, so that code writes its files and contacts its services from here."
+
+_UNCHECKED: Final = "Chinwag cannot check what the script sends."
+
+
+def derive_custom_record(task: CustomTask, earlier_rho: float = 0.0) -> DisclosureRecord:
+    """Return the record of everything that a device discloses by training a custom model.
+
+    `earlier_rho` is the privacy cost (zCDP) that the device has incurred in the tasks that this one continues.
+    """
+    if task.app is not None and not task.is_masked:
+        detail = "Every reply of your Flower app, unmasked, to every device in the task, including those that join later. They store it."
+        replies = Disclosure(Kind.APP_REPLIES, detail, warning="The script can return anything, including raw rows.")
+        unchecked = "A reply can contain anything that the app puts there, including raw rows. Chinwag cannot check it."
+        return DisclosureRecord((replies,), (unchecked, _SIDE_EFFECTS))
+
+    caveats = _list_masking_caveats(task)
+    epsilon = None
+    if task.training.is_private:
+        # Three significant digits are enough for a decision, and every text then shows the same figure.
+        epsilon = float(f"{compute_epsilon(task, earlier_rho=earlier_rho):.3g}")
+        caveats.append(_describe_noise(task, epsilon, is_continued=earlier_rho > 0.0))
+    if task.app is not None:
+        caveats.append(_SIDE_EFFECTS)
+    caveats.append("Chinwag cannot check what a script puts into its tensors. No code is sent or received.")
+    return DisclosureRecord(_list_updates(task), tuple(caveats), epsilon)
+
+
+def _list_updates(task: CustomTask) -> tuple[Disclosure, ...]:
+    if task.app is not None:
+        updates = "Each round, the arrays, number of examples and numeric metrics in your Flower app's replies."
+        metadata = "Others also see a reply's names and shapes, the training time, and the initial weights if the app asks this device."
+    else:
+        updates = f"Each round, {task.size:,} values that your script trained, its number of examples and the metrics that it submits."
+        metadata = (
+            "Others also see the metric names, the training time, and the initial weights if this device is the author or clusters are "
+            "used."
+        )
+    return Disclosure(Kind.MODEL_UPDATES, updates, warning=_UNCHECKED), Disclosure(Kind.METADATA, metadata)
+
+
+def _list_masking_caveats(task: CustomTask) -> list[str]:
+    if not task.is_masked:
+        return ["The updates are not masked: other devices see them, and trained weights can reveal training examples."]
+    caveats = [
+        f"The updates are masked, so others see only totals over {task.quorum} or more devices, from which each can subtract its own "
+        f"part. More than {task.thresholds.colluders} of them working together may isolate this device, and the shared model can reveal "
+        "training examples."
+    ]
+    if not task.training.fixed_roster:
+        caveats.append("Comparing rounds with and without this device reveals its number of examples and approximates its update.")
+    return caveats
+
+
+def _describe_noise(task: CustomTask, epsilon: float, *, is_continued: bool) -> str:
+    rounds = f"this task's {task.training.rounds:,} rounds"
+    if is_continued:
+        rounds += " and this device's rounds in the tasks that it continues"
+    return (
+        f"Updates are clipped and noised: epsilon {epsilon:g} at delta {DELTA:g} over {rounds}, and more if a round is repeated. This "
+        "protects a device's data as a whole, and needs many devices to leave a useful model. Metrics and numbers of examples get no noise."
+    )

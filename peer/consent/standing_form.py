@@ -1,0 +1,76 @@
+"""The short form of a standing grant (see `short_forms.py`), derived from the kinds of disclosure that its terms cover."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from .disclosures import TRUST_WARNING, Kind
+from .short_forms import PERMANENCE, ShortForm, describe_participants
+from .standing_consent import MIN_CELL, StandingTerms, list_covered_kinds
+
+_AUDIENCES: Final = {
+    None: "The others see only results with random noise.",
+    "batched": "The others see results and totals over three or more devices.",
+    "per-site": f"The others can work out your site's totals. {PERMANENCE}",
+    "immediate": f"The others can work out each change to your rows. {PERMANENCE}",
+}
+
+
+def build_standing_form(terms: StandingTerms, last_day: str, total_epsilon: float | None = None) -> ShortForm:
+    """Build the short form of a standing grant.
+
+    `last_day` is its end as a local date. `total_epsilon` is the cap of the dataset's privacy budget, which limits all requests together.
+    """
+    risk = TRUST_WARNING
+    if terms.updates is None:
+        risk = "The noise hides one row at a time, and each request spends privacy budget without your review."
+    requests = "; ".join(_list_requests(terms, total_epsilon))
+    return ShortForm(
+        kind="standing",
+        name=terms.device_name,
+        request=f"accept requests from {terms.device_name} automatically",
+        purpose=f"Until {last_day}: {requests}. Anything else still asks.",
+        who=describe_participants(),
+        columns=list(terms.columns),
+        sends=f"Encrypted sums and test scores. {_AUDIENCES[terms.updates]}",
+        risk=risk,
+        stop="Accepted tasks go on until you leave them.",
+        details=_list_details(terms, last_day),
+    )
+
+
+def _list_requests(terms: StandingTerms, total_epsilon: float | None) -> list[str]:
+    requests = []
+    if terms.trees:
+        requests.append("models, including trees and k-means")
+    elif terms.updates is not None:
+        requests.append("models other than trees and k-means")
+    if terms.exact_times:
+        requests.append("exact studies, with event times")
+    elif terms.exact_answers:
+        requests.append("studies with exact answers")
+    if terms.epsilon is not None:
+        total = "" if total_epsilon is None else f", {total_epsilon:g} in total"
+        requests.append(f"noisy requests (privacy loss epsilon {terms.epsilon:g} each{total}; lower is safer)")
+    return requests
+
+
+def _list_details(terms: StandingTerms, last_day: str) -> list[str]:
+    covered = list_covered_kinds(terms)
+    listed = "; ".join(kind.value for kind in Kind if kind in covered)
+    details = [
+        f"A request is accepted only if it discloses nothing but these: {listed}.",
+        "Each acceptance is announced on this device, and the audit log names this standing consent. Each task or study then has its own "
+        "details.",
+        f"After {last_day}, nothing more is accepted, and nothing more is shared for the tasks and studies accepted this way.",
+        "Anything else still asks, such as every waiver or approval, unmasked tasks, custom models, vertical tasks, cells with fewer "
+        f"than {MIN_CELL} rows, and a request with the name of one that you have left or declined.",
+        "If several other participants share what they know, they may be able to work out this device's own sums.",
+    ]
+    if terms.updates in ("per-site", "immediate"):
+        details.append(f"The first request with {terms.updates} updates ends the protection of batched updates for this dataset, for good.")
+    if terms.epsilon is not None:
+        details.append("The limit on epsilon applies to each request. The dataset's privacy budget limits their total.")
+    if terms.updates is not None:
+        details.append(TRUST_WARNING)
+    return details
