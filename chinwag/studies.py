@@ -231,10 +231,16 @@ class Study:
             options["ph_test"] = "auto" if options["ph_test"] else None
         return RegressionResult(*self._ask("cox", (time, event), formula=formula, baseline=baseline, **options))
 
-    def report(self, path: str | Path) -> None:
-        """Write the populations, tables, plots, methods and data sources of all answers so far to one self-contained HTML file."""
+    def report(self, path: str | Path, *, rounded: bool = False) -> None:
+        """Write the populations, tables, plots, methods and data sources of all answers so far to one self-contained HTML file.
+
+        With `rounded=True`, counts are rounded to 5 and estimates to three significant digits, for publication.
+        """
         backend = self._backend
-        page = _render_local_report(backend) if isinstance(backend, LocalStudy) else render_report(backend.get(), backend.fetch_answers())
+        if isinstance(backend, LocalStudy):
+            page = _render_local_report(backend, is_rounded=rounded)
+        else:
+            page = render_report(backend.get(), backend.fetch_answers(), is_rounded=rounded)
         Path(path).write_text(page, encoding="utf-8")
 
     def _ask(
@@ -259,7 +265,7 @@ class Study:
         return entry["text"], msgspec.convert(entry["answer"], Answer), entry["share"], entry.get("title", "")
 
 
-def _render_local_report(study: LocalStudy) -> str:
+def _render_local_report(study: LocalStudy, *, is_rounded: bool) -> str:
     entries = []
     for number, (query, share, answer) in enumerate(study.list_answers(), 1):
         entries.append(
@@ -268,6 +274,7 @@ def _render_local_report(study: LocalStudy) -> str:
                 "title": format_title(query, answer.event),
                 "text": format_query(query),
                 "at": None,
+                "share": share,
                 "devices": [site.name for site in study.sites],
                 "snapshot": {"number": 1},
                 "answer": msgspec.to_builtins(answer),
@@ -276,7 +283,8 @@ def _render_local_report(study: LocalStudy) -> str:
         )
     card = study.card
     about = card.about or "This is a rehearsal, in which one computer simulated all sites."
-    return render_report({"name": card.name, "about": about, "epsilon": card.epsilon, "min_cell": card.min_cell}, entries)
+    summary = {"name": card.name, "about": about, "epsilon": card.epsilon, "min_cell": card.min_cell}
+    return render_report(summary, entries, is_rounded=is_rounded)
 
 
 def _to_list(names: Names | None) -> list[str]:

@@ -14,6 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from .. import __version__
+from . import report_rounding
 from .plots import render_svg
 from .query_results import Answer
 
@@ -35,9 +36,14 @@ thead th { border-bottom: 1px solid #222; }
 POLICY: Final = "default-src 'none'; img-src data:; style-src 'unsafe-inline'"
 
 
-def render_report(study: Mapping[str, Any], entries: Sequence[Entry]) -> str:
-    """Render a study with its definitions, populations, answers, methods and data sources."""
+def render_report(study: Mapping[str, Any], entries: Sequence[Entry], *, is_rounded: bool = False) -> str:
+    """Render a study with its definitions, populations, answers, methods and data sources.
+
+    With `is_rounded`, the figures are rounded for publication. Refused questions are then omitted, because a refusal depends on the data.
+    """
     answered = [entry for entry in entries if entry["answer"] is not None]
+    if is_rounded:
+        answered = [report_rounding.round_entry(entry) for entry in answered]
     definitions = [entry for entry in answered if entry["answer"]["kind"] == "define"]
     populations = [entry for entry in answered if entry["answer"]["kind"] == "flow"]
     snapshots = [entry for entry in answered if entry["answer"]["kind"] == "discover"]
@@ -60,7 +66,9 @@ def render_report(study: Mapping[str, Any], entries: Sequence[Entry]) -> str:
     if not results:
         parts.append(_tag("p", "No question has been answered yet."))
     parts += [_tag("h2", "Methods"), *_render_methods(study, results)]
-    if unanswered:
+    if is_rounded:
+        parts.append(_tag("p", report_rounding.DESCRIPTION))
+    elif unanswered:
         rows = [[str(entry["number"]), entry["text"], entry["error"] or "It is still waiting."] for entry in unanswered]
         parts += [_tag("h2", "Questions without an answer"), _render_table([["number", "question", "reason"], *rows], "Unanswered")]
     head = (

@@ -66,7 +66,8 @@ def population(name: str, criteria: tuple[str, ...], **options: Any) -> None:
 @click.command(short_help="Write all results to one HTML file.")
 @click.argument("name", required=False)
 @click.option("--output", "-o", "path", type=click.Path(dir_okay=False, path_type=Path), help="The file (default: NAME-report.html).")
-def report(name: str | None, path: Path | None) -> None:
+@click.option("--round", "is_rounded", is_flag=True, help="For publication, round counts to 5 and estimates to 3 significant digits.")
+def report(name: str | None, path: Path | None, is_rounded: bool) -> None:
     """Write the populations, tables, plots, methods and data sources of the study NAME to one self-contained HTML file."""
     import re
 
@@ -79,11 +80,13 @@ def report(name: str | None, path: Path | None) -> None:
     if path is None:
         path = Path(re.sub(r"[^\w-]+", "-", summary["name"]).lstrip("-") + "-report.html")
     try:
-        path.write_text(render_report(summary, entries), encoding="utf-8")
+        path.write_text(render_report(summary, entries, is_rounded=is_rounded), encoding="utf-8")
     except OSError as error:
         raise click.ClickException(f"Cannot write {path}: {error.strerror}.") from None
     count = sum(entry["answer"] is not None and entry["answer"]["kind"] not in ("discover", "define") for entry in entries)
     out.print_result({"path": str(path), "answers": count}, f"Wrote {path} with {plural(count, 'answer')}.")
+    if not is_rounded and summary["epsilon"] is None:
+        out.print_info("Its figures are exact. Before it leaves the study's members, write it again with --round.")
 
 
 ANALYSIS_COMMANDS: Final = (define, population, report)

@@ -57,6 +57,12 @@ SPELLINGS_NOTE: Final = (
 )
 
 
+class ReportOptions(RequestModel, frozen=True):
+    """Query parameters of a study's report. `rounded` rounds counts and estimates for publication."""
+
+    rounded: bool = False
+
+
 class StudyCheckRequest(RequestModel, frozen=True):
     """A request to read a dataset as a study would, without accepting the study."""
 
@@ -91,7 +97,7 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         json_route("GET", one, api.get_question, entry, query=schemas.AnswerWait, command="chinwag study log"),
         json_route("POST", one + "/review", api.review, entry, takes=schemas.QuestionReview, command="chinwag study review"),
         json_route("POST", one + "/cancel", api.cancel, entry, command="chinwag study cancel"),
-        json_route("GET", "/studies/{id}/report", api.export_report, "text/html", command="chinwag study report"),
+        json_route("GET", "/studies/{id}/report", api.export_report, "text/html", query=ReportOptions, command="chinwag study report"),
         json_route("GET", one + "/table", api.export_table, "text/csv", command="chinwag study log --output"),
         json_route("GET", one + "/plot", api.export_plot, "image/svg+xml", command="chinwag study log --output"),
     ]
@@ -290,7 +296,8 @@ class StudyApi:
 
         study = self._find_study(request)
         entries = [study.describe_question(number) for number in study.log.entries]
-        page = await asyncio.to_thread(render_report, study.describe(), entries)
+        options = parse_query(request, ReportOptions)
+        page = await asyncio.to_thread(render_report, study.describe(), entries, is_rounded=options.rounded)
         return Response(page, media_type="text/html", headers={**HEADERS, "Content-Disposition": 'attachment; filename="report.html"'})
 
     async def export_plot(self, request: Request) -> Response:

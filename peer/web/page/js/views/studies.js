@@ -17,6 +17,12 @@ import { mayOmitDevices, renderQuestionForm } from "../study-question-form.js";
 import { renderTerms } from "../study-terms.js";
 import { renderApproval } from "../task-progress.js";
 
+function renderReportLinks(path) {
+	const url = buildUrl(`${path}/report`);
+	const renderLink = (href, label) => h("a", { class: "button plain", href, download: "" }, label);
+	return h("p", { class: "acts" }, renderLink(url, "Download the report"), renderLink(`${url}&rounded=true`, "Download it rounded for publication"));
+}
+
 const DECISIONS = { offered: "has not accepted", accepted: "accepted", optional: "accepted as optional", left: "declined or left" };
 const STATES = { enrolling: "not started", running: "open", closed: "closed" };
 const POLL_MS = 3000; // The reason for a wait can change without an event.
@@ -96,7 +102,7 @@ function createStudyPage(path) {
 			h("p", { class: "soft" }, summarize(study)),
 			study.why && h("p", { role: "status" }, removeCommands(study.why)),
 			...renderAcceptanceNotes(study),
-			hasAnswers && h("p", { class: "acts" }, h("a", { class: "button plain", href: buildUrl(`${path}/report`), download: "" }, "Download the report")),
+			hasAnswers && renderReportLinks(path),
 			approval && renderApproval(approval),
 		]);
 		const dataset = getStudyDataset(study)?.name;
