@@ -26,8 +26,9 @@ from peer.tabular.column_types import (
     make_date_columns,
     make_one_hot_columns,
 )
+from peer.tabular.date_coverage import explain_uncovered_cycles
 from peer.tabular.dates import DateFormat, DateFormatDetector
-from peer.tabular.encoders import build_encoders, collect_conventions
+from peer.tabular.encoders import add_conventions, build_encoders, collect_conventions
 from peer.tabular.io.fast_numbers import NumberCells
 from peer.tabular.io.label_text import shorten_label
 from peer.tabular.io.memory_source import MemorySource
@@ -142,18 +143,18 @@ class FrameReader:
 
         Raises ValueError if a column is absent or a numeric column holds other values.
         """
-        encoded, notes, _ = self._encode(X, self.conventions.time_zones if self.conventions is not None else {})
+        encoded, notes, _ = self._encode(X, add_conventions({}, self.conventions))
         return encoded, notes
 
     def learn_conventions(self, X: Any) -> FrameReader:
         """Return a copy of this encoder that knows how the training frame X spells its categories, and its time zones."""
         named_zones = {remove_controls(str(name)): zone for name in getattr(X, "columns", ()) if (zone := _find_time_zone(X[name]))}
-        conventions = self._encode(X, named_zones)[2]
+        conventions = self._encode(X, add_time_zones({}, named_zones))[2]
         names = {remove_controls(str(name)): name for name in X.columns}
         spellings = {source: _add_raw_spellings(X[names[source]], known) for source, known in conventions.spellings.items()}
         return replace(self, conventions=conventions._replace(spellings=spellings))
 
-    def _encode(self, X: Any, time_zones: Mapping[str, str]) -> tuple[Floats, list[str], InputConventions]:
+    def _encode(self, X: Any, mapping: Mapping[str, str]) -> tuple[Floats, list[str], InputConventions]:
         names = {remove_controls(str(name)): name for name in getattr(X, "columns", ())}
         if missing := [c.origin for c in self.columns if c.origin not in names]:
             raise ValueError(f"X has no column {missing[0]}: give a frame with the columns that were learned from")
@@ -164,7 +165,7 @@ class FrameReader:
         cells = {source: _to_strings(X[names[source]]) for source in {c.source for c in self.columns} if source is not None}
         dated = {c.origin for c in self.columns if c.part is not None}
         forms = {source: self._infer_date_format(source, cells[source]) for source in dated}
-        encoders = build_encoders(self.columns, add_time_zones({}, time_zones), [forms.get(c.origin) for c in self.columns])
+        encoders = build_encoders(self.columns, mapping, [forms.get(c.origin) for c in self.columns])
         notes: list[str] = []
         for indices, encoder in encoders:
             encoded[:, indices] = encoder.encode(cells[encoder.columns[0].origin])
@@ -210,7 +211,7 @@ def build_frame_reader(X: Any, kind: ModelKind) -> tuple[FrameReader, list[str]]
             columns.append(Column(source, False))
             continue
         cells = _to_strings(column)
-        detector = DateFormatDetector()
+        detector = DateFormatDetector(counts_days=True)
         detector.add(cells)
         form = None if is_category_column(column) else detector.form
         if form is not None and form.is_period and (_find_categories(cells, is_category=False) is not None or not kind.has_negatives):
@@ -218,7 +219,11 @@ def build_frame_reader(X: Any, kind: ModelKind) -> tuple[FrameReader, list[str]]
         if form is not None:
             forms[source] = form
             # Cyclical encodings take negative values.
-            parts = [part for part in form.parts if part == "weekday" or kind.has_negatives]
+            parts = [part for part in detector.list_covered_parts() if part == "weekday" or kind.has_negatives]
+            uncovered = detector.list_uncovered_parts()
+            if uncovered:
+                date_range = str(detector.day_counts.find_range() or "")
+                dropped.append(explain_uncovered_cycles(source, date_range, uncovered).removesuffix("."))
             derived = make_date_columns(source, parts, taken, is_gappy=detector.n_missing > 0)
         elif (categories := _find_categories(cells, is_category=is_category_column(column))) is not None:
             derived = make_one_hot_columns(source, categories, taken)

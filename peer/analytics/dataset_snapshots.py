@@ -52,7 +52,7 @@ def infer_columns(source: str, names: Sequence[str], person: str | None) -> list
     """
     report = profile_source(source)
     types = {column.name: column.holds for column in report.columns}
-    dates = {column.name for column in report.columns if "weekday" in column.parts}
+    dates = {column.name for column in report.columns if "weekday" in (*column.parts, *column.uncovered_parts)}
     for name in names:
         if name not in types:
             raise DataError(f"{source_label(source)}: {describe_unknown_column(name, list(types))}", "correct --columns")
@@ -103,7 +103,8 @@ def _read_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> 
     labels, notes = {}, list(table.notes)
     for key, column in columns.items():
         if column.is_date:
-            days, remarks = parse_dates(key, cells[key], mapping, command, infers_order=card.epsilon is None)
+            counts = np.bincount(values[key].astype(np.int64), minlength=len(cells[key]))
+            days, remarks = parse_dates(key, cells[key], mapping, command, infers_order=card.epsilon is None, counts=counts)
             values[key], notes = days[values[key].astype(np.int64)], notes + remarks
         elif key in cells:
             meanings = [mapping.get(f"{column.name}:{cell}", cell) for cell in cells[key]]

@@ -9,6 +9,17 @@ import numpy as np
 
 from ..expressions.local_table import Floats
 from ..learning.errors import DataError
+from ..tabular.date_coverage import (
+    MAX_LISTED_DAYS,
+    PLAUSIBLE_DAYS,
+    DayCounts,
+    Ints,
+    describe_placeholders,
+    format_day,
+    format_rows,
+    list_confirmed_days,
+    list_missing_days,
+)
 from ..tabular.dates import DateFormatDetector, find_stated_order
 from ..tabular.encoders import resolve_day_order, select_overrides
 from ..tabular.io.number_formats import NUMERIC_MISSING
@@ -16,9 +27,11 @@ from ..tabular.io.table import quote_cell
 
 
 def parse_dates(
-    name: str, cells: Sequence[str], mapping: Mapping[str, str], command: str, *, infers_order: bool = True
+    name: str, cells: Sequence[str], mapping: Mapping[str, str], command: str, *, infers_order: bool = True, counts: Ints | None = None
 ) -> tuple[Floats, list[str]]:
-    """Parse a column of date strings into days since 1970, and return them with warnings about an ambiguous day/month order.
+    """Parse a column of date strings into days since 1970, and return them with warnings about ambiguous cells.
+
+    Placeholders such as 2999-12-31 are missing. `counts` gives the number of rows that each cell stands for, by default one.
 
     `mapping` holds the user's corrections as {"column:cell": date}, and `command` is the CLI command suggested for adding one. Raises
     DataError for an invalid date. Differential privacy needs `infers_order=False`, so that one row cannot change how the others are
@@ -46,4 +59,30 @@ def parse_dates(
         for k in np.flatnonzero(differs & ~np.isnat(swapped))[:1].tolist():
             remedy = f"{command} {shlex.quote(f'{name}:{cells[k]}={swapped[k]}')}"
             notes.append(f"{name}: {cells[k]} was read as {dates[k]}. If it is {swapped[k]}: {remedy}")
-    return np.where(is_missing, np.nan, dates.astype(np.int64)), notes
+    days = dates.astype(np.int64)
+    is_missing |= np.isin(days, list_missing_days(overrides))
+    day_counts = DayCounts()
+    day_counts.add(days[~is_missing], None if counts is None else counts[~is_missing])
+    placeholders, remarks = _select_placeholders(name, day_counts, overrides, command, compares_rows=infers_order)
+    is_missing |= np.isin(days, placeholders)
+    return np.where(is_missing, np.nan, days), notes + remarks
+
+
+def _select_placeholders(
+    name: str, counts: DayCounts, overrides: Mapping[str, str], command: str, *, compares_rows: bool
+) -> tuple[list[int], list[str]]:
+    """Return the days that count as missing, with notes on them and on the suspected placeholders that are kept.
+
+    Without `compares_rows`, a day is missing only if it is implausible whatever the other rows hold.
+    """
+    found = counts.find_placeholders(list_confirmed_days(overrides))
+    missing = [day for day in found.certain if compares_rows or day not in PLAUSIBLE_DAYS]
+    kept = [day for day in (*found.certain, *found.doubtful) if day not in missing]
+    notes = []
+    for day in missing[:MAX_LISTED_DAYS]:
+        text = format_day(day)
+        remedy = f"{command} {shlex.quote(f'{name}:{text}={text}')}"
+        notes.append(f"{name}: {text} is a placeholder and counts as missing ({format_rows(counts.count([day]))}). If it is real: {remedy}")
+    if len(missing) > MAX_LISTED_DAYS:
+        notes.append(f"{name}: further placeholder dates count as missing ({format_rows(counts.count(missing[MAX_LISTED_DAYS:]))}).")
+    return missing, notes + describe_placeholders(name, counts, kept, command)

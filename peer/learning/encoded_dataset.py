@@ -22,6 +22,8 @@ class InputConventions(NamedTuple):
     spellings: Mapping[str, Mapping[str, str]]
     """The category on the task card that each cell value stands for."""
     time_zones: Mapping[str, str]
+    date_ranges: Mapping[str, str] = {}
+    """The first and last date, such as "2026-03-01 to 2026-03-14"."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import takewhile
 from shlex import quote
@@ -36,6 +36,7 @@ from .column_types import (
     infer_text_type,
     is_valid_category,
 )
+from .date_coverage import Placeholders
 from .dates import TIME_NAME, DateFormat, DateFormatDetector
 from .high_cardinality_categories import select_tree_categories
 from .io.cell_type_detection import SUMMARY_LABEL, TOTAL_LABEL
@@ -101,6 +102,12 @@ class ColumnReport:
     """Counts in equal-width bins from `low` to `high`; empty for non-numeric columns."""
     tree_categories: tuple[str, ...] = ()
     """The frequent values of a text column that has too many distinct ones for any model but boosted trees."""
+    uncovered_parts: tuple[str, ...] = ()
+    """The date features that are left out of `parts`, because the rows do not cover their cycle."""
+    date_range: str = ""
+    """The first and last date without placeholders, such as "2026-03-01 to 2026-03-14"."""
+    has_placeholders: bool = False
+    """True if some dates, such as 2999-12-31, seem to stand for missing values."""
 
     @property
     def is_usable(self) -> bool:
@@ -152,7 +159,7 @@ class ColumnProfiler:
 
     def __post_init__(self) -> None:
         self._has_time_name = TIME_NAME.search(self.name) is not None and not self.is_target
-        self.dates = DateFormatDetector(allow_unix=self._has_time_name or self.declared_type == DATE)
+        self.dates = DateFormatDetector(allow_unix=self._has_time_name or self.declared_type == DATE, counts_days=True)
         self.missing_words: Counter[str] = Counter()
         self.extreme_counts: Counter[float] = Counter()
 
@@ -323,12 +330,18 @@ class ColumnProfiler:
         bars = self.histogram.bars(self.low, self.high, len(self.distinct), is_integer=self.is_integer) if has_numbers else ()
         distinct = len(self.spellings) if self.is_complete else MAX_CLASSES + 1
         texts = self._frequent_categories() if self.column_type in CATEGORICAL_TYPES and not self.is_target else ()
-        parts: tuple[str, ...] = ()
-        if self.column_type == DATE and (form := self.date_form) is not None:
-            parts = form.parts
         missing = self.dates.n_missing if self.column_type == DATE else self.missing
         for_trees = self._list_tree_categories()
-        return ColumnReport(self.name, self.kind, missing, low, high, mean, distinct, self.column_type, texts, parts, bars, for_trees)
+        report = ColumnReport(self.name, self.kind, missing, low, high, mean, distinct, self.column_type, texts, (), bars, for_trees)
+        if self.column_type != DATE or self.date_form is None:
+            return report
+        return replace(
+            report,
+            parts=self.dates.list_covered_parts(),
+            uncovered_parts=self.dates.list_uncovered_parts(),
+            date_range=str(self.dates.day_counts.find_range() or ""),
+            has_placeholders=self.dates.day_counts.find_placeholders() != Placeholders(),
+        )
 
     def _list_tree_categories(self) -> tuple[str, ...]:
         """Return the frequent values of a high-cardinality text column, which boosted trees can use as categories, or () for other
@@ -412,6 +425,8 @@ class ColumnProfiler:
             return "named as an identifier", NUMBER
         if len(self.distinct) == 1:
             return "only one distinct value", ""
+        if self.column_type == DATE:
+            return "the dates cover too short a period", ""
         if self.column_type in CATEGORICAL_TYPES:
             return f"fewer than two categories with at least {MIN_CATEGORY_ROWS} rows", ""
         if self.is_code:

@@ -11,8 +11,9 @@ from ..cell_text import parse_float
 from ..learning.encoded_dataset import MAX_VALUE
 from .column_profile import MAP_COMMAND, MAX_LISTED, ColumnProfiler
 from .column_types import CATEGORICAL_TYPES, DATE, DURATION, IDENTIFIER_NAME, NUMBER
+from .date_coverage import describe_placeholders
 from .dates import DateFormat
-from .io.date_parsing import SERIALS, UNIX_TIME
+from .io.date_parsing import DAY_S, SERIALS, UNIX_TIME, parse_date_cells
 from .missing_codes import CODES, MIN_SPIKE
 from .outliers import MIN_DISTINCT, find_scale_outliers
 from .preview_histogram import BARS
@@ -36,7 +37,16 @@ def describe_column(column: ColumnProfiler) -> list[str]:
     notes += _describe_scale_outliers(column)
     if column.column_type == DATE:
         notes += column.dates.describe_partial_dates(column.name)
+        notes += _describe_placeholder_dates(column)
     return notes
+
+
+def _describe_placeholder_dates(column: ColumnProfiler) -> list[str]:
+    """Return a warning for the dates that seem to stand for missing values and that the user has not yet mapped."""
+    counts = column.dates.day_counts
+    mapped = parse_date_cells(list(column.form.overrides))[column.dates.date_form.order] // DAY_S
+    placeholders = counts.find_placeholders(mapped.tolist())
+    return describe_placeholders(column.name, counts, (*placeholders.certain, *placeholders.doubtful), MAP_COMMAND)
 
 
 def _describe_missing_words(column: ColumnProfiler) -> list[str]:

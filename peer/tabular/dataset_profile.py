@@ -24,6 +24,7 @@ from .class_label_mapping import card_key, class_key
 from .column_profile import MAP_COMMAND, ColumnProfiler, ColumnReport, category_sort_key, describe_excluded_columns
 from .column_types import CATEGORICAL_TYPES, CATEGORY, NUMBER, TEXT, accepts_encoded_features, make_date_columns, make_one_hot_columns
 from .column_warnings import describe_column
+from .date_coverage import explain_uncovered_cycles
 from .io.file_validation import source_label
 from .io.growing_file_reader import ProgressCallback
 from .io.label_text import fold_label
@@ -216,6 +217,11 @@ def derive_card_fields(
         columns += [replace(c, unit=report.units.get(c.name)) if c.source is None and not c.is_category else c for c in features]
     if not columns:
         of = "text" if KINDS[chosen].has_texts else "numbers" if not accepts_encoded_features(KINDS[chosen]) else USABLE_TYPES_TEXT
+        short = [c for c in found if c.uncovered_parts and not c.parts and accepts_encoded_features(KINDS[chosen])]
+        if short:
+            problem = f"The dates in {short[0].name} cover too short a period to learn from, and {name} has no other usable column."
+            option = quote(f"{short[0].name}={','.join(short[0].uncovered_parts)}")
+            raise DataError(problem, f"collect more rows; or use them as they are: chinwag task new NAME --parts {option}")
         purpose = f"predict {report.target} from" if KINDS[chosen].has_target else f"learn {chosen} from"
         raise DataError(f"{name} has no column of {of} to {purpose}.", "check --model, --target and --drop against: chinwag data check")
     if len(columns) > MAX_COLUMNS:
@@ -223,6 +229,8 @@ def derive_card_fields(
         raise DataError(f"{name} makes {len(columns):,} columns; a task has {MAX_COLUMNS:,} at most.", remedy)
     advice = "The card lists these values, so use --drop on any column that identifies people."
     notes = [f"Trees also use the most frequent values of {', '.join(many_valued)}. {advice}"] if many_valued else []
+    if accepts_encoded_features(KINDS[chosen]) and KINDS[chosen].has_negatives:
+        notes += [_describe_uncovered_parts(c) for c in found if c.uncovered_parts and c.name not in (parts or {})]
     if model is None and len(columns) > MAX_PAIRWISE_FEATURES and any(c.source is not None for c in columns):
         chosen = WIDE_TABLE_MODELS[chosen]
         notes.append(f"Categories and dates expand to {len(columns)} columns: {chosen} is proposed, because it sends less data.")
@@ -233,6 +241,13 @@ def derive_card_fields(
         return CardFields(tuple(columns), target, chosen, KINDS[chosen].alpha, tuple(notes))
     except WireError as error:
         raise DataError(f"A name in {name} is not valid on a task card ({error}); rename it in the file.") from None
+
+
+def _describe_uncovered_parts(column: ColumnReport) -> str:
+    """Return a note on the calendar features that a new task leaves out, with the option that includes them."""
+    reason = explain_uncovered_cycles(column.name, column.date_range, column.uncovered_parts)
+    option = quote(f"{column.name}={','.join((*column.parts, *column.uncovered_parts))}")
+    return f"{reason} To include them: task new … --parts {option}"
 
 
 def _build_single_category_features(found: Collection[ColumnReport], used: Collection[Column], names: Collection[str]) -> list[Column]:
@@ -271,7 +286,8 @@ def _build_features(
             return make_one_hot_columns(column.name, texts, taken) if len(texts) > 1 else ()
         # The sine and cosine features for hour and season can be negative.
         wanted = [part for part in parts or column.parts if kind.has_negatives or part == "weekday"]
-        return make_date_columns(column.name, wanted, taken, is_gappy=is_gappy)
+        # A placeholder can be mapped to a missing value only if the task allows missing values.
+        return make_date_columns(column.name, wanted, taken, is_gappy=is_gappy or column.has_placeholders)
     except WireError as error:
         remedy = f"chinwag task new NAME --drop {quote(column.name)}, or rename it in the file"
         raise DataError(f"The column {quote_cell(column.name)} in {file} is not valid on a task card ({error}).", remedy) from None

@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 
 from ..cell_text import unwrap_cell
 from .column_format_detector import MAX_INVALID_FRACTION, MIN_MEASUREMENTS, CellExamples
+from .date_coverage import DayCounts
 from .io.date_parsing import (
     DATE_ORDERS,
     DAY_FIRST,
@@ -134,6 +135,7 @@ class _Chronology:
         self._last: NDArray[np.int64] = np.empty(0, np.int64)
         self._n_forward = 0
         self._n_backward = 0
+        self.day_counts = DayCounts()
 
     def add(self, timestamps: NDArray[np.int64]) -> None:
         if not len(timestamps):
@@ -165,11 +167,13 @@ class _Chronology:
 class DateFormatDetector:
     """Infers a column's date and time format from batches of its cells, which must be added in the order of the rows.
 
-    Numbers are considered as Unix timestamps only if `allow_unix` is set.
+    Numbers are considered as Unix timestamps only if `allow_unix` is set. With `counts_days`, the detector also finds the period that the
+    dates cover.
     """
 
-    def __init__(self, *, allow_unix: bool = False) -> None:
+    def __init__(self, *, allow_unix: bool = False, counts_days: bool = False) -> None:
         self._allow_unix = allow_unix
+        self._counts_days = counts_days
         self.earliest_s = DAY_S
         self.latest_s = 0
         """Range of the time-only values, in seconds since midnight."""
@@ -213,7 +217,10 @@ class DateFormatDetector:
         self._has_time = self._has_time or bool((has_date & (parsed[:TIME_ONLY] % DAY_S != 0)).any())
         self._has_clock = self._has_clock or self._has_time or any(":" in cell for cell in cells)
         for order, chronology in enumerate(self._chronologies):
-            chronology.add(parsed[order][is_valid[order]])
+            timestamps = parsed[order][is_valid[order]]
+            chronology.add(timestamps)
+            if self._counts_days and len(timestamps):
+                chronology.day_counts.add(timestamps // DAY_S)
         for first, second in combinations(DATE_ORDERS, 2):
             differs = is_valid[first] & is_valid[second] & (parsed[first] != parsed[second])
             if differs.any():
@@ -248,6 +255,26 @@ class DateFormatDetector:
             return []
         count = self.periods.format_count("cell")
         return [f"{name}: {str(self.periods)!r} has no day and counts as the first day of that period ({count})."]
+
+    @property
+    def day_counts(self) -> DayCounts:
+        """The number of cells on each day, in the detected format."""
+        assert self._counts_days
+        return self._chronologies[self._choose_order()[0]].day_counts
+
+    def list_uncovered_parts(self) -> tuple[str, ...]:
+        """Return the groups of features that the detected format yields, but whose cycle the dates do not cover."""
+        form = self.form
+        if form is None or not form.has_date:
+            return ()
+        uncovered = self.day_counts.list_uncovered_cycles(self._chronologies[form.order].span_s)
+        return tuple(part for part in form.parts if part in uncovered)
+
+    def list_covered_parts(self) -> tuple[str, ...]:
+        """Return the groups of features that a new task uses by default."""
+        form = self.form
+        uncovered = self.list_uncovered_parts()
+        return () if form is None else tuple(part for part in form.parts if part not in uncovered)
 
     @property
     def n_missing(self) -> int:

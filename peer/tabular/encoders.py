@@ -19,12 +19,22 @@ from ..cell_text import MISSING, remove_controls
 from ..learning.encoded_dataset import InputConventions
 from ..learning.stats.sufficient_statistics import Floats
 from .class_label_mapping import card_key, find_equal_number
+from .date_coverage import (
+    RANGE_KEY_SUFFIX,
+    DateRange,
+    DayCounts,
+    add_training_dates,
+    describe_placeholders,
+    format_rows,
+    list_confirmed_days,
+    list_missing_days,
+)
 from .dates import DateFormat, find_stated_order
 from .io.date_parsing import SERIAL
 from .io.label_text import shorten_label
 from .io.number_formats import NUMERIC_MISSING
 from .number_format_inference import CellExamples
-from .time_zones import MAX_SUMMER_SHIFT_S, UTC, ZONE_KEY_SUFFIX, compute_shifts, describe_offsets, parse_offsets
+from .time_zones import MAX_SUMMER_SHIFT_S, UTC, ZONE_KEY_SUFFIX, add_time_zones, compute_shifts, describe_offsets, parse_offsets
 
 WEEKDAYS: Final = DATE_PARTS[:6]
 HOURS: Final = ("day-sin", "day-cos", "half-day-sin", "half-day-cos")
@@ -58,16 +68,28 @@ def build_encoders(
 
 
 def collect_conventions(encoders: Iterable[ColumnEncoder]) -> InputConventions:
-    """Return how the cells that the encoders have seen spell their categories, and in which time zones their times are."""
+    """Return how the cells that the encoders have seen spell their categories, and the time zones and ranges of their dates."""
     spellings: dict[str, dict[str, str]] = {}
     time_zones: dict[str, str] = {}
+    date_ranges: dict[str, str] = {}
     for encoder in encoders:
         source = encoder.columns[0].origin
         if isinstance(encoder, CategoryEncoder):
             spellings[source] = encoder.spellings
-        elif isinstance(encoder, DateEncoder) and encoder.time_zone:
-            time_zones[source] = encoder.time_zone
-    return InputConventions(spellings, time_zones)
+        elif isinstance(encoder, DateEncoder):
+            if encoder.time_zone:
+                time_zones[source] = encoder.time_zone
+            date_range = encoder.day_counts.find_range()
+            if date_range is not None:
+                date_ranges[source] = str(date_range)
+    return InputConventions(spellings, time_zones, date_ranges)
+
+
+def add_conventions(mapping: Mapping[str, str], conventions: InputConventions | None) -> dict[str, str]:
+    """Return the column mapping for new rows, which also states the time zones and the range of dates of the training rows."""
+    if conventions is None:
+        return dict(mapping)
+    return add_training_dates(add_time_zones(mapping, conventions.time_zones), conventions.date_ranges)
 
 
 def select_overrides(mapping: Mapping[str, str], column: str) -> dict[str, str]:
@@ -172,14 +194,21 @@ class CategoryEncoder:
 class DateEncoder:
     """Encoder for weekday, time-of-day, season and year features.
 
-    `overrides` maps local cell values to ISO dates, and may declare a time zone. `form` is the column's date format, or None if none was
-    detected.
+    `overrides` maps local cell values to ISO dates, and may declare a time zone and the range of the training dates. `form` is the
+    column's date format, or None if none was detected.
+
+    A placeholder such as 2999-12-31 is reported, but is missing only once the owner maps it. Otherwise, rows that a task has already
+    released would change, and a task that allows no missing values would lose the device.
     """
 
     def __init__(self, columns: Sequence[Column], overrides: Mapping[str, str], form: DateFormat | None) -> None:
         self.columns = columns
         overrides = dict(overrides)
         self._zone = overrides.pop(ZONE_KEY_SUFFIX.removeprefix(":"), "")
+        self._training_dates = overrides.pop(RANGE_KEY_SUFFIX.removeprefix(":"), "")
+        self._missing_days = list_missing_days(overrides)
+        self._confirmed_days = list_confirmed_days(overrides)
+        self.day_counts = DayCounts()
         self._form = form and resolve_day_order(form, overrides)
         # An override that only settles the day order must not remove its cell's time of day.
         self._overrides = {text: day for text, day in overrides.items() if not self._form or self._form.format_day(text) != day}
@@ -212,6 +241,10 @@ class DateEncoder:
             swapped = form.alternative.parse(cells)
             for k in np.flatnonzero((timestamps != swapped) & ~np.isnat(timestamps) & ~np.isnat(swapped))[:1].tolist():
                 self._example = cells[k], str(timestamps[k])[:10], str(swapped[k])[:10]
+        if form.has_date:
+            days = timestamps.astype("datetime64[D]").astype(np.int64)
+            timestamps[np.isin(days, self._missing_days)] = np.datetime64("NaT")
+            self.day_counts.add(days[~np.isnat(timestamps)])
         if form.has_date and form.has_clock:
             timestamps = self._convert_to_zone(cells, timestamps)
         return np.stack([compute_date_feature(column, timestamps, form) for column in self.columns], axis=1)
@@ -240,7 +273,27 @@ class DateEncoder:
             messages.append(f"{source}: {self._serial[0]} was read as {self._serial[1]} (a spreadsheet date).")
         if self._invalid.count:
             messages.append(f"{source}: {self._invalid} is not a date and counts as missing ({self._invalid.format_count()}).")
-        return messages + self._describe_offsets(task)
+        return messages + self._describe_offsets(task) + self._describe_distant_dates(task)
+
+    def _describe_distant_dates(self, task: str | None) -> list[str]:
+        """Return warnings about suspected placeholders, and about other dates that lie far outside those of the training rows."""
+        source = self.columns[0].origin
+        placeholders = self.day_counts.find_placeholders(self._confirmed_days)
+        command = shlex.join(["chinwag", "data", "map", task]) if task else ""
+        messages = describe_placeholders(source, self.day_counts, (*placeholders.certain, *placeholders.doubtful), command)
+        try:
+            trained = DateRange.parse(self._training_dates)
+        except ValueError:  # These are the training rows, or their dates are unknown.
+            return messages
+        days = self.day_counts.list_ordinary_days()
+        distant = days[trained.is_far_from(days)]
+        if len(distant):
+            messages.append(
+                f"{source}: the dates of {format_rows(self.day_counts.count(distant))} lie far outside those of the training rows here "
+                f"({self._training_dates}), by up to {trained.measure_distance(distant).max():,} days. "
+                "These predictions may be much worse than the model's scores suggest."
+            )
+        return messages
 
     def _describe_offsets(self, task: str | None) -> list[str]:
         """Return a note if times were converted to another time zone, or if they were not although they may need it."""

@@ -40,7 +40,7 @@ class MultiTargetPredictor:
             return RowPredictor(self._task, self._train).describe_form(models[min(models)])
         if job == "predict":
             served = [self._predictors[index].select(model, serving[index]) for index, model in models.items()]
-            mapping = RowPredictor(self._task, self._train).add_time_zones(settings["map"])
+            mapping = RowPredictor(self._task, self._train).add_conventions(settings["map"])
             return write_predictions(served[0], {**settings, "map": mapping}, served)
         if job in ("ask", "newest"):
             results = {name: run(index) for name, index in indices.items()}

@@ -19,10 +19,9 @@ from ..learning.errors import DataError
 from ..learning.fitted_models import Classifier, Model, Transformer
 from ..learning.models import fit
 from ..learning.stats.sufficient_statistics import Floats
-from ..tabular.encoders import HOURS, CategoryEncoder
+from ..tabular.encoders import HOURS, CategoryEncoder, add_conventions
 from ..tabular.io.output_format import write_table
 from ..tabular.loader import read_manual_row, read_to_predict
-from ..tabular.time_zones import add_time_zones
 from .file_prediction import predict_table
 from .serving import ModelServer, require_test_rows
 
@@ -90,15 +89,15 @@ class RowPredictor:
         if job == "newest":
             return result | self.predict_last_row(model, settings["source"], settings["map"], is_growing=settings["is_growing"])
         if job == "predict":
-            return write_predictions(model, {**settings, "map": self.add_time_zones(settings["map"])})
+            return write_predictions(model, {**settings, "map": self.add_conventions(settings["map"])})
         from ..learning.export.formats import serialize_model
 
         Path(settings["out"]).write_bytes(serialize_model(model, settings["format"], model.describe(), self._conventions))
         return result
 
-    def add_time_zones(self, mapping: Mapping[str, str]) -> dict[str, str]:
-        """Return a column mapping that converts times to the time zones of the training rows."""
-        return add_time_zones(mapping, self._conventions.time_zones if self._conventions is not None else {})
+    def add_conventions(self, mapping: Mapping[str, str]) -> dict[str, str]:
+        """Return a column mapping that converts times to the time zones of the training rows, and states their range of dates."""
+        return add_conventions(mapping, self._conventions)
 
     def assess(self, statistics: Arrays, weights: Arrays | None, *, is_settled: bool) -> dict[str, Any] | None:
         """Summarize the shared model's scores for status output, or return None without labelled test rows."""
@@ -106,7 +105,7 @@ class RowPredictor:
 
     def predict_values(self, model: Model, values: Values) -> dict[str, Any]:
         """Predict one entered row with the served model and the local baseline. Raises DataError for an invalid value."""
-        X, notes = read_manual_row(self._task, values, model.words(), self.add_time_zones({}))
+        X, notes = read_manual_row(self._task, values, model.words(), self.add_conventions({}))
         baseline = self._predict(self._baseline, X) if self._baseline is not None else None
         return {"now": self._predict(model, X), "alone": baseline, "notes": notes}
 

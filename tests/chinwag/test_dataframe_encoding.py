@@ -18,7 +18,7 @@ from peer.tabular.loader import read_rows
 WARDS = ["Medicine", "Surgery", "ICU"]
 
 
-def table(count: int = 210) -> dict[str, list[Any]]:
+def table(count: int = 315) -> dict[str, list[Any]]:
     """Generate waiting times that depend on ward, weekday and age, without noise."""
     days = np.datetime64("2026-01-05") + np.arange(count)
     wards = [WARDS[k % 3] for k in range(count)]

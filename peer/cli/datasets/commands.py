@@ -190,6 +190,8 @@ def _describe_values(column: ColumnReport, unit: str | None) -> str:
     """Describe a column's numeric range, categories or date parts, or return "left out" if it is not usable as a feature."""
     if column.low is not None:
         return f"{column.low:g} to {column.high:g}{f' {unit}' if unit else ''}"
+    if column.date_range:
+        return f"{column.date_range}: {', '.join(column.parts) or 'left out'}"
     if not column.is_usable:
         return "left out"
     texts = [text or "(missing)" for text in column.texts] or list(column.parts)

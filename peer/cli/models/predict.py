@@ -93,7 +93,7 @@ def predict(
         raise ControlError(f"A {loaded.task.model} model has no classes.", "leave out --probabilities", Exit.USAGE)
     with open_source(file, sheet) as source, explain_missing_inputs(loaded, file):
         is_default = click.get_current_context().get_parameter_source("form") is click.core.ParameterSource.DEFAULT
-        mapping = build_input_mapping(loaded, source)
+        mapping = build_input_mapping(loaded)
         header, rows, style, notes = predict_table(
             loaded.model, source, mapping, target, None if is_default else form, per_target, with_probabilities=probabilities
         )
@@ -143,7 +143,7 @@ def evaluate(
             f"A {loaded.task.model} model predicts nothing, so there is nothing to score.", "chinwag predict FILE", Exit.USAGE
         )
     with open_source(file, sheet) as source, explain_missing_inputs(loaded, file):
-        rows = read_rows(loaded.task, source, build_input_mapping(loaded, source), allow_missing=True)
+        rows = read_rows(loaded.task, source, build_input_mapping(loaded), allow_missing=True)
         n_trained = count_training_rows(out.home, loaded, rows, source) if loaded.task.has_target else 0
     for note in rows.notes:
         out.note(note)

@@ -20,9 +20,8 @@ from ...learning.fitted_models import Classifier
 from ...learning.metrics import find_positive_class
 from ...learning.stats.sufficient_statistics import get_clipping_bounds
 from ...learning.validation import list_odds_ratios, validate_risks
-from ...tabular.io.table import read_table
+from ...tabular.encoders import add_conventions
 from ...tabular.loader import read_rows
-from ...tabular.time_zones import add_time_zones, parse_offsets
 from .loader import ExportedModel, StoredModel, load_own_split, load_stored_model
 
 CHANCE_DEVIATIONS = 3.0
@@ -39,22 +38,13 @@ def load_conventions(stored: StoredModel) -> InputConventions | None:
         return None
 
 
-def build_input_mapping(loaded: StoredModel | ExportedModel, source: str) -> dict[str, str]:
-    """Return the column mapping for new rows in `source`, which converts their times to the time zones of the training rows."""
+def build_input_mapping(loaded: StoredModel | ExportedModel) -> dict[str, str]:
+    """Return the column mapping for new rows, which also states the time zones and the range of dates of the training rows."""
     if isinstance(loaded, ExportedModel):
-        return add_time_zones(loaded.mapping, loaded.model.about.get("time_zones", {}))
+        about = loaded.model.about
+        return add_conventions(loaded.mapping, InputConventions({}, about.get("time_zones", {}), about.get("date_ranges", {})))
     has_dates = any(column.part is not None for column in loaded.task.columns)
-    conventions = load_conventions(loaded) if has_dates and _may_have_offsets(source) else None
-    return add_time_zones(loaded.mapping, conventions.time_zones if conventions is not None else {})
-
-
-def _may_have_offsets(source: str) -> bool:
-    """Return False if the first rows of a source state no UTC offset, which saves reading the training rows."""
-    try:
-        block = next(read_table(source).blocks())
-    except (DataError, StopIteration):
-        return True
-    return any(not np.isnan(parse_offsets(cells[:1000])).all() for cells in block.columns)
+    return add_conventions(loaded.mapping, load_conventions(loaded) if has_dates else None)
 
 
 def count_training_rows(home: Path, loaded: StoredModel | ExportedModel, rows: Rows, source: str) -> int:

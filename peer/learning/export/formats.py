@@ -65,6 +65,10 @@ def serialize_model(model: Model, form: str, card: Card, conventions: InputConve
     spellings = conventions.spellings if conventions is not None else {}
     if conventions is not None and conventions.time_zones:
         card = {**card, "time_zones": dict(conventions.time_zones)}
+    if conventions is not None and conventions.date_ranges and model.task.epsilon is None:
+        # The first and last day belong to single rows, so a file that may be passed on gets only their months.
+        months = {name: " to ".join(day[:-3] for day in text.split(" to ")) for name, text in conventions.date_ranges.items()}
+        card = {**card, "date_ranges": months}
     if form == "lightgbm":
         from .lightgbm_text import write_lightgbm
 

@@ -55,7 +55,7 @@ def test_type_is_inferred_from_all_cells(column_of, cells, holds, texts):
 )
 def test_date_parts_follow_cell_format(column_of, cells, parts):
     found = column_of(cells)
-    assert (found.kind, found.holds, found.parts) == ("text", "date", parts)
+    assert (found.kind, found.holds, found.parts + found.uncovered_parts) == ("text", "date", parts)
 
 
 def test_invalid_compact_dates_stay_numeric(column_of):

@@ -109,7 +109,8 @@ def test_data_problems_are_reported(make_file, content, says):
 WARDS = ["Surgery", "medicine", "Medicine", "Medicine", "ICU", ""]
 
 STAY = "age,ward,booked,fit,id,long\n" + "".join(
-    f"{30 + i % 17},{WARDS[i % 6] if i else 'Oncology'},2026-02-{i % 28 + 1:02} 1{i % 9}:30,{'yes' if i % 3 else 'no'},P{i},word {i % 33}\n"
+    f"{30 + i % 17},{WARDS[i % 6] if i else 'Oncology'},2026-{i % 12 + 1:02}-{i % 28 + 1:02} 1{i % 9}:30,"
+    f"{'yes' if i % 3 else 'no'},P{i},word {i % 33}\n"
     for i in range(60)
 )
 

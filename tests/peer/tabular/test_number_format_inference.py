@@ -167,4 +167,4 @@ def test_possible_serial_dates_are_reported(make_file):
         "visit is read as numbers, but may contain spreadsheet dates (46054 is 2026-02-01). If so: task new … --kind visit=date",
     )
     overridden = profile_source(source, kinds={"visit": "date"})
-    assert (overridden.notes, overridden.columns[0].parts) == ((), ("weekday", "season"))
+    assert (overridden.notes, overridden.columns[0].parts) == ((), ("weekday",))
