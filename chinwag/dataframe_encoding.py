@@ -112,7 +112,7 @@ def _to_cells(column: Any) -> Sequence[str]:
 
 def build_memory_source(X: Any, names: Collection[str], label: str) -> MemorySource:
     """Return those columns of a data frame that are among `names` as a source for the table reader. `label` names it in messages."""
-    return MemorySource(label, {str(name): _to_cells(X[name]) for name in X.columns if str(name) in names})
+    return MemorySource(label, columns={str(name): _to_cells(X[name]) for name in X.columns if str(name) in names})
 
 
 def _infer_text_formats(X: Any, names: Collection[str]) -> tuple[Table, dict[str, ColumnFormat]]:

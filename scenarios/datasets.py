@@ -20,8 +20,9 @@ from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
 from peer.learning.holdout import split
 from peer.tabular.dataset_profile import derive_card_fields, profile_source
+from peer.tabular.io.file_listing import list_files
 from peer.tabular.io.sklearn_datasets import DATASETS
-from peer.tabular.io.source_spec import join_options, list_files, split_options, split_sheet_source
+from peer.tabular.io.source_spec import Source
 from peer.tabular.loader import read_rows, read_rows_and_table
 from protocol.model_registry import KINDS
 from protocol.task_drafts import draft_task
@@ -107,12 +108,13 @@ def _load_batches(
     if source in DATASETS:
         sources = [f"sklearn:{source}"]
     else:
-        path, part = split_sheet_source(Path(folder) / Path(source).expanduser())
+        parsed = Source.parse(Path(folder) / Path(source).expanduser())
+        path = parsed.path
         files = sorted(path.glob("*.csv")) or sorted(list_files(path) or [path])
         if not any(file.exists() for file in files):
             suggestion = "" if "." in source else toml.suggest_spelling(source, (*DATASETS, SYNTHETIC_SOURCE))
             raise DataError(f"[data] source: there is no file {path}.{suggestion}")
-        sources = [join_options(f"{file}#{part}" if part else str(file), split_options(source)[1]) for file in files]
+        sources = [str(replace(parsed, location=str(file))) for file in files]
     reports = [profile_source(s, target or ("target" if KINDS[model].has_target or source in DATASETS else None)) for s in sources]
     fields = derive_card_fields(
         reports[0], model, leave_out=[site] if site else [], more_classes=[c for r in reports[1:] for c in r.classes]

@@ -25,7 +25,7 @@ from ..expressions.local_table import OTHER, Frame, Ints
 from ..expressions.query_text import format_constant
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from ..tabular.column_profile import category_sort_key
-from .dataset_snapshots import clean_label
+from ..tabular.typed_columns import clean_label
 from .local_suppression import LocalSuppressor
 from .query_results import Answer, build_answer
 from .suppression import Suppressor, sum_counts

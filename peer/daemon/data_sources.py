@@ -19,7 +19,7 @@ from protocol.identity import PeerId
 from ..api_client import ControlError, Exit
 from ..core.events import TaskId
 from ..home.config import Config, ConfigError, Home, PeerTable, RowsTable, TaskTable, load_config, save_config
-from ..tabular.io.source_spec import split_sheet_source, stat_source
+from ..tabular.io.source_spec import Source, stat_source
 
 POLL_S: Final = 5.0
 """Polling interval in seconds. A change is reported once two consecutive polls agree, so a half-written file is not read."""
@@ -103,7 +103,7 @@ class DataSources:
         sources = [] if moving is not None else [config.rows.source]
         for key, table in config.tasks.items():
             sources += [table.test, *([] if key in (moving or ()) else [table.source or config.rows.source])]
-        return {split_sheet_source(source)[0] for source in sources if source}
+        return {Source.parse(source).path for source in sources if source}
 
     def find_dependent_tasks(self, path: Path) -> dict[str, TaskTable]:
         """Return the settings of the tasks that use the default source or the given file, keyed by task name or id prefix."""
@@ -185,7 +185,7 @@ class DataSources:
 
 def reads_file(table: TaskTable, source: str) -> bool:
     """Return True if a task's training or test data comes from the same file as `source`, in any sheet or layout."""
-    return any(split_sheet_source(each)[0] == split_sheet_source(source)[0] for each in (table.source, table.test) if each)
+    return any(Source.parse(each).path == Source.parse(source).path for each in (table.source, table.test) if each)
 
 
 def build_open_settings(table: TaskTable, peer: PeerId, task: TaskId, home: Path | None = None) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from protocol.studies.study_definition import StudyCard
 from protocol.vertical import VERTICAL
 
 from ..api_client import ControlError, Exit
@@ -19,8 +20,10 @@ from ..home.config import Home, TaskTable
 from ..home.dataset_mappings import SavedMapping, WantedColumn, complete_mapping, list_entries, remember_mapping
 from ..home.datasets import Dataset, DatasetRegistry, find_by_reference, find_by_source, find_successor, merge_budgets
 from ..home.uploads import FOLDER
+from ..learning.measurement_units import find_column_unit, unit_key
+from ..tabular.column_names import match_ignoring_case
 from ..tabular.io.file_validation import source_label
-from ..tabular.io.source_spec import split_sheet_source
+from ..tabular.io.source_spec import Source
 from .data_sources import DataSources
 
 RunFileJob = Callable[[str, Mapping[str, Any]], Awaitable[Mapping[str, Any]]]
@@ -97,7 +100,7 @@ class DatasetCatalog:
         sources = [use.source for use in self.list_uses() if use.kind == "study"]
         sources += [table.source for table in self._get_node().extensions.get(VerticalCoordinator).list_tables()]
         sources += [dataset.source for dataset in self.registry.list_current() if dataset.is_kept]
-        return {split_sheet_source(source)[0] for source in sources}
+        return {Source.parse(source).path for source in sources}
 
     # Settings that tasks and studies share
 
@@ -118,12 +121,12 @@ class DatasetCatalog:
             return table
         return msgspec.structs.replace(table, split_by=dataset.split_by, split_time=dataset.split_time)
 
-    def remember_mapping(self, source: str, mapping: Mapping[str, str], columns: Sequence[str]) -> None:
-        """Save the mapping of a task or study with the column names `columns` in its dataset."""
+    def remember_mapping(self, source: str, mapping: Mapping[str, str], columns: Sequence[WantedColumn]) -> None:
+        """Save the mapping of a task or study with these columns in its dataset."""
         with self.registry.edit() as datasets:
             dataset = find_by_source([each for each in datasets if not each.is_removed], source)
             if dataset is not None:
-                remember_mapping(dataset.mapping, mapping, columns)
+                _remember_for_columns(dataset, mapping, columns)
 
     def remember_table(self, before: TaskTable, table: TaskTable, task: Mapping[str, Any]) -> None:
         """Save the changes from a task's previous data settings in its dataset."""
@@ -134,7 +137,7 @@ class DatasetCatalog:
         with self.registry.edit() as datasets:
             dataset = find_by_source([each for each in datasets if not each.is_removed], table.source)
             if dataset is not None:
-                remember_mapping(dataset.mapping, deleted | table.map, [column.name for column in list_task_columns(task)])
+                _remember_for_columns(dataset, deleted | table.map, list_task_columns(task))
                 dataset.split_by = table.split_by
                 dataset.split_time = table.split_time
 
@@ -177,7 +180,7 @@ class DatasetCatalog:
 
     def drop_deleted_uploads(self) -> None:
         """Remove the datasets whose stored upload no longer exists."""
-        self._mark_removed(lambda dataset: is_upload(self._home, dataset.source) and not split_sheet_source(dataset.source)[0].exists())
+        self._mark_removed(lambda dataset: is_upload(self._home, dataset.source) and not Source.parse(dataset.source).path.exists())
 
     def _mark_removed(self, is_selected: Callable[[Dataset], bool]) -> None:
         with self.registry.edit() as datasets:
@@ -247,27 +250,48 @@ class DatasetCatalog:
                 dataset.is_migrated = True
 
 
+def _remember_for_columns(dataset: Dataset, mapping: Mapping[str, str], columns: Sequence[WantedColumn]) -> None:
+    card_units = {column.name: column.unit for column in columns}
+    # A dataset that was not registered when the mapping was completed has not had its names matched yet.
+    matches = match_ignoring_case(card_units, dataset.columns, mapping)
+    remember_mapping(dataset.mapping, {**mapping, **matches}, card_units, card_units)
+
+
+def _describe_column(name: str, is_numeric: bool, values: Sequence[str], unit: str | None) -> WantedColumn:
+    return WantedColumn(name, is_numeric, values, unit_key(find_column_unit(name, unit)) if is_numeric else "")
+
+
+def list_study_columns(card: StudyCard) -> list[WantedColumn]:
+    """Return the columns that a study reads."""
+    columns = [_describe_column(each.name, each.is_numeric and not each.is_date, each.levels or (), each.unit) for each in card.columns]
+    if card.person:
+        columns.append(WantedColumn(card.person, False))
+    return columns
+
+
 def list_task_columns(task: Mapping[str, Any]) -> list[WantedColumn]:
     """Return the source columns and targets of a task, given its description in `GET /tasks`."""
     values: dict[str, list[str]] = {}
     numeric = set()
+    units = {}
     for column in task.get("columns") or ():
         name = column.get("source") or column["name"]
         values.setdefault(name, []).extend(column.get("texts") or ())
         if not column.get("source"):
             numeric.add(name)
+            units[name] = column.get("unit")
     if task.get("target"):
         values[task["target"]] = list(task.get("classes") or ())
         if not task.get("classes"):
             numeric.add(task["target"])
     for name in task.get("extra_targets") or ():
         values.setdefault(name, [])
-    return [WantedColumn(name, name in numeric, listed) for name, listed in values.items()]
+    return [_describe_column(name, name in numeric, listed, units.get(name)) for name, listed in values.items()]
 
 
 def is_upload(home: Home, source: str) -> bool:
     """Return True if a source is a stored upload rather than the owner's original."""
-    return split_sheet_source(source)[0].parent == home.path / FOLDER
+    return Source.parse(source).path.parent == home.path / FOLDER
 
 
 def describe_datasets(home: Home, datasets: Sequence[Dataset], default: str | None, uses: Sequence[DatasetUse]) -> list[dict[str, Any]]:

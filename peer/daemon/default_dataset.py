@@ -9,6 +9,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,7 +18,7 @@ from ..core.events import TaskId
 from ..home.config import Home
 from ..home.datasets import Dataset
 from ..home.uploads import PendingUpload, delete_unused_uploads
-from ..tabular.io.source_spec import join_options, split_options, split_sheet_source
+from ..tabular.io.source_spec import Source
 from .data_sources import MAX_READ_TIME_FRACTION, DataSources, FileStamp, read_file_stamp, reads_file
 from .dataset_catalog import DatasetCatalog, RunFileJob, is_upload
 
@@ -138,7 +139,7 @@ class DataFile:
             defaults = self._rows.load_defaults()
             await self._datasets.keep(defaults.source)
             target = defaults.target if defaults.target in dataset.columns else None
-            dependents = self._rows.find_dependent_tasks(split_sheet_source(dataset.source)[0])
+            dependents = self._rows.find_dependent_tasks(Source.parse(dataset.source).path)
             self._rows.replace(dataset.source, target, dict.fromkeys(dependents, False))
 
     async def remove(self, reference: str) -> None:
@@ -186,7 +187,7 @@ class DataFile:
                 if reads_file(self._rows.table(task, name), source):
                     raise ControlError(f"The task {name} still reads this copy.", "stop that task under Sharing first", Exit.REFUSED)
             for use in self._datasets.list_uses():
-                if use.kind != "task" and not use.reads_copy and split_sheet_source(use.source)[0] == split_sheet_source(source)[0]:
+                if use.kind != "task" and not use.reads_copy and Source.parse(use.source).path == Source.parse(source).path:
                     raise ControlError(f"{use.name} still reads this copy.", "leave it first", Exit.REFUSED)
             self._rows.forget(source)
             if (dataset := self._datasets.registry.find(source)) is not None:
@@ -215,8 +216,8 @@ class DataFile:
         Raises ControlError, and changes nothing, if the file cannot be read that way.
         """
         async with self._lock:
-            source = join_options(split_options(self._require_source())[0], layout)
-            profile, follows = await self._profile_replacement(source, split_sheet_source(source)[0])
+            source = str(replace(Source.parse(self._require_source()), layout=layout))
+            profile, follows = await self._profile_replacement(source, Source.parse(source).path)
             self._rows.replace(source, profile["target"], follows)
             await self._datasets.register([source], adopt_layout=True)
             await self._cache_profile(profile, NO_OVERRIDES)

@@ -1,12 +1,7 @@
 """The mapping that a dataset remembers from its tasks and studies, and the part of it that suits a new one.
 
-A task's or study's mapping has three kinds of entries, all keyed by the card's column names:
-
-    "temp": "Temp_C"        the local column, a constant, or NA for an absent column
-    "sex:kvinna": "F"       the meaning of a local value
-    "temp: unit": "°F"      the local unit
-
-A dataset stores meanings and units by its own column names, so they also apply when a later card names the column differently.
+`tabular/column_names.py` describes the entries of a mapping, which are keyed by the card's column names. A dataset stores meanings and
+units by its own column names, so they also apply when a later card names the column differently.
 """
 
 from __future__ import annotations
@@ -16,47 +11,67 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-UNIT: Final = " unit"
+from ..tabular.column_names import UNIT_KEY_SUFFIX, WITH_FACTOR, match_ignoring_case, resolve_mapping, split_key
+
+UNIT: Final = UNIT_KEY_SUFFIX.removeprefix(":")
 """The text after the colon in the key of a unit entry."""
 
 
 class SavedMapping(msgspec.Struct, omit_defaults=True):
     """The column aliases, value recodes and units of one dataset.
 
-    `aliases` maps a card's column name to the local one. `recodes` and `units` are keyed by the local column name.
+    `aliases` maps a card's column name to the local one. The other fields are keyed by the local column name. A conversion factor leads to
+    one unit only, so `factors` holds declarations such as "umol/L*0.0113" by the unit that they convert to.
     """
 
     aliases: dict[str, str] = {}
     recodes: dict[str, dict[str, str]] = {}
     units: dict[str, str] = {}
+    factors: dict[str, dict[str, str]] = {}
 
 
 class WantedColumn(NamedTuple):
-    """A column of a task or study. `values` holds the categories or classes that the card lists, if any."""
+    """A column of a task or study. `values` holds the categories or classes that the card lists, if any.
+
+    `unit` identifies the unit that the card states for the column, whatever its spelling.
+    """
 
     name: str
     is_numeric: bool
     values: Sequence[str] = ()
+    unit: str = ""
 
 
-def remember_mapping(saved: SavedMapping, mapping: Mapping[str, str], names: Collection[str]) -> None:
+def remember_mapping(
+    saved: SavedMapping, mapping: Mapping[str, str], names: Collection[str], card_units: Mapping[str, str] | None = None
+) -> None:
     """Add the entries of a task's or study's mapping to `saved`. An empty value deletes an entry.
 
-    `names` holds the column names that keys may start with. They are needed because a name can itself contain a colon.
+    `names` holds the column names that keys may start with, and `card_units` their `WantedColumn.unit`.
     """
     for key, value in mapping.items():
-        column, cell = _split_key(key, names)
+        column, cell = split_key(key, names)
         if column is None:
             continue
         local = mapping.get(column) or column
         if cell is None:
             _set_entry(saved.aliases, column, value if value != column else "")
         elif cell == UNIT:
-            # A conversion factor leads to one card's unit, so only the local unit is worth keeping.
-            _set_entry(saved.units, local, value.partition("*")[0].strip())
+            _remember_unit(saved, local, value, (card_units or {}).get(column) or column)
         else:
             _set_entry(saved.recodes.setdefault(local, {}), cell, value)
     saved.recodes = {local: meanings for local, meanings in saved.recodes.items() if meanings}
+    saved.factors = {local: factors for local, factors in saved.factors.items() if factors}
+
+
+def _remember_unit(saved: SavedMapping, local: str, declaration: str, target: str) -> None:
+    """Save a column's unit. `target` is the card's unit or, if it states none, its name for the column."""
+    scaled = WITH_FACTOR.fullmatch(declaration)
+    unit = (scaled[1] if scaled else declaration).strip()
+    if unit != saved.units.get(local):
+        saved.factors.pop(local, None)
+    _set_entry(saved.units, local, unit)
+    _set_entry(saved.factors.setdefault(local, {}), target, declaration if scaled else "")
 
 
 def complete_mapping(
@@ -64,24 +79,41 @@ def complete_mapping(
 ) -> dict[str, str]:
     """Return the mapping `given`, completed with the saved entries that suit the `wanted` columns.
 
-    Given entries take precedence, and one with an empty value suppresses the saved entry.
+    Given entries take precedence, and one with an empty value suppresses the saved entry. Names that differ only in case are matched too.
     """
-    names = {column.name for column in wanted}
+    names = [column.name for column in wanted]
     taken = {given.get(name) or name for name in names}
+    aliases = {name: given[name] for name in names if given.get(name)}
+    for name in names:
+        alias = saved.aliases.get(name)
+        if name not in given and alias is not None and _is_usable_alias(name, alias, local_columns, taken):
+            aliases[name] = alias
+            taken.add(alias)
+    aliases |= match_ignoring_case(names, local_columns, aliases)
     proposed: dict[str, str] = {}
     for column in wanted:
-        local = given.get(column.name) or column.name
-        alias = saved.aliases.get(column.name)
-        if column.name not in given and alias is not None and _is_usable_alias(column.name, alias, local_columns, taken):
-            proposed[column.name] = alias
-            local = alias
-            taken.add(alias)
-        if column.is_numeric and local in saved.units:
-            proposed[f"{column.name}:{UNIT}"] = saved.units[local]
-        for cell, meaning in saved.recodes.get(local, {}).items():
-            if _is_usable_recode(column, cell, meaning):
-                proposed[f"{column.name}:{cell}"] = meaning
-    return {key: value for key, value in {**proposed, **given}.items() if value or key not in proposed}
+        if column.name in aliases:
+            proposed[column.name] = aliases[column.name]
+        proposed |= _propose_entries(saved, column, aliases.get(column.name, column.name))
+    cleared = {name: "" for name in names if given.get(name) == "" and name not in aliases}
+    entries = proposed | resolve_mapping(names, local_columns, {**given, **aliases}) | cleared
+    return {key: value for key, value in entries.items() if value or key not in proposed}
+
+
+def _propose_entries(saved: SavedMapping, column: WantedColumn, local: str) -> dict[str, str]:
+    """Return the saved unit and recodes of the local column `local` that suit a card's column, keyed by the card's name."""
+    entries = {}
+    if column.is_numeric:
+        declaration = saved.factors.get(local, {}).get(column.unit or column.name)
+        # Without a factor, there is nothing to convert to unless the card states a unit.
+        if declaration is None and column.unit:
+            declaration = saved.units.get(local)
+        if declaration is not None:
+            entries[column.name + UNIT_KEY_SUFFIX] = declaration
+    for cell, meaning in saved.recodes.get(local, {}).items():
+        if _is_usable_recode(column, cell, meaning):
+            entries[f"{column.name}:{cell}"] = meaning
+    return entries
 
 
 def list_entries(saved: SavedMapping) -> dict[str, str]:
@@ -103,19 +135,8 @@ def list_recodes(saved: SavedMapping) -> dict[str, str]:
 
 def describe_saved_mapping(mapping: Mapping[str, str], given: Collection[str]) -> list[str]:
     """Return a note that lists the entries of `mapping` that came from the dataset rather than from the owner's request."""
-    entries = [f"{key}={value}" for key, value in mapping.items() if key not in given]
+    entries = [f"{key}={value}" for key, value in mapping.items() if key not in given and key.casefold() != value.casefold()]
     return [f"The dataset's saved mapping applies: {', '.join(entries)}."] if entries else []
-
-
-def _split_key(key: str, names: Collection[str]) -> tuple[str | None, str | None]:
-    """Split a mapping key into its column and its cell. The cell is None for an alias, and both are None for an unknown column."""
-    if key in names:
-        return key, None
-    matches = [name for name in names if key.startswith(f"{name}:")]
-    if not matches:
-        return None, None
-    column = max(matches, key=len)
-    return column, key[len(column) + 1 :]
 
 
 def _set_entry(entries: dict[str, str], key: str, value: str) -> None:

@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from ..api_client import ControlError, Exit
-from ..tabular.io.source_spec import split_options, split_sheet_source
+from ..tabular.io.source_spec import Source
 from .atomic_files import make_private_folder, write_atomic
 from .dataset_mappings import SavedMapping
 
@@ -167,11 +167,11 @@ def find_successor(datasets: Sequence[Dataset], source: str) -> Dataset | None:
 
 def split_source(source: str) -> tuple[str, str]:
     """Return the path of a source and its sheet or archive member, which is empty for the default one."""
-    if source.startswith("sklearn:"):
+    parsed = Source.parse(source)
+    if parsed.is_bundled:
         # A built-in dataset has no path. A fixed root makes its name independent of the working directory.
-        return os.sep + split_options(source)[0], ""
-    path, part = split_sheet_source(source)
-    return str(path), part or ""
+        return os.sep + parsed.location, ""
+    return str(parsed.path), parsed.part or ""
 
 
 def identify_location(source: str) -> tuple[str, str]:

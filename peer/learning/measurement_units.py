@@ -140,6 +140,9 @@ CONCENTRATION: Final = re.compile(r"([kmunp]?)(g|mol)/([dmu]?)l")
 
 PREFIXES: Final = {"k": 1e3, "": 1.0, "d": 1e-1, "m": 1e-3, "u": 1e-6, "n": 1e-9, "p": 1e-12}
 
+PERIOD_DAYS: Final = {"days": 1.0, "weeks": 7.0, "months": 365.25 / 12, "years": 365.25}
+"""The mean lengths of calendar periods. They vary, so they only fill in the factor of a suggested command."""
+
 MOLAR_MASSES: Final = {"glucose|glukose": 180.16, "chol|cholesterol|cholesterin|hdl|ldl": 386.65, "creatinine|kreatinin": 113.12}
 """Grams per mole of common analytes, by a word in the column's name. They only fill in the factor of a suggested command."""
 
@@ -192,10 +195,12 @@ def needs_unit_conversion(one: str, other: str) -> bool:
 
 
 def suggest_factor(column: str, given: str, wanted: str) -> float | None:
-    """Return the factor that converts a concentration from unit `given` to `wanted`, or None if it is unknown.
+    """Return the factor that converts a concentration or a period from unit `given` to `wanted`, or None if it is unknown.
 
     Converting between mass and moles requires the `column` name to mention a known substance, such as glucose.
     """
+    if unit_key(given) in PERIOD_DAYS and unit_key(wanted) in PERIOD_DAYS:
+        return PERIOD_DAYS[unit_key(given)] / PERIOD_DAYS[unit_key(wanted)]
     source, target = CONCENTRATION.fullmatch(unit_key(given)), CONCENTRATION.fullmatch(unit_key(wanted))
     if source is None or target is None:
         return None
@@ -237,6 +242,25 @@ def split_unit_suffix(name: str, quantity: str | None = None) -> tuple[str, str]
         if parsed and _is_unit_of(base, suffix, parsed, quantity, is_bracketed=False):
             return (name, "") if _is_rate(base) else (base, parsed.name)
     return name, ""
+
+
+def find_column_unit(name: str, stated: str | None = None) -> str:
+    """Return the unit `stated` for a column, or else the one that its name suggests, as in "dose (drops)" or "age_months", or "".
+
+    Text at the end of a name may be only a remark. The result therefore matters only if it is compared with another unit.
+    """
+    unit = stated or split_unit_suffix(name)[1]
+    if unit:
+        return canonicalize_unit(unit)
+    bracketed = BRACKETED_SUFFIX.fullmatch(name)
+    if bracketed:
+        is_remark = " " in bracketed[2] and not RATIO.search(bracketed[2])
+        return "" if is_remark or bracketed[2].isdecimal() else canonicalize_unit(bracketed[2])
+    if name.casefold() in PERIOD_DAYS:
+        return name.casefold()
+    *base, last = WORD_SEPARATOR.split(name)
+    is_unit = bool(base) and lookup_unit(last) is None and len(last) > 2 and looks_like_unit(last)
+    return canonicalize_unit(last) if is_unit else ""
 
 
 def _is_unit_of(base: str, suffix: str, unit: Unit, quantity: str | None, *, is_bracketed: bool) -> bool:

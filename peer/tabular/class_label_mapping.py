@@ -142,7 +142,7 @@ class LabelMapper:
     def _regression_command(self) -> list[str]:
         """Return the command arguments that create a regression task for this file."""
         target = self._task.target.name
-        return ["task", "new", f"{target}-number", "--target", target, "--kind", f"{target}=number", "--data", self._table.source]
+        return ["task", "new", f"{target}-number", "--target", target, "--kind", f"{target}=number", "--data", str(self._table.source)]
 
     def _suggest_fix(self) -> str:
         """Return a suggested `chinwag data map` command that maps the file's unknown labels to the task's classes.

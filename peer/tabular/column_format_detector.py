@@ -89,6 +89,8 @@ class FormatDetector:
     """Cells that the user mapped to a category or class, and which are therefore not missing."""
     is_private: bool = False
     """True if the missing-value codes and flags are fixed, so that no row changes how another is read."""
+    card_name: str = ""
+    """The name under which the user maps the column's cells, if it is not `name`."""
     is_text: bool = False
     is_code: bool = False
     values: MissingCodeDetector = field(default_factory=MissingCodeDetector)
@@ -436,7 +438,7 @@ class FormatDetector:
 
     def _command(self, text: str, meaning: str) -> str:
         """Return the CLI command with which the user can specify how a value in this column is interpreted."""
-        return f"{self.command} {shlex.quote(f'{self.name}:{text}={meaning}')}"
+        return f"{self.command} {shlex.quote(f'{self.card_name or self.name}:{text}={meaning}')}"
 
 
 def _format_examples(texts: Sequence[str]) -> str:

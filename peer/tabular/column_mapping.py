@@ -1,4 +1,4 @@
-"""Matching of a task's columns to the columns of a local file by name.
+"""Matching of a card's columns to the columns of a local file by name.
 
 Encoded features (SPEC 7.1.9) are matched by the name of their source column. A mismatch is reported with both column lists and the
 command that maps them.
@@ -9,6 +9,7 @@ Columns are never matched by position, because a re-export can silently change t
 from __future__ import annotations
 
 import difflib
+import math
 import re
 import unicodedata
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -20,10 +21,11 @@ from protocol.tasks import Column, Task
 from ..cell_text import parse_float
 from ..learning.errors import DataError
 from ..learning.measurement_units import needs_unit_conversion, split_unit_suffix
-from .io.file_validation import source_label
+from .column_names import ABSENT, resolve_mapping
+from .column_request import ColumnRequest, RequestedColumn, request_task_columns
 from .io.table import Table
 from .io.tokenizer import Block
-from .unit_conversion import describe_mismatches, find_stated_units, format_map_command, list_measured_columns, suggest_declaration
+from .unit_conversion import UnitQuestion, describe_unit_questions, find_stated_units
 
 MIN_SIMILARITY: Final = 0.6
 """Minimum name similarity for a suggestion (difflib's default). `Temp_C` and `temp` score 0.89."""
@@ -41,48 +43,47 @@ MAX_LISTED: Final = 12
 ONE_HOT_SEPARATOR: Final = re.compile(r"[_=:. -]")
 """Separators before the category in a one-hot column name, as in color_green or city=London."""
 
-ABSENT: Final = "NA"
-"""The mapping for a column that a device lacks altogether. It is missing in every row."""
-
 ColumnLocation = int | str
 """A column index in the file, or a numeric string that gives a constant value for every row."""
 
 
 class ColumnMismatch(DataError):
-    """The file lacks columns that the task requires. `suggested` maps missing task columns to similarly named file columns."""
+    """The file lacks columns that a task or study needs. `suggested` maps missing columns to similarly named file columns.
 
-    def __init__(self, task: Task, wanted: Sequence[str], table: Table, missing: Sequence[str], suggested: Mapping[str, str]) -> None:
-        self.wanted = tuple(wanted)
+    The suggested command has a placeholder for every other column. It never declares one absent, because only the owner can know that.
+    """
+
+    def __init__(self, request: ColumnRequest, table: Table, missing: Sequence[str], suggested: Mapping[str, str]) -> None:
+        self.wanted = tuple(request.names)
         self.found = table.names
         self.missing = tuple(missing)
         self.suggested = dict(suggested)
         sentence = (
-            f"{source_label(table.source)} has no column {_format_list(missing)}. "
-            f"The task {task.name} needs {_format_list(wanted)}; the file has {_format_list(table.names)}."
+            f"{table.source.label} has no column {_format_list(missing)}. "
+            f"The {request.noun} {request.name} needs {_format_list(self.wanted)}; the file has {_format_list(table.names)}."
         )
-        if absent := [name for name in missing if suggested.get(name) == "0"]:
+        one_hot = [name for name in missing if suggested.get(name) == "0"]
+        if one_hot:
             sentence += (
-                f" The file has one-hot columns for categories other than {_format_list(absent)}; map a category that never occurs to 0."
+                f" The file has one-hot columns for categories other than {_format_list(one_hot)}; map a category that never occurs to 0."
             )
-        if not suggested and set(missing) >= set(wanted):
-            sentence += " No column matches, so check that this is the right file; task accept takes another with --data FILE."
-        elif lacking := [c.origin for c in task.columns if c.origin in missing and c.origin not in suggested and (c.is_gappy or c.texts)]:
-            sentence += f" If this device does not record {lacking[0]}, map it to NA."
-        if mismatches := _find_unit_mismatches(task, table, suggested):
-            sentence += f" The file {describe_mismatches(mismatches)}"
-        units = {name: suggest_declaration(name, *pair) for name, pair in mismatches.items()}
-        super().__init__(sentence, format_map_command(task.name, units, {name: suggested.get(name, "COLUMN") for name in missing}))
+        unmatched = [name for name in missing if name not in suggested]
+        optional = [column.name for column in request.columns if column.name in unmatched and column.allows_missing]
+        if len(unmatched) == len(self.wanted):
+            sentence += f" No column matches, so check that this is the right file; {request.noun} accept takes another with --data FILE."
+        elif optional:
+            sentence += f" If this device does not record {optional[0]}, map it to NA."
+        questions = _find_unit_questions(request, table, suggested)
+        if questions:
+            sentence += f" The file {describe_unit_questions(questions)}"
+        entries = {name: suggested.get(name, "COLUMN") for name in missing}
+        units = {question.column: question.declaration for question in questions}
+        super().__init__(sentence, request.command.format(entries, units))
 
 
-def match_ignoring_case(task: Task, table: Table, mapping: Mapping[str, str]) -> dict[str, str]:
-    """Return `mapping` (task column name to file column name), extended with unambiguous case-insensitive matches."""
-    wanted = {name: mapping.get(name, name) for name in (*(column.origin for column in task.columns), task.target.name)}
-    unused = set(table.names) - set(wanted.values())
-    matched = dict(mapping)
-    for name, local in wanted.items():
-        if local not in table.names and len(same := [other for other in unused if other.casefold() == local.casefold()]) == 1:
-            matched[name] = same[0]
-    return matched
+def resolve_task_mapping(task: Task, table: Table, mapping: Mapping[str, str]) -> dict[str, str]:
+    """Return the mapping with which a task reads a table, including the names that differ only in case."""
+    return resolve_mapping(request_task_columns(task, needs_target=task.has_target).names, table.names, mapping)
 
 
 def adapt_to_encoded_table(task: Task, table: Table, mapping: Mapping[str, str]) -> Task:
@@ -99,38 +100,55 @@ def adapt_to_encoded_table(task: Task, table: Table, mapping: Mapping[str, str])
     return replace(task, columns=tuple(Column(c.name, c.is_gappy, None, low, high) if c.source in ready else c for c in task.columns))
 
 
-def locate_columns(task: Task, table: Table, mapping: Mapping[str, str], *, needs_target: bool) -> list[ColumnLocation]:
-    """Return the table's column index for each of the task's features and, if `needs_target`, for its target. Raises ColumnMismatch if
-    one is missing.
+def match_columns(request: ColumnRequest, table: Table, mapping: Mapping[str, str]) -> dict[str, ColumnLocation]:
+    """Return the location of each requested column in a table. Raises ColumnMismatch if one is missing.
 
-    `mapping` translates task column names to the table's names. If it assigns a constant such as "0" or "NA" to a feature, that string
-    is returned instead of an index.
+    `mapping` translates the card's names to the table's. If it assigns a constant such as "0" or "NA" to a column, that string is returned
+    instead of an index.
     """
+    indices = {name: index for index, name in enumerate(table.names)}
+    locations: dict[str, ColumnLocation] = {}
+    missing = []
+    for column in request.columns:
+        local = mapping.get(column.name, column.name)
+        if local in indices:
+            locations[column.name] = indices[local]
+        elif column.name in mapping and _is_constant(column, local):
+            locations[column.name] = local
+        elif column.name not in missing:
+            missing.append(column.name)
+    if not missing:
+        return locations
+    taken = {mapping.get(name, name) for name in request.names} | request.reserved
+    unused = [name for name in table.names if name not in taken]
+    one_hot = _find_absent_categories(request, table, missing, unused)
+    suggested = suggest([name for name in missing if name not in one_hot], unused) | dict.fromkeys(one_hot, "0")
+    raise ColumnMismatch(request, table, missing, suggested)
+
+
+def check_distinct_columns(request: ColumnRequest, table: Table, mapping: Mapping[str, str]) -> None:
+    """Raise DataError if two of a task's columns are mapped to the same column of the file, which could make the target a feature."""
+    readers: dict[str, str] = {}
+    for name in request.names:
+        local = mapping.get(name, name)
+        if local in table.names and readers.setdefault(local, name) != name:
+            raise DataError(f"The column {local!r} of {table.source.label} is mapped to both {readers[local]!r} and {name!r} of the task.")
+
+
+def locate_columns(task: Task, table: Table, mapping: Mapping[str, str], *, needs_target: bool) -> list[ColumnLocation]:
+    """Return the location of each of a task's features and, if `needs_target`, of its target, without reading the rows.
+
+    Raises ColumnMismatch if one is missing.
+    """
+    mapping = resolve_task_mapping(task, table, mapping)
     task = adapt_to_encoded_table(task, table, mapping)
-    columns = [c.origin for c in task.columns] + ([task.target.name] if needs_target else [])
-    wanted = list(dict.fromkeys(columns))
-    at = {name: i for i, name in enumerate(table.names)}
-    names = {name: mapping.get(name, name) for name in wanted}
-    constant = {c.origin for c in task.columns if names[c.origin] not in at and _is_constant(c, names[c.origin])}
-    missing = [name for name in wanted if names[name] not in at and name not in constant]
-    if missing:
-        taken = {names[name] for name in wanted} | ({task.target.name} & set(table.names))
-        unused = [n for n in table.names if n not in taken]
-        absent = _find_absent_categories(task, table, missing, unused)
-        found = suggest([n for n in missing if n not in absent], unused) | dict.fromkeys(absent, "0")
-        raise ColumnMismatch(task, wanted, table, missing, found)
-    used: dict[str, str] = {}
-    for task_name, file_name in names.items():
-        if task_name in constant:
-            continue
-        if file_name in used:
-            raise DataError(
-                f"The column {file_name!r} of {source_label(table.source)} is mapped to both {used[file_name]!r} and "
-                f"{task_name!r} of the task."
-            )
-        used[file_name] = task_name
-    place: dict[str, ColumnLocation] = {name: names[name] if name in constant else at[names[name]] for name in wanted}
-    return [place[name] for name in columns]
+    request = request_task_columns(task, needs_target=needs_target)
+    locations = match_columns(request, table, mapping)
+    check_distinct_columns(request, table, mapping)
+    names = [column.origin for column in task.columns]
+    if needs_target:
+        names.append(task.target.name)
+    return [locations[name] for name in names]
 
 
 def get_column_cells(block: Block, place: ColumnLocation) -> Sequence[str]:
@@ -138,25 +156,34 @@ def get_column_cells(block: Block, place: ColumnLocation) -> Sequence[str]:
     return block.columns[place] if isinstance(place, int) else (place,) * len(block.lines)
 
 
-def _find_unit_mismatches(task: Task, table: Table, suggested: Mapping[str, str]) -> dict[str, tuple[str, str]]:
-    """Return {task column: (file unit, task unit)} for each suggested column match whose units of measurement differ."""
-    columns = [column for column in list_measured_columns(task) if suggested.get(column.name) in table.names]
-    stated = {column.name: find_stated_units(column, table, table.names.index(suggested[column.name])) for column in columns}
-    return {name: pair for name, pair in stated.items() if needs_unit_conversion(*pair)}
+def _find_unit_questions(request: ColumnRequest, table: Table, suggested: Mapping[str, str]) -> list[UnitQuestion]:
+    """Return a question for each suggested column whose unit of measurement differs from the card's."""
+    questions = []
+    for column in request.select("number"):
+        local = suggested.get(column.name)
+        if local is not None and local in table.names:
+            given, wanted = find_stated_units(column, table, table.names.index(local))
+            if needs_unit_conversion(given, wanted):
+                questions.append(UnitQuestion(column.name, given, wanted))
+    return questions
 
 
-def _is_constant(column: Column, text: str) -> bool:
+def _is_constant(column: RequestedColumn, text: str) -> bool:
+    if column.is_required:
+        return False
+    if text == ABSENT:
+        return True
     value = parse_float(text)
-    return text != column.origin if text == ABSENT else column.part is None and value is not None and value == value
+    return column.kind in ("number", "category") and value is not None and not math.isnan(value)
 
 
-def _find_absent_categories(task: Task, table: Table, missing: Collection[str], unused: Sequence[str]) -> list[str]:
+def _find_absent_categories(request: ColumnRequest, table: Table, missing: Collection[str], unused: Sequence[str]) -> list[str]:
     """Return the task's one-hot columns that the file seems to lack only because their category never occurs in it.
 
     These should be filled with 0 rather than matched to a similar name, such as color_yellow to color_green.
     """
     same_name = {_normalize_name(name) for name in unused}
-    found = {name: _find_siblings(name, task, table) for name in missing if _normalize_name(name) not in same_name}
+    found = {name: _find_siblings(name, request, table) for name in missing if _normalize_name(name) not in same_name}
     if not any(found.values()):
         return []
     block = next(table.blocks())
@@ -164,13 +191,14 @@ def _find_absent_categories(task: Task, table: Table, missing: Collection[str], 
     return [name for name, others in found.items() if others and _is_one_hot([values[other] for other in others])]
 
 
-def _find_siblings(name: str, task: Task, table: Table) -> list[str]:
+def _find_siblings(name: str, request: ColumnRequest, table: Table) -> list[str]:
     """Return the likely members of the same one-hot group as column `name`, such as `color_red` for `color_blue`.
 
     These are the columns in both the task and the file that share the longest delimited prefix with it.
     """
+    features = [column.name for column in request.select("number") if not column.is_required]
     for end in reversed([match.end() for match in ONE_HOT_SEPARATOR.finditer(name)]):
-        if found := [c.name for c in task.columns if c.name.startswith(name[:end]) and c.name in table.names]:
+        if found := [other for other in features if other.startswith(name[:end]) and other in table.names]:
             return found
     return []
 

@@ -29,6 +29,7 @@ from .io.file_validation import source_label
 from .io.growing_file_reader import ProgressCallback
 from .io.label_text import fold_label
 from .io.number_formats import ColumnFormat
+from .io.source_spec import SourceLike
 from .io.table import Table, process_table, quote_cell
 from .io.tokenizer import Block
 from .number_format_inference import infer_column_formats
@@ -82,7 +83,7 @@ class CardFields:
 
 
 def profile_source(
-    source: str,
+    source: SourceLike,
     target: str | None = None,
     kinds: Mapping[str, str] | None = None,
     on_progress: ProgressCallback | None = None,
@@ -99,13 +100,12 @@ def profile_source(
 def _profile_table(
     table: Table, target: str | None, kinds: Mapping[str, str], on_progress: ProgressCallback | None, overrides: Mapping[str, str]
 ) -> DataReport:
-    source = table.source
     target = target and remove_controls(target)
     unknown = [name for name in (target, *kinds) if name is not None and name not in table.names]
     if unknown := [*unknown, *(key for key in overrides if not any(key.startswith(f"{name}:") for name in table.names))]:
         shown = ", ".join(table.names[:12]) + (" …" if len(table.names) > 12 else "")
         hint = "".join(f" Did you mean {quote_cell(name)}?" for name in get_close_matches(unknown[0], table.names, 1))
-        raise DataError(f"{source_label(source)} has no column {unknown[0]}; it has {shown}.{hint}", "check the name of the column")
+        raise DataError(f"{table.source.label} has no column {unknown[0]}; it has {shown}.{hint}", "check the name of the column")
     table, profilers, first_block = _scan_columns(table, target, kinds, on_progress, overrides)
     rows = profilers[0].rows
     has_timestamps = any(t.has_timestamps for t in profilers)
@@ -131,7 +131,7 @@ def _profile_table(
         *(target_column.describe_target_ambiguity(classes) if target_column is not None else ()),
         *(note for t in profilers for note in describe_column(t)),
     )
-    return DataReport(source, rows, columns, target, classes, suggested, problems, notes, _detect_units(table, columns))
+    return DataReport(str(table.source), rows, columns, target, classes, suggested, problems, notes, _detect_units(table, columns))
 
 
 def _scan_columns(

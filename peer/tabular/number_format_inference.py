@@ -16,7 +16,6 @@ from ..learning.errors import DataError
 from ..learning.measurement_units import looks_like_unit, split_unit_suffix, unit_key
 from .column_format_detector import CellExamples as CellExamples
 from .column_format_detector import FileConventions, FormatDetector
-from .io.file_validation import source_label
 from .io.growing_file_reader import ProgressCallback
 from .io.non_data_row_filter import TOTALS, IrregularLines
 from .io.number_formats import ColumnFormat
@@ -43,7 +42,7 @@ def infer_column_formats(
     table: Table, mapping: Mapping[str, str] | None = None, on_progress: ProgressCallback | None = None,
     observers: Mapping[int, CellObserver] | None = None,
     *, command: str = "chinwag data map TASK", on_block: BlockObserver | None = None, is_private: bool = False,
-    used: Collection[str] | None = None,
+    used: Mapping[str, str] | None = None,
 ) -> Table:  # fmt: skip
     """Scan the table and return a copy with column formats and notes on ambiguous values.
 
@@ -51,7 +50,7 @@ def infer_column_formats(
     callbacks that receive the cells during the scan. `command` is the prefix of the override command suggested in notes. Raises
     DataError if the table cannot be read.
 
-    If `used` is given, only those columns get notes.
+    If `used` maps some of the file's columns to their names on a card, only those get notes, and their commands use the card's names.
 
     Differential privacy needs `is_private`, because one row could otherwise decide whether a number is missing in all others.
     """
@@ -60,7 +59,8 @@ def infer_column_formats(
     for name in table.names:
         meanings = {cell: parse_float(meaning) for cell, meaning in overrides.get(name, {}).items()}
         numbers = {cell: value for cell, value in meanings.items() if value is not None}
-        detectors.append(FormatDetector(name, table.has_decimal_comma, numbers, command, frozenset(meanings), is_private))
+        card_name = (used or {}).get(name, name)
+        detectors.append(FormatDetector(name, table.has_decimal_comma, numbers, command, frozenset(meanings), is_private, card_name))
     for detector in detectors:
         detector.apply_overrides()
     irregular = IrregularLines()
@@ -79,7 +79,7 @@ def infer_column_formats(
         for place, observe in (observers or {}).items():
             observe(block.columns[place])
     if not blocks:
-        raise DataError(f"{source_label(table.source)} has a header and no rows.")
+        raise DataError(f"{table.source.label} has a header and no rows.")
     notes = irregular.describe()
     forms = _build_formats(detectors, notes, used)
     if blocks == 1 and table.dialect is not None and table.dialect.pattern and not table.dialect.until and _ends_in_total(block, forms):
@@ -124,7 +124,7 @@ def _attach_unit_columns(table: Table, stated: Mapping[int, set[str]]) -> Table:
         if found and (owner := next((k for k in candidates if table.forms[k].is_number), None)) is not None:
             units[owner] = MIXED_UNITS.join(list({unit_key(unit): unit for unit in sorted(found)}.values())[:MAX_NOTES])
             if MIXED_UNITS in units[owner]:
-                notes.append(f"{table.names[owner]} mixes {units[owner]}, according to {table.names[place]}. A task needs one unit.")
+                notes.append(f"{table.names[owner]} mixes {units[owner]}, according to {table.names[place]}. A column needs one unit.")
     return replace(table, units=tuple(units) if any(units) else (), notes=tuple(notes))
 
 

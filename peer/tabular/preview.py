@@ -17,18 +17,18 @@ from protocol.tasks import MAX_CLASSES, Task
 from ..cell_text import MISSING, parse_float
 from ..learning.errors import DataError
 from ..learning.trees.privacy_limits import find_tree_alternative
-from .column_mapping import ColumnMismatch, locate_columns
+from .column_mapping import ColumnMismatch, locate_columns, resolve_task_mapping
 from .dataset_profile import DataReport, derive_card_fields, profile_source
 from .dates import DateFormatDetector
 from .io.file_validation import source_id, source_label
 from .io.growing_file_reader import ProgressCallback
-from .io.source_spec import split_options
 from .io.table import Table, process_table, read_table
 from .io.tokenizer import Block
 from .loader import read_rows
 from .new_task_request import propose_card, with_secure_aggregation
 from .row_display import EMPTY_PREVIEW, decode_row
 from .target_columns import find_first_target_task
+from .unit_conversion import UnitMismatch
 
 TARGET_NAME: Final = re.compile(r"(target|label|class|outcome|result|answer|y)", re.IGNORECASE)
 """Conventional names for a target column."""
@@ -88,7 +88,7 @@ def inspect_source(
     remarks, choices = _split_notes([*profile.problems, *profile.notes], table.names, overrides)
     remarks, layout_choices = _split_layout_hints(remarks)
     about = {"source": source_label(source), "columns": columns, "remarks": remarks, "choices": choices, "said": overrides}
-    about |= {"dataset": source_id(source), "layout": split_options(source)[1], "layout_choices": layout_choices}
+    about |= {"dataset": source_id(source), "layout": dict(table.source.layout), "layout_choices": layout_choices}
     if card:
         extended = propose_card(derive_card_fields(profile, keep_single_categories=True))
         about["extensible_columns"] = extended["columns"][len(card["columns"]) :]
@@ -180,6 +180,7 @@ def preview(task: Task, source: str, mapping: Mapping[str, str], on_progress: Pr
     """
     table = read_table(source)
     result: dict[str, Any] = {**EMPTY_PREVIEW, "source": source_label(source), "columns": list(table.names)}
+    mapping = resolve_task_mapping(task, table, mapping)
     if task.epsilon is not None:
         result["dataset"] = source_id(source)
     targets = [each.name for each in (task.target, *task.extra_targets)] if task.extra_targets else []
@@ -193,6 +194,8 @@ def preview(task: Task, source: str, mapping: Mapping[str, str], on_progress: Pr
         result |= {"error": error.sentence, "next": error.next}
         if isinstance(error, ColumnMismatch):
             result |= {"missing": list(error.missing), "suggested": error.suggested}
+        if isinstance(error, UnitMismatch):
+            result["units"] = [question.to_dict() for question in error.questions]
         return result
     wanted = dict.fromkeys(column.origin for column in task.columns) | ({task.target.name: None} if task.has_target else {})
     wanted |= dict.fromkeys(extra_targets)

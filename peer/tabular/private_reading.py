@@ -13,15 +13,14 @@ from dataclasses import replace
 from ..learning.errors import DataError
 from .dates import DateFormat, find_stated_order
 from .io.date_parsing import DAY_FIRST
-from .io.source_spec import split_options
+from .io.source_spec import Source
 from .io.table import Table
 
 
-def check_private_source(source: str) -> None:
+def check_private_source(source: Source) -> None:
     """Raise DataError if a source is reshaped. Both reshaping options copy values between rows, depending on all other rows."""
-    options = split_options(source)[1]
     for option in ("pivot", "carry"):
-        if option in options:
+        if option in source.layout:
             raise DataError(
                 f"--{option} cannot be used with --epsilon, because it lets one row change others, and the noise covers only one row.",
                 "save the reshaped table as a file of its own; the guarantee then covers one row of that file",
@@ -40,6 +39,9 @@ def check_private_table(table: Table, columns: Mapping[str, int], command: str) 
     command : str
         The command that takes such a mapping as its next argument.
     """
+    if table.skipped_copies:
+        sentence = f"{table.skipped_copies[0]} repeats another file. With --epsilon, one changed row must not decide whether it is read."
+        raise DataError(sentence, "remove the copy, or select the other files with a quoted pattern")
     if table.dialect is not None and table.dialect.until is not None:
         sentence = f"The totals in {table.describe_line(table.dialect.until)} depend on all other rows, which --epsilon rules out."
         raise DataError(sentence, "remove that line")

@@ -13,7 +13,6 @@ from protocol.tree_settings import accepts_sample_weights
 
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
-from .io.file_validation import source_label
 from .io.table import Table, capitalize_first, quote_cell
 
 MAX_WEIGHT: Final = 1e12
@@ -32,7 +31,7 @@ def add_sample_weights(task: Task, table: Table, column: str, rows: Rows, is_kep
     if not accepts_sample_weights(task):
         raise DataError(UNSUPPORTED, REMOVE_ADVICE)
     if column not in table.names:
-        raise DataError(f"{source_label(table.source)} has no weight column {quote_cell(column)}.", f"check the name; or, {REMOVE_ADVICE}")
+        raise DataError(f"{table.source.label} has no weight column {quote_cell(column)}.", f"check the name; or, {REMOVE_ADVICE}")
     weights = _parse_weights(table, column, is_kept)
     is_used = is_kept & (weights > 0.0)
     if not is_used.any():

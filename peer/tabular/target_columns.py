@@ -7,7 +7,8 @@ from collections.abc import Mapping
 from protocol.multi_model_tasks import list_target_tasks
 from protocol.tasks import Task
 
-from .column_mapping import ABSENT
+from .column_mapping import resolve_task_mapping
+from .column_names import ABSENT
 from .io.table import Table
 
 
@@ -17,6 +18,7 @@ def find_target_tasks(task: Task, table: Table, mapping: Mapping[str, str]) -> d
     If it provides none, return the first target's task, so that loading the data reports the missing column.
     """
     tasks = list_target_tasks(task)
+    mapping = resolve_task_mapping(task, table, mapping)
     names = [mapping.get(each.target.name, each.target.name if each.target.name in table.names else ABSENT) for each in tasks]
     return {k: each for k, each in enumerate(tasks) if names[k] != ABSENT} or {0: tasks[0]}
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
@@ -15,22 +14,23 @@ from ..learning.encoded_dataset import MAX_VALUE
 from ..learning.errors import DataError
 from ..learning.measurement_units import convert_values
 from .class_label_mapping import NO_LABEL, LabelMapper
-from .column_mapping import ColumnLocation, get_column_cells
-from .io.file_validation import source_label
+from .column_mapping import get_column_cells
 from .io.number_formats import NUMERIC_MISSING
-from .io.table import Table, capitalize_first, quote_cell
+from .io.table import capitalize_first, quote_cell
 from .io.tokenizer import Block
-from .unit_conversion import (
-    Conversion,
-)
+from .mapped_table import MappedTable
 
 
 class TargetBuilder:
     """Builder that collects regression targets or class indices one block at a time."""
 
-    def __init__(self, task: Task, table: Table, mapping: Mapping[str, str], place: ColumnLocation, conversion: Conversion | None) -> None:
-        self._task, self._table, self._place, self._conversion = task, table, place, conversion
-        self.labels = LabelMapper(task, table, mapping, table.forms[place].missing_words if isinstance(place, int) else frozenset())
+    def __init__(self, task: Task, mapped: MappedTable) -> None:
+        self._task = task
+        self._table = mapped.table
+        self._place = mapped.locations[task.target.name]
+        self._conversion = mapped.conversions.get(task.target.name)
+        missing_words = self._table.forms[self._place].missing_words if isinstance(self._place, int) else frozenset()
+        self.labels = LabelMapper(task, self._table, mapped.mapping, missing_words)
         self._values: list[NDArray[Any]] = [np.empty(0, dtype=np.int64 if task.is_classification else np.float64)]
 
     @property
@@ -47,7 +47,7 @@ class TargetBuilder:
         """Return a note on the rows that lack a target. Raises DataError if all rows lack it."""
         name, count = self._task.target.name, int((~known).sum())
         if count == len(known):
-            raise DataError(f"No row of {source_label(self._table.source)} holds the target {name}.", "choose a file in which it is known")
+            raise DataError(f"No row of {self._table.source.label} holds the target {name}.", "choose a file in which it is known")
         return f"{count:,} row{'s' if count > 1 else ''} without {name} {'are' if count > 1 else 'is'} not used for training."
 
     def add(self, block: Block) -> None:

@@ -22,8 +22,8 @@ from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.holdout import Hashes, distinguish_duplicates, mix_bits
 from ..learning.stats.sufficient_statistics import Floats
+from .column_mapping import resolve_task_mapping
 from .dates import DateFormatDetector
-from .io.file_validation import source_label
 from .io.table import Table
 
 MAX_HASHED_COLUMNS: Final = 12
@@ -92,6 +92,7 @@ def choose_hashed_columns(task: Task, rows: Rows, table: Table, mapping: Mapping
     """
     by_variety = sorted(enumerate(task.columns), key=lambda item: -len(np.unique(rows.X[:SAMPLE_ROWS, item[0]])))
     features = list(dict.fromkeys(column.origin for _, column in by_variety if column.part is None))
+    mapping = resolve_task_mapping(task, table, mapping)
     names = [mapping.get(name, name) for name in (*features[:MAX_HASHED_COLUMNS], task.target.name)]
     return [name for name in names if name in table.names] or list(table.names[:MAX_HASHED_COLUMNS])
 
@@ -110,7 +111,7 @@ def read_split_columns(table: Table, is_kept: NDArray[np.bool_], hashed: Sequenc
             samples = {k: [] for k, name in enumerate(table.names) if _is_candidate(name, block.columns[k])}
         span = slice(start, start + len(block.lines))
         if span.stop > len(hashes):
-            raise DataError(f"{source_label(table.source)} changed while it was read.", "try again")
+            raise DataError(f"{table.source.label} changed while it was read.", "try again")
         for name in hashed:
             hashes[span] = mix_bits(hashes[span] ^ _hash_values(table, places[name], block.columns[places[name]]))
         for name, column in cells.items():
@@ -138,7 +139,7 @@ def read_groups(table: Table, is_kept: NDArray[np.bool_], by: str, row_hashes: H
     index = _locate(table, by)
     cells = [cell for block in table.blocks() for cell in block.columns[index]]
     if len(cells) != len(is_kept):
-        raise DataError(f"{source_label(table.source)} changed while it was read.", "try again")
+        raise DataError(f"{table.source.label} changed while it was read.", "try again")
     groups = _hash_groups(cells)[is_kept]
     _check_groups(by, groups)
     is_missing = _mark_missing(cells)[is_kept]
@@ -158,7 +159,7 @@ def _mark_missing(cells: Sequence[str]) -> NDArray[np.bool_]:
 def _locate(table: Table, name: str) -> int:
     if name not in table.names:
         hint = "".join(f" Did you mean {match!r}?" for match in get_close_matches(name, table.names, 1))
-        raise DataError(f"{source_label(table.source)} has no column {name!r} to split by.{hint}", "chinwag data check")
+        raise DataError(f"{table.source.label} has no column {name!r} to split by.{hint}", "chinwag data check")
     return table.names.index(name)
 
 

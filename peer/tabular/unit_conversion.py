@@ -1,52 +1,74 @@
-"""Conversion of local values to the units on a task card.
+"""Conversion of local values to the units on a card.
 
-A column is converted only after the user declares its local unit. The declaration is stored in the column mapping under a key that
-cannot collide with a cell override, because cells never start with a space.
+A task converts a column only after the owner has declared its local unit. A study also converts by itself if the file states a unit whose
+conversion is exact, such as cm for mm. Any other difference holds the file back until the owner gives a factor.
 """
 
 from __future__ import annotations
 
-import re
-import shlex
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from fractions import Fraction
 from typing import Final
 
 import numpy as np
 
-from protocol.tasks import Column, Task
+from protocol.tasks import Column
 
 from ..learning.errors import DataError
 from ..learning.measurement_units import (
-    BRACKETED_SUFFIX,
-    RATIO,
     UNITS,
-    WORD_SEPARATOR,
     Unit,
     canonicalize_unit,
     convert_values,
-    looks_like_unit,
+    find_column_unit,
     lookup_unit,
     needs_unit_conversion,
     split_unit_suffix,
     suggest_factor,
 )
 from ..learning.stats.sufficient_statistics import Floats
-from .io.file_validation import source_label
+from .column_names import ABSENT, WITH_FACTOR
+from .column_names import UNIT_KEY_SUFFIX as UNIT_KEY_SUFFIX
+from .column_request import ColumnRequest, MapCommand, RequestedColumn
 from .io.table import Table
 from .number_format_inference import MIXED_UNITS
-
-UNIT_KEY_SUFFIX: Final = ": unit"
-"""Suffix of the mapping key that declares a column's unit, as in {"temp: unit": "°F"}."""
-
-WITH_FACTOR: Final = re.compile(r"(.*?(?<!10))\*([0-9]{0,12}\.?[0-9]{1,18}(?:e[+-]?[0-9]{1,2})?|FACTOR)")
-"""Pattern for a declared unit with the factor that converts it to the task's unit, as in mmol/L*18.016."""
 
 ColumnLocation = int | str
 
 Conversion = tuple[Unit, Unit]
 """A pair of (source unit, target unit)."""
+
+
+FACTOR_PLACEHOLDER: Final = "FACTOR"
+
+
+@dataclass(frozen=True, slots=True)
+class UnitQuestion:
+    """A column that the file has in the unit `given` and the card in the unit `wanted`, which the owner has yet to confirm."""
+
+    column: str
+    given: str
+    wanted: str
+
+    @property
+    def declaration(self) -> str:
+        """The --unit argument that converts the column, with a placeholder if the factor is unknown."""
+        if _find_conversion(self.given, self.wanted) is not None:
+            return self.given
+        factor = suggest_factor(self.column, self.given, self.wanted)
+        return f"{self.given}*{FACTOR_PLACEHOLDER if factor is None else format(factor, '.6g')}"
+
+    def to_dict(self) -> dict[str, str]:
+        return {"column": self.column, "given": self.given, "wanted": self.wanted, "declaration": self.declaration}
+
+
+class UnitMismatch(DataError):
+    """The file states other units than the card. `questions` lists the columns whose unit the owner must declare."""
+
+    def __init__(self, sentence: str, request: ColumnRequest, questions: Sequence[UnitQuestion]) -> None:
+        super().__init__(sentence, request.command.format({}, {question.column: question.declaration for question in questions}))
+        self.questions = tuple(questions)
 
 
 def written_unit(table: Table, place: ColumnLocation) -> str:
@@ -57,78 +79,61 @@ def written_unit(table: Table, place: ColumnLocation) -> str:
     return suffix or (table.units[place] if table.units else "")
 
 
-def plan_conversions(task: Task, table: Table, mapping: Mapping[str, str], locations: Sequence[ColumnLocation]) -> dict[str, Conversion]:
-    """Return the unit conversion for each task column that needs one.
+def plan_conversions(
+    request: ColumnRequest, table: Table, mapping: Mapping[str, str], locations: Mapping[str, ColumnLocation]
+) -> dict[str, Conversion]:
+    """Return the unit conversion for each requested column that needs one.
 
-    Raises DataError if the file uses a different unit that the user has not confirmed, or if a declared unit is invalid.
+    Raises UnitMismatch if the file uses a different unit that the owner has not confirmed, and DataError if a declaration is invalid.
     """
-    confirmed: dict[str, Conversion] = {}
-    unconfirmed: dict[str, tuple[str, str]] = {}
-    for column, place in zip(list_measured_columns(task), locations, strict=False):
-        if column.source is not None or column.is_category:
+    conversions: dict[str, Conversion] = {}
+    questions = []
+    for column in request.select("number"):
+        place = locations[column.name]
+        if place == ABSENT:
             continue
         given, wanted = find_stated_units(column, table, place)
-        declared, conversion = _parse_declaration(task, column, mapping.get(column.name + UNIT_KEY_SUFFIX, ""), wanted)
-        if declared and conversion is None:  # The user states that the values are in the task's unit, whatever the file says.
+        declared, conversion = _parse_declaration(request, column.name, mapping.get(column.name + UNIT_KEY_SUFFIX, ""), wanted)
+        if declared and conversion is None:  # The owner states that the values are in the card's unit, whatever the file says.
             continue
-        if MIXED_UNITS in written_unit(table, place):
+        written = written_unit(table, place)
+        if MIXED_UNITS in written:
             remedy = "convert the rows to one unit, or give each quantity its own column with --pivot ENTITY,TIME,VALUE"
-            raise DataError(f"{source_label(table.source)} mixes {given} in {column.name}.", remedy)
+            raise DataError(f"{table.source.label} mixes {given} in {column.name}.", remedy)
         # A unit written with the values takes precedence, since a new file may change it.
-        given = given if written_unit(table, place) else declared or given
+        if declared and not written:
+            given = declared
+        exact = _find_conversion(given, wanted) if request.noun == "study" else None
         if conversion is not None and not needs_unit_conversion(given, declared):
-            confirmed[column.name] = conversion
-        elif needs_unit_conversion(given, wanted):
-            unconfirmed[column.name] = given, wanted
-    if unconfirmed:
-        units = {name: suggest_declaration(name, *pair) for name, pair in unconfirmed.items()}
-        raise DataError(f"{source_label(table.source)} {describe_mismatches(unconfirmed)}", format_map_command(task.name, units))
-    return confirmed
+            conversions[column.name] = conversion
+        elif not needs_unit_conversion(given, wanted):
+            continue
+        elif exact is not None:
+            conversions[column.name] = exact
+        else:
+            questions.append(UnitQuestion(column.name, given, wanted))
+    if questions:
+        raise UnitMismatch(f"{table.source.label} {describe_unit_questions(questions)}", request, questions)
+    return conversions
 
 
-def list_measured_columns(task: Task) -> list[Column]:
-    """Return the task's features, followed by its target if that is a number."""
-    return [*task.columns, *([Column(task.target.name, False)] if task.has_target and not task.is_classification else [])]
+def find_stated_units(column: RequestedColumn, table: Table, place: ColumnLocation) -> tuple[str, str]:
+    """Return a column's unit of measurement as (unit in the local file, unit on the card), with "" where none is stated."""
+    local_name = table.names[place] if isinstance(place, int) else column.name
+    given = written_unit(table, place)
+    if not given and local_name != column.name:
+        stated = column.unit or split_unit_suffix(column.name)[1]
+        known = detect_unit(replace(column, unit=stated or None), table, place)
+        given = known.name if known else find_column_unit(local_name)
+    return canonicalize_unit(given), find_column_unit(column.name, column.unit)
 
 
-def find_stated_units(column: Column, table: Table, place: ColumnLocation) -> tuple[str, str]:
-    """Return a column's unit of measurement as (unit in the local file, unit in the task), with "" where none is stated."""
-    name = table.names[place] if isinstance(place, int) else column.name
-    given, wanted = written_unit(table, place), column.unit or split_unit_suffix(column.name)[1]
-    if not given and name != column.name:
-        known = detect_unit(replace(column, unit=wanted or None), table, place)
-        given = known.name if known else split_unit_suffix(name)[1]
-    # Text that may be a remark counts as a unit only if the other side states something comparable.
-    given, wanted = given or ("" if name == column.name else _find_possible_unit(name)), wanted or _find_possible_unit(column.name)
-    return canonicalize_unit(given), canonicalize_unit(wanted)
-
-
-def _find_possible_unit(name: str) -> str:
-    """Extract a possible unit of measurement from the end of a column name, as in "dose (drops)" or "age_months", or return ""."""
-    if bracketed := BRACKETED_SUFFIX.fullmatch(name):
-        is_remark = " " in bracketed[2] and not RATIO.search(bracketed[2])
-        return "" if is_remark or bracketed[2].isdecimal() else bracketed[2]
-    *base, last = WORD_SEPARATOR.split(name)
-    return last if base and lookup_unit(last) is None and len(last) > 2 and looks_like_unit(last) else ""
-
-
-def describe_mismatches(units: Mapping[str, tuple[str, str]]) -> str:
-    """Describe columns whose unit differs from the task's, as text to follow a file name: "has weight in lb instead of kg; …".
-
-    `units` maps each column name to (file unit, task unit).
-    """
-    which = " and ".join(f"{name} in {given} instead of {wanted}" for name, (given, wanted) in units.items())
-    needs_factor = any(suggest_declaration(name, *pair).endswith("*FACTOR") for name, pair in units.items())
+def describe_unit_questions(questions: Sequence[UnitQuestion]) -> str:
+    """Describe columns whose unit differs from the card's, as text to follow a file name: "has weight in lb instead of kg; …"."""
+    which = " and ".join(f"{question.column} in {question.given} instead of {question.wanted}" for question in questions)
+    needs_factor = any(question.declaration.endswith(FACTOR_PLACEHOLDER) for question in questions)
     advice = " Replace FACTOR by the number to multiply them by, or by 1 if the units are the same." if needs_factor else ""
     return f"has {which}; confirm the unit to convert its values.{advice}"
-
-
-def suggest_declaration(name: str, given: str, wanted: str) -> str:
-    """Return the --unit argument that would convert a column from unit `given` to `wanted`, with a placeholder if the factor is unknown."""
-    if _find_conversion(given, wanted) is not None:
-        return given
-    factor = suggest_factor(name, given, wanted)
-    return f"{given}*{'FACTOR' if factor is None else format(factor, '.6g')}"
 
 
 def _find_conversion(given: str, wanted: str) -> Conversion | None:
@@ -136,11 +141,11 @@ def _find_conversion(given: str, wanted: str) -> Conversion | None:
     return (source, target) if source and target and source.quantity == target.quantity else None
 
 
-def detect_unit(column: Column, table: Table, place: ColumnLocation) -> Unit | None:
+def detect_unit(column: RequestedColumn, table: Table, place: ColumnLocation) -> Unit | None:
     """Detect a file column's unit of measurement from its values or, failing that, its name. Return None unless it can be converted to
-    the task's unit.
+    the card's unit.
 
-    The name is ignored if it equals the task's column name, whose unit the task already specifies.
+    The name is ignored if it equals the card's column name, whose unit the card already specifies.
     """
     wanted = lookup_unit(column.unit or "")
     if wanted is None:
@@ -172,33 +177,36 @@ def guess_unit_from_range(column: Column, values: Floats) -> Unit | None:
     return min(candidates, key=lambda other: max(other.size / wanted.size, wanted.size / other.size), default=None)
 
 
-def format_map_command(task: str, units: Mapping[str, str], names: Mapping[str, str] | None = None) -> str:
-    """Return the `chinwag data map` command that declares local `units` and maps task columns to file columns (`names`)."""
-    pairs = [f"{name}={local}" for name, local in (names or {}).items()]
-    declared = [word for name, local in units.items() for word in ("--unit", f"{name}={local}")]
-    return shlex.join(["chinwag", "data", "map", task, *pairs, *declared])
+def format_map_command(task: str, units: Mapping[str, str]) -> str:
+    """Return the command that declares the local `units` of a task's columns."""
+    return MapCommand.for_task(task).format({}, units)
 
 
-def _parse_declaration(task: Task, column: Column, text: str, wanted: str) -> tuple[str, Conversion | None]:
-    """Parse a user's unit declaration, such as "lb" or "mmol/L*18.016", and return the unit and its conversion to the unit `wanted`.
+def _parse_declaration(request: ColumnRequest, name: str, text: str, wanted: str) -> tuple[str, Conversion | None]:
+    """Parse an owner's unit declaration, such as "lb" or "mmol/L*18.016", and return the unit and its conversion to the unit `wanted`.
 
     The conversion is None if the units agree. Raises DataError if no conversion is known.
     """
-    name, declared = column.name, text
-    if scaled := WITH_FACTOR.fullmatch(text):
+    declared = text
+    scaled = WITH_FACTOR.fullmatch(text)
+    if scaled:
         declared = scaled[1]
-        if scaled[2] != "FACTOR" and (factor := Fraction(scaled[2])):
-            return declared, (Unit(declared, name, factor), Unit(wanted or "the task's unit", name, Fraction(1)))
+        factor = Fraction(0) if scaled[2] == FACTOR_PLACEHOLDER else Fraction(scaled[2])
+        if factor:
+            return declared, (Unit(declared, name, factor), Unit(wanted or f"the {request.noun}'s unit", name, Fraction(1)))
     if declared and not wanted:
-        sentence = f"{name} cannot be converted: the card of {task.name} has no supported unit for it."
-        raise DataError(sentence, shlex.join(["chinwag", "task", "show", task.name]))
+        sentence = f"{name} cannot be converted: the card of {request.name} has no supported unit for it."
+        advice = "Ask the author which unit is meant, and replace FACTOR by the number to multiply its values by."
+        raise DataError(f"{sentence} {advice}", request.command.format({}, {name: f"{declared}*{FACTOR_PLACEHOLDER}"}))
     if not needs_unit_conversion(declared, wanted):
         return declared, None
-    if (conversion := _find_conversion(declared, wanted)) is not None:
+    conversion = _find_conversion(declared, wanted)
+    if conversion is not None:
         return declared, conversion
-    if (known := lookup_unit(wanted)) and lookup_unit(declared):
+    known = lookup_unit(wanted)
+    if known and lookup_unit(declared):
         others = ", ".join(u.name for u in UNITS.values() if u.quantity == known.quantity and u != known)
-        sentence = f"{name} cannot be in {declared}: the card of {task.name} has it in {wanted}, to which {others} can be converted."
-        raise DataError(sentence, format_map_command(task.name, {name: wanted}))
+        sentence = f"{name} cannot be in {declared}: the card of {request.name} has it in {wanted}, to which {others} can be converted."
+        raise DataError(sentence, request.command.format({}, {name: wanted}))
     sentence = f"To convert {name} from {declared} to {wanted}, add the factor to multiply its values by."
-    raise DataError(sentence, format_map_command(task.name, {name: suggest_declaration(name, declared, wanted)}))
+    raise UnitMismatch(sentence, request, [UnitQuestion(name, declared, wanted)])

@@ -10,6 +10,8 @@ from protocol.tasks import Task
 
 from ..cell_text import MISSING
 from .class_label_mapping import card_key
+from .column_mapping import resolve_task_mapping
+from .encoders import select_overrides
 from .io.table import Table
 
 MAX_LISTED: Final = 12
@@ -22,8 +24,10 @@ MAX_DISTINCT: Final = 1000
 def list_unmatched_values(task: Task, table: Table, mapping: Mapping[str, str]) -> list[dict[str, Any]]:
     """List the categories and class labels in a local table that the task does not define, including those the user has already mapped.
 
-    Each entry gives the `value`, its `column`, its number of `rows` and the task's valid `choices`.
+    Each entry gives the `value`, its `column`, its number of `rows` and the task's valid `choices`. An entry that the mapping
+    settles also has its `meaning`.
     """
+    mapping = resolve_task_mapping(task, table, mapping)
     choices = {task.target.name: dict.fromkeys(task.target.classes)}
     for column in task.columns:
         choices.setdefault(column.origin, {}).update(dict.fromkeys(filter(None, column.texts or ())))
@@ -36,9 +40,15 @@ def list_unmatched_values(task: Task, table: Table, mapping: Mapping[str, str]) 
     result = []
     for name, counter in counts.items():
         listed = {card_key(text) for text in choices[name]}
-        result += [
-            {"column": name, "value": cell, "rows": rows, "choices": list(choices[name])}
-            for cell, rows in counter.most_common()
-            if cell.lower() not in MISSING and card_key(cell, table.has_decimal_comma) not in listed
-        ][:MAX_LISTED]
+        meanings = {card_key(cell, table.has_decimal_comma): meaning for cell, meaning in select_overrides(mapping, name).items()}
+        entries = []
+        for cell, rows in counter.most_common():
+            key = card_key(cell, table.has_decimal_comma)
+            if cell.lower() in MISSING or key in listed:
+                continue
+            entry = {"column": name, "value": cell, "rows": rows, "choices": list(choices[name])}
+            if key in meanings and card_key(meanings[key]) in listed | MISSING:
+                entry["meaning"] = meanings[key]
+            entries.append(entry)
+        result += entries[:MAX_LISTED]
     return result

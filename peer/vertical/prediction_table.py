@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from ..tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
+from ..tabular.io.source_spec import Source
 from ..tabular.io.table import Table, process_table
 from ..tabular.number_format_inference import infer_column_formats
 from .table_loader import read_identifier_list
@@ -20,7 +21,7 @@ def append_predictions(
     """
     cells: Iterator[Sequence[str]]
     if (identifiers := read_identifier_list(source, join_on)) is not None:
-        table, cells = Table(source, (join_on,), (), False, None), ([identifier] for identifier in identifiers)
+        table, cells = Table(Source.parse(source), (join_on,), (), False, None), ([identifier] for identifier in identifiers)
     else:
         table = process_table(source, infer_column_formats)
         cells = (row for block in table.blocks() for row in zip(*block.columns, strict=True))

@@ -14,7 +14,7 @@ from typing import Final
 
 from ..home import uploads
 from ..home.atomic_files import make_private_folder, write_atomic
-from ..tabular.io.source_spec import split_sheet_source
+from ..tabular.io.source_spec import Source
 
 FOLDER: Final = Path("vertical", "tables")
 
@@ -24,7 +24,7 @@ def copy_if_uploaded(home: Path, source: str) -> str:
 
     Raises OSError.
     """
-    path = split_sheet_source(source)[0]
+    path = Source.parse(source).path
     if not (path.is_file() and source.startswith(str(path)) and path.resolve().is_relative_to((home / uploads.FOLDER).resolve())):
         return source
     content = path.read_bytes()
@@ -38,7 +38,7 @@ def copy_if_uploaded(home: Path, source: str) -> str:
 
 def delete_unused_copies(home: Path, sources: Iterable[str]) -> None:
     """Delete all copies other than `sources`."""
-    used = {split_sheet_source(source)[0].parent.name for source in sources}
+    used = {Source.parse(source).path.parent.name for source in sources}
     for folder in (home / FOLDER).glob("*"):
         if folder.name not in used:
             shutil.rmtree(folder, ignore_errors=True)

@@ -152,7 +152,7 @@ def _locate_column(table: Table, name: str, *, ignores_case: bool = True) -> int
         return places[0]
     hint = f" Did you mean {quote_cell(similar)}?" if (similar := suggest([name], table.names).get(name)) else ""
     problem = f"{source_label(table.source)} has no column {quote_cell(name)}; it has {', '.join(table.names[:12])}.{hint}"
-    raise DataError(problem, f"chinwag data check {quote(table.source)}")
+    raise DataError(problem, f"chinwag data check {quote(str(table.source))}")
 
 
 def _check_table(table: Table, settings: TableSettings, join: JoinRule, drop: Iterable[str]) -> None:

@@ -23,7 +23,7 @@ from ..consent.standing_consent import StandingTerms, find_excess
 from ..core.events import AcceptTask, ExtensionCommand, Seconds, TaskId
 from ..core.studies.coordinator import Studies
 from ..core.studies.stored_state import Enrolment
-from ..home.dataset_mappings import UNIT, WantedColumn
+from ..daemon.dataset_catalog import list_study_columns
 from ..home.standing_grants import AcceptedRequest, StandingGrant, load_standing_grants, save_standing_grants
 from .routes.task_lifecycle import send_notice
 from .routing import submit_command
@@ -122,9 +122,7 @@ class StandingAcceptor:
         """Return the column mapping with which a request reads, or would read, the file `source`."""
         if isinstance(request.card, Task):
             return self._daemon.table_for(TaskId(request.id), request.card.name, source, None, None, None).map
-        wanted = [WantedColumn(column.name, column.is_numeric, column.levels or ()) for column in request.card.columns]
-        mapping = self._daemon.datasets.complete_mapping(source, wanted, {})
-        return {key: value for key, value in mapping.items() if not key.endswith(f":{UNIT}")}
+        return self._daemon.datasets.complete_mapping(source, list_study_columns(request.card), {})
 
     async def review(self) -> None:
         """Accept every waiting request that exactly one standing grant covers. Raises ControlError."""

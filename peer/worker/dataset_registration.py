@@ -30,7 +30,7 @@ from ..home.dataset_mappings import SavedMapping, list_recodes, remember_mapping
 from ..home.datasets import Dataset, DatasetRegistry, find_by_reference, find_by_source, identify_location, merge_budgets, split_source
 from ..learning.errors import DataError
 from ..tabular.io.file_validation import source_id, source_label
-from ..tabular.io.source_spec import split_options
+from ..tabular.io.source_spec import Source
 from ..tabular.io.table import Table, process_table
 
 SKETCH_SIZE: Final = 128
@@ -258,7 +258,7 @@ def _update(datasets: Sequence[Dataset], dataset: Dataset, inspection: Inspectio
     part = split_source(inspection.source)[1]
     if part not in dataset.parts:
         dataset.parts.append(part)
-    if split_options(inspection.source)[1] != split_options(dataset.source)[1]:
+    if Source.parse(inspection.source).layout != Source.parse(dataset.source).layout:
         return  # One task reshapes the table, which says nothing about the dataset's own columns and rows.
     dataset.columns = inspection.columns
     dataset.sketch = inspection.sketch or dataset.sketch

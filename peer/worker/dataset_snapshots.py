@@ -23,8 +23,9 @@ import numpy as np
 from ..home.atomic_files import make_private_folder, write_atomic
 from ..learning.errors import DataError
 from ..learning.secagg.table_cell_hashes import Cells, Indices, SourceRows
+from ..tabular.io.file_listing import list_files
 from ..tabular.io.file_validation import source_id
-from ..tabular.io.source_spec import join_options, list_files, split_options, split_sheet_source, stat_source
+from ..tabular.io.source_spec import Source, stat_source
 
 FILE_SETTINGS: Final = ("source", "test")
 SNAPSHOT_SETTINGS: Final = (*FILE_SETTINGS, "is_growing", "holdout", "seed", "plans", "split_by", "split_time")
@@ -353,7 +354,8 @@ def _is_file(source: str | None) -> bool:
 
 def _copy_source(source: str, folder: Path, stem: str) -> str:
     """Copy a file, or the files of a folder or pattern, and return the equivalent source relative to `folder`."""
-    path, part = split_sheet_source(source)
+    original = Source.parse(source)
+    path = original.path
     if (files := list_files(path)) is not None:
         name, copies = f"{stem}-*", {f"{stem}-{index:05}{_get_extension(file)}": file for index, file in enumerate(files)}
     else:
@@ -364,7 +366,7 @@ def _copy_source(source: str, folder: Path, stem: str) -> str:
         shutil.copyfile(file, folder / target)
         status = file.stat()  # The reader treats the most recently modified file of a folder as the one that is still growing.
         os.utime(folder / target, ns=(status.st_atime_ns, status.st_mtime_ns))
-    return join_options(name if part is None else f"{name}#{part}", split_options(source)[1])
+    return str(replace(original, location=name))
 
 
 def _get_extension(path: Path) -> str:

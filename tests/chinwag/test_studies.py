@@ -9,7 +9,6 @@ import pytest
 from scipy import stats
 
 from chinwag import Study, StudyError
-from peer.analytics.date_columns import parse_dates
 from peer.analytics.display import format_csv
 from peer.analytics.plots import render_text
 from peer.analytics.query_execution import answer_privately
@@ -17,6 +16,7 @@ from peer.analytics.request_schemas import QuestionRequest
 from peer.learning.errors import DataError
 from peer.privacy.accounting import epsilon_to_rho
 from peer.privacy.mechanism import UNIT
+from peer.tabular.date_columns import parse_dates
 
 
 def make_patients(n=900, seed=0):

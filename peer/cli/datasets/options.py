@@ -36,9 +36,10 @@ def sheet_option(command: Any) -> Any:
 
     @wraps(command)
     def combine(*args: Any, sheet: str | None, header: str | None, pivot: str | None, carry: str | None, **kwargs: Any) -> Any:
-        from ...tabular.io.source_spec import join_options
+        from ...tabular.io.source_spec import format_selector
 
-        return command(*args, sheet=join_options(sheet or "", {"header": header, "pivot": pivot, "carry": carry}) or None, **kwargs)
+        selector = (sheet or "") + format_selector(None, {"header": header, "pivot": pivot, "carry": carry})
+        return command(*args, sheet=selector or None, **kwargs)
 
     for name, (metavar, text) in reversed(LAYOUT_OPTIONS.items()):
         click.option(f"--{name}", metavar=metavar, help=text)(combine)
@@ -213,7 +214,7 @@ def _format_map_argument(theirs: str, ours: str, rest: str) -> str:
 
     Return "" for a unit that the other arguments (`rest`) already specify.
     """
-    from ...tabular.unit_conversion import UNIT_KEY_SUFFIX
+    from ...tabular.column_names import UNIT_KEY_SUFFIX
 
     column = theirs.removesuffix(UNIT_KEY_SUFFIX)
     if column == theirs:

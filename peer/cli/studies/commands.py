@@ -108,11 +108,32 @@ def new(
     multiple=True,
     help="Name the file's column, NA if it has none, or recode: COLUMN:CELL=VALUE.",
 )
+@click.option(
+    "--unit",
+    "units",
+    type=ColumnValueParam("COLUMN=UNIT"),
+    multiple=True,
+    help="Declare the file's unit of a column, with a factor if Chinwag does not know the conversion: 'glucose=mmol/L*18.016'.",
+)
 @click.option("--optional", is_flag=True, help="Let questions go on without this device. This waives differencing protection.")
 @click.option("--review", is_flag=True, help="Hold each question until you approve it.")
 @yes_option
-def accept(name: str, source: str | None, sheet: str | None, mapping: tuple[str, ...], optional: bool, review: bool, is_sure: bool) -> None:
-    """Accept the study NAME. Accept it again to change the file or the options."""
+def accept(
+    name: str,
+    source: str | None,
+    sheet: str | None,
+    mapping: tuple[str, ...],
+    units: tuple[tuple[str, str], ...],
+    optional: bool,
+    review: bool,
+    is_sure: bool,
+) -> None:
+    """Accept the study NAME. Accept it again to change the file or the options.
+
+    The dataset keeps the mapping and the units, and later tasks and studies start from them.
+    """
+    from ...api_client import ControlError, Exit
+    from ...tabular.column_names import UNIT_KEY_SUFFIX
     from ..tasks.display import require_consent
 
     out = get_output()
@@ -121,10 +142,13 @@ def accept(name: str, source: str | None, sheet: str | None, mapping: tuple[str,
     offer = connect(out, name).get()
     client = connect(out, offer["id"])
     entries = dict(text.rsplit("=", 1) for text in mapping)
+    entries |= {column + UNIT_KEY_SUFFIX: unit for column, unit in units}
     source = _resolve_source(out, source, sheet) or offer["source"]
     check: dict[str, Any] = {"source": source, "notes": [], "unmatched": []}
     if "updates" in offer:  # A daemon of release 0.3.0 cannot check a file in advance.
         check = client.post("/check", {"source": source, "map": entries})
+    if check.get("error"):
+        raise ControlError(check["error"], check["next"], Exit.SCHEMA)
     out.print_info(*check["notes"])
     unmatched = check["unmatched"]
     for line in format_unmatched(unmatched):

@@ -16,10 +16,10 @@ from ...drafting.task_request import NewTarget
 from ...home.config import Home, load_config
 from ...home.dataset_mappings import describe_saved_mapping, list_recodes
 from ...learning.measurement_units import needs_unit_conversion
+from ...tabular.column_names import UNIT_KEY_SUFFIX
 from ...tabular.column_profile import MAX_INTEGER_CLASSES
 from ...tabular.column_types import CATEGORY, DATE, PARTS
 from ...tabular.dataset_profile import CardFields, DataReport, derive_card_fields
-from ...tabular.unit_conversion import UNIT_KEY_SUFFIX
 from ...worker.dataset_registration import load_saved_mapping
 from ..datasets.profile_cache import load_profile
 from ..output import CommandOutput
@@ -65,8 +65,8 @@ def infer_schema(out: CommandOutput, source: str, chosen: Mapping[str, Any], *, 
 
     mapping = dict(chosen["meanings"])
     for feature in fields.columns:
-        # A unit given with --unit corrects the one in the file's header, so the values must not be converted.
-        if feature.unit and feature.name in units and needs_unit_conversion(feature.unit, units[feature.name]):
+        # A unit given with --unit states or corrects that of the file, so the values must not be converted, and the dataset keeps it.
+        if feature.name in units and (not feature.unit or needs_unit_conversion(feature.unit, units[feature.name])):
             mapping[feature.name + UNIT_KEY_SUFFIX] = units[feature.name]
     return TableSchema(profile, fields, frozenset(dropped), mapping)
 

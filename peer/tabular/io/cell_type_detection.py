@@ -36,7 +36,7 @@ TIME_SHAPE: Final = re.compile(
 MAX_VALUE_CHARACTERS: Final = 48
 """Cells longer than this are text."""
 
-COMMENT: Final = re.compile(r"(#|%|//|\*|!)+(\s|$)|##")
+COMMENT: Final = re.compile(r"(#|%|//|\*|!|;)+(\s|$)|##")
 
 TOTAL_LABEL: Final = re.compile(
     r"((grand |sub)?total(s|e|es)?|totaal|sum|(zwischen)?summe|gesamt(summe|ergebnis)?|insgesamt|合计|合計|итого) ?:?", re.IGNORECASE

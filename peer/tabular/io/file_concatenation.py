@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from ...learning.errors import DataError
 from ...learning.measurement_units import needs_unit_conversion
 from .conversion_to_csv import check_column_count, check_text_size
-from .file_validation import source_label
+from .file_listing import FileListing
 from .growing_file_reader import ProgressCallback
 from .non_data_row_filter import IrregularLines
-from .source_spec import split_sheet_source, stat_source
+from .repeated_files import Repetition, find_repetitions
+from .source_spec import Source
 from .text_table import EmptyTable, Table
 from .tokenizer import Block
 
@@ -25,6 +27,12 @@ LINES_PER_FILE: Final = 1 << 32
 
 MAX_NOTES: Final = 6
 """Maximum number of notes passed on from the individual files."""
+
+MAX_NAMED: Final = 5
+"""Maximum number of files that one note names."""
+
+CONFLICT_NAME: Final = re.compile(r"sync-conflict|conflicted copy|_conflict-", re.IGNORECASE)
+"""Pattern for the names that Syncthing, Dropbox, Nextcloud and ownCloud give to the second version of a file."""
 
 SELECT_HINT: Final = "select the files that belong together with a quoted pattern, such as 'logs/2026-*.csv'"
 
@@ -46,51 +54,114 @@ class _ConcatenatedRows:
         return self.tables[line // LINES_PER_FILE].describe_line(line % LINES_PER_FILE)
 
 
-def concatenate_files(source: str, files: Sequence[Path], read: Callable[[str, bool], Table], *, is_growing: bool) -> Table:
+def concatenate_files(source: Source, listing: FileListing, read: Callable[[Source, bool], Table], *, is_growing: bool) -> Table:
     """Combine the rows of several data files into one table, matching columns by name. `read` opens each file.
 
-    Raises DataError if no file has rows, or if their columns or number formats are incompatible.
+    The table's notes account for every entry of the listing, as read, skipped or repeated. Raises DataError if no file has rows, or if
+    their columns or number formats are incompatible.
     """
-    tables = list(_open_files(source, files, read, is_growing=is_growing))
-    if not tables:
-        raise DataError(f"There is no file with rows in the folder or pattern {source}.", "check the folder or pattern")
+    opened = list(_open_files(source, listing.files, read, is_growing=is_growing))
+    if not opened:
+        skipped = "".join(f" {note}" for note in _describe_skipped(listing, opened))
+        raise DataError(f"There is no file with rows in the folder or pattern {source.location}.{skipped}", "check the folder or pattern")
+    repetitions = find_repetitions(opened)
+    copies = [repetition.copy.source for repetition in repetitions if repetition.is_complete]
+    tables = [table for table in opened if table.source not in copies]
+    _check_compatible(tables)
+    names = tuple(dict.fromkeys(name for table in tables for name in table.names))
+    check_column_count(source.label, len(names))
+    notes = [f"Files read: {len(tables):,}, from {tables[0].source.label} to {tables[-1].source.label}."]
+    notes += _describe_skipped(listing, opened)
+    notes += _describe_repetitions(repetitions, tables)
+    if partial := [name for name in names if any(name not in table.names for table in tables)]:
+        notes.append(f"Some files lack {', '.join(partial[:12])}; those cells count as missing.")
+    notes += list(dict.fromkeys(note for table in tables for note in table.notes))[:MAX_NOTES]
+    return Table(
+        source,
+        names,
+        tuple(notes),
+        tables[0].has_decimal_comma,
+        None,
+        units=_merge_units(tables, names),
+        derived=_ConcatenatedRows(tables, names),
+        skipped_copies=tuple(copy.label for copy in copies),
+    )
+
+
+def _check_compatible(tables: Sequence[Table]) -> None:
     first = tables[0]
     for table in tables[1:]:
-        pair = f"{source_label(first.source)} and {source_label(table.source)}"
+        pair = f"{first.source.label} and {table.source.label}"
         if 2 * len(set(first.names) & set(table.names)) <= min(len(first.names), len(table.names)):
             raise DataError(f"{pair} have different columns.", SELECT_HINT)
         if table.has_decimal_comma != first.has_decimal_comma:
             raise DataError(f"{pair} have different delimiters, so their number formats may differ too.", SELECT_HINT)
-    names = tuple(dict.fromkeys(name for table in tables for name in table.names))
-    check_column_count(source_label(source), len(names))
-    notes = [f"Files read: {len(tables):,}, from {source_label(first.source)} to {source_label(tables[-1].source)}."]
-    if len(tables) < len(files):
-        notes.append(f"Files skipped because they have no rows: {len(files) - len(tables):,}.")
-    if partial := [name for name in names if any(name not in table.names for table in tables)]:
-        notes.append(f"Some files lack {', '.join(partial[:12])}; those cells count as missing.")
-    notes += list(dict.fromkeys(note for table in tables for note in table.notes))[:MAX_NOTES]
-    units = _merge_units(tables, names)
-    return Table(source, names, tuple(notes), first.has_decimal_comma, None, units=units, derived=_ConcatenatedRows(tables, names))
 
 
-def _open_files(source: str, files: Sequence[Path], read: Callable[[str, bool], Table], *, is_growing: bool) -> Iterator[Table]:
+def _describe_skipped(listing: FileListing, opened: Sequence[Table]) -> list[str]:
+    """Return one note for each reason for which entries of a folder or pattern were not opened as tables."""
+    with_rows = {table.source.path for table in opened}
+    skipped = {
+        "they have no rows": [file for file in listing.files if file not in with_rows],
+        "they are lock files or hidden": listing.temporary,
+        "they are folders or their names do not suggest a table": listing.others,
+    }
+    notes = []
+    for reason, files in skipped.items():
+        if files:
+            notes.append(f"Files skipped because {reason}: {len(files):,} ({_list_briefly([file.name for file in files])}).")
+    return notes
+
+
+def _describe_repetitions(repetitions: Sequence[Repetition], tables: Sequence[Table]) -> list[str]:
+    """Return notes on the copies that were skipped, and on the files that were read although they seem to repeat rows."""
+    skipped = []
+    overlapping = []
+    for repetition in repetitions:
+        pair = f"{repetition.copy.source.label} repeats {repetition.original.source.label}"
+        if repetition.is_complete:
+            skipped.append(pair)
+        else:
+            overlapping.append(pair)
+    compared = {table.source.label for repetition in repetitions for table in (repetition.copy, repetition.original)}
+    conflicts = [table.source.label for table in tables if CONFLICT_NAME.search(table.source.label) and table.source.label not in compared]
+    notes = []
+    if skipped:
+        notes.append(f"Files skipped because another file holds all their rows: {len(skipped):,} ({_list_briefly(skipped)}).")
+    if overlapping:
+        notes.append(f"Some rows are read twice, because files begin alike: {_list_briefly(overlapping)}. Merge or remove the copies.")
+    if conflicts:
+        notes.append(f"Conflict copies were read, and may repeat rows of other files: {_list_briefly(conflicts)}.")
+    return notes
+
+
+def _list_briefly(names: Sequence[str]) -> str:
+    shown = ", ".join(names[:MAX_NAMED])
+    return shown if len(names) <= MAX_NAMED else f"{shown} and {len(names) - MAX_NAMED:,} more"
+
+
+def _open_files(source: Source, files: Sequence[Path], read: Callable[[Source, bool], Table], *, is_growing: bool) -> Iterator[Table]:
     """Open the data files of a folder or glob pattern, and yield a table for each one that has rows.
 
     `is_growing` (still being written) applies only to the newest file.
     """
-    name, part = source_label(source), split_sheet_source(source)[1]
     if len(files) > MAX_FILES:
-        raise DataError(f"{name} has {len(files):,} files; the limit is {MAX_FILES:,}.", SELECT_HINT)
-    stamps = {file: stamp for file in files if (stamp := stat_source(str(file))) and stamp[1]}
-    check_text_size(name, sum(stamp[1] for stamp in stamps.values()))
-    newest, size_bytes = max(stamps.values(), default=None), 0
+        raise DataError(f"{source.label} has {len(files):,} files; the limit is {MAX_FILES:,}.", SELECT_HINT)
+    stamps = {}
+    for file in files:
+        stamp = Source(str(file)).stat()
+        if stamp is not None and stamp[1]:
+            stamps[file] = stamp
+    check_text_size(source.label, sum(stamp[1] for stamp in stamps.values()))
+    newest = max(stamps.values(), default=None)
+    size_bytes = 0
     for file, stamp in stamps.items():
         try:
-            table = read(str(file) if part is None else f"{file}#{part}", is_growing and stamp == newest)
+            table = read(replace(source, location=str(file)), is_growing and stamp == newest)
         except EmptyTable:
             continue
         size_bytes += table.dialect.end if table.dialect else 0
-        check_text_size(name, size_bytes)
+        check_text_size(source.label, size_bytes)
         yield table
 
 
@@ -99,7 +170,5 @@ def _merge_units(tables: Sequence[Table], names: Sequence[str]) -> tuple[str, ..
     for table in tables:
         for name, unit in zip(table.names, table.units, strict=False):
             if unit and needs_unit_conversion(unit, units.setdefault(name, unit)):
-                raise DataError(
-                    f"{source_label(table.source)} has {name} in {unit}, but earlier files have it in {units[name]}.", SELECT_HINT
-                )
+                raise DataError(f"{table.source.label} has {name} in {unit}, but earlier files have it in {units[name]}.", SELECT_HINT)
     return tuple(units.get(name, "") for name in names)

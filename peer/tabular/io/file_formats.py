@@ -16,7 +16,8 @@ from typing import Final
 
 from ...learning.errors import DataError
 from .conversion_to_csv import ConvertedText, check_text_size
-from .source_spec import select_table_names, split_sheet_source, stat_source
+from .file_listing import select_table_names
+from .source_spec import Source
 from .structured_file_readers import choose_part, read_json, read_parquet, read_sqlite, read_statistics_file
 from .workbooks import ARCHIVE_ERRORS, load_sheet
 
@@ -42,12 +43,13 @@ WORKBOOK_MEMBERS: Final = frozenset({"xl/workbook.xml", "xl/workbook.bin", "cont
 """Archive members that distinguish a workbook from other zip files."""
 
 
-def load_converted(source: str | Path) -> ConvertedText | None:
+def load_converted(source: Source) -> ConvertedText | None:
     """Convert a workbook, archive, database or similar file to delimited text. Return None for a plain text file.
 
     The last result is cached until the file changes, because tables are read in several passes. Raises DataError or OSError.
     """
-    path, part = split_sheet_source(source)
+    path = source.path
+    part = source.part
     with path.open("rb") as file:
         kind = _detect_format(file.read(SIGNATURE_BYTES))
     if part is not None and kind not in ("zip", "workbook", "gzip", "sqlite"):
@@ -56,7 +58,7 @@ def load_converted(source: str | Path) -> ConvertedText | None:
         raise DataError(
             f"{path.name} holds JSON, although it is named as a CSV file.", f"if it holds your rows, rename it to {path.stem}.jsonl"
         )
-    return None if kind is None else _convert_cached(path, part, kind, stat_source(str(path)))
+    return None if kind is None else _convert_cached(path, part, kind, source.stat())
 
 
 def _detect_format(start: bytes) -> str | None:

@@ -9,8 +9,10 @@ import codecs
 import hashlib
 import os
 import re
+import shlex
 import stat
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +22,7 @@ from .conversion_to_csv import MAX_FILE_BYTES as MAX_FILE_BYTES
 from .conversion_to_csv import ConvertedText
 from .file_formats import load_converted
 from .growing_file_reader import CHUNK_BYTES, open_prefix
-from .source_spec import join_options, split_options, split_sheet_source, stat_source
+from .source_spec import Source, SourceLike, stat_source
 
 BINARY_FORMATS: Final = {
     b"%PDF": ("a PDF", "open the table where it was made, and save it as CSV there"),
@@ -33,18 +35,21 @@ BINARY_RUN: Final = re.compile(rb"\x00+|[\x01-\x08]")
 """Pattern for bytes that text does not contain. A power cut leaves one run of NUL bytes, whereas a binary file has many."""
 
 
-def source_label(source: str) -> str:
+def source_label(source: SourceLike) -> str:
     """Return the short name of a data source for use in messages."""
-    return source if source.startswith("sklearn:") else Path(split_options(source)[0]).name or source
+    return Source.parse(source).label
 
 
-def source_id(source: str) -> str:
+def source_id(source: SourceLike) -> str:
     """Return a short hash that identifies a source's file and sheet, regardless of how the path is spelled."""
-    if not source.startswith("sklearn:"):
-        path, name = split_sheet_source(source)
-        converted = load_converted(source) if path.is_file() else None
-        source = f"{path.resolve()}#{converted.part if converted else name or ''}"
-    return hashlib.sha256(b"chinwag origin\0" + os.fsencode(source)).hexdigest()[:16]
+    source = Source.parse(source)
+    if source.is_bundled:
+        name = str(source)
+    else:
+        converted = load_converted(source) if source.path.is_file() else None
+        part = converted.part if converted else source.part or ""
+        name = f"{source.path.resolve()}#{part}"
+    return hashlib.sha256(b"chinwag origin\0" + os.fsencode(name)).hexdigest()[:16]
 
 
 def source_version(source: str) -> float:
@@ -54,31 +59,32 @@ def source_version(source: str) -> float:
     return float(int.from_bytes(hashlib.sha256(known.encode()).digest()[:8], "big") >> 12)
 
 
-def validate_file(source: str) -> tuple[Path, int, ConvertedText | None]:
+def validate_file(source: Source) -> tuple[Path, int, ConvertedText | None]:
     """Check that a source is a readable regular file within the size limit. Raises DataError.
 
     Return its path, the size of its text in bytes, and the text itself if the file had to be converted.
     """
+    path = source.path
+    name = replace(source, layout={})
     try:
-        path = split_sheet_source(source)[0]
         status = path.stat()
     except FileNotFoundError:
-        raise DataError(f"There is no file {source}.", "check the name and folder of the file") from None
+        raise DataError(f"There is no file {name}.", "check the name and folder of the file") from None
     except (OSError, ValueError, RuntimeError) as error:
-        raise DataError(f"{source} cannot be read: {describe_os_error(error)}.") from None
+        raise DataError(f"{name} cannot be read: {describe_os_error(error)}.") from None
     if not stat.S_ISREG(status.st_mode):
-        raise DataError(f"{source} is not a file but a device or pipe.")
+        raise DataError(f"{name} is not a file but a device or pipe.")
     if status.st_size == 0:
-        raise DataError(f"{source_label(source)} is empty.")
+        raise DataError(f"{source.label} is empty.")
     if status.st_size > MAX_FILE_BYTES:
         limit = MAX_FILE_BYTES // 2**20
-        raise DataError(f"{source_label(source)} has {status.st_size / 2**20:,.0f} MiB; the limit is {limit} MiB.")
+        raise DataError(f"{source.label} has {status.st_size / 2**20:,.0f} MiB; the limit is {limit} MiB.")
     if not os.access(path, os.R_OK):
-        raise DataError(f"{source} cannot be read: permission denied.", f"chmod u+r {source}")
+        raise DataError(f"{name} cannot be read: permission denied.", shlex.join(["chmod", "u+r", str(path)]))
     try:
         converted = load_converted(source)
     except OSError as error:
-        raise DataError(f"{source} cannot be read: {describe_os_error(error)}.") from None
+        raise DataError(f"{name} cannot be read: {describe_os_error(error)}.") from None
     return path, status.st_size if converted is None else len(converted.text), converted
 
 
@@ -89,8 +95,7 @@ def join_sheet_source(source: str, name: str | None) -> str:
     """
     if name is None:
         return source
-    (base, options), (part, overrides) = split_options(source), split_options(name)
-    return join_options(f"{split_sheet_source(base)[0]}#{part}" if part else base, options | overrides)
+    return str(Source.parse(source).select(name))
 
 
 def detect_encoding(path: Path, end: int, converted: ConvertedText | None = None) -> tuple[str, tuple[str, ...]]:
@@ -125,7 +130,7 @@ def detect_encoding(path: Path, end: int, converted: ConvertedText | None = None
         encoding = detect_code_page(sample.text(), lambda: _iter_chunks(path, end, converted))
     except OSError as error:
         raise DataError(f"{path} cannot be read: {describe_os_error(error)}.") from None
-    return encoding, (f"{source_label(str(path))} is not UTF-8; it was read as {encoding}.",)
+    return encoding, (f"{path.name} is not UTF-8; it was read as {encoding}.",)
 
 
 def _iter_chunks(path: Path, end: int, converted: ConvertedText | None) -> Iterator[bytes]:

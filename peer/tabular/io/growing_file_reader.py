@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from .conversion_to_csv import ConvertedText
 from .file_formats import load_converted
-from .source_spec import split_sheet_source
+from .source_spec import Source
 
 CHUNK_BYTES: Final = 1024 * 1024
 """Size of one read, and therefore the interval between progress reports."""
@@ -84,10 +84,10 @@ def last_line_end(path: Path, size: int) -> int:
     return max((_after_last(tail, end.encode(encoding)) + begin for end in ends if _after_last(tail, end.encode(encoding))), default=size)
 
 
-def has_unterminated_line(source: str) -> bool:
+def has_unterminated_line(source: Source) -> bool:
     """Return True if data follows the file's last newline, for example because a row is still being written."""
     try:
-        path = split_sheet_source(source)[0]
+        path = source.path
         size = path.stat().st_size
         return load_converted(source) is None and last_line_end(path, size) < size
     except (OSError, ValueError, RuntimeError):

@@ -59,6 +59,9 @@ TYPE_NAME: Final = re.compile(
 )
 """Pattern for data types, including field widths such as 16N."""
 
+MARKER: Final = re.compile(r"[^\w\s]+|#\w+:|REM")
+"""Pattern for a cell that only marks its line as a comment or as the header, such as ";", "--" or "#Fields:"."""
+
 LEGEND: Final = re.compile(r"[(\[]?\d+ ?=")
 """Pattern for the start of a cell that explains a code, such as (1=yes)."""
 
@@ -184,6 +187,7 @@ def _find_header_row(sample: Sample, body: TableBody) -> int | None:
     in_preamble = _find_preamble_rows(above_data, body) | _find_settings(above_data)
     if sample.separator == " ":  # Any sentence splits into words, but rarely into one per column.
         in_preamble |= {at for at in range(len(above_data)) if len(_align_header(rows, at, body)) >= 1.5 * body.width}
+        in_preamble |= _find_comment_prose(above_data, body)
     scores = [0.0 if at in in_preamble else _score_header(rows, at, body) for at in range(len(above_data))]
     if not any(scores):
         return None
@@ -240,6 +244,21 @@ def _find_preamble_rows(rows: Rows, body: TableBody) -> set[int]:
     return found
 
 
+def _find_comment_prose(rows: Rows, body: TableBody) -> set[int]:
+    """Return the indices of the space-separated comments that have one word per column only if their marker counts as a word.
+
+    A lone such line may be a header whose first column is called "#". Next to other comments, it is one of them.
+    """
+    comments = {at for at, cells in enumerate(rows) if COMMENT.fullmatch(cells[0])}
+    prose = set()
+    for at in comments:
+        is_setting = "=" in rows[at]
+        is_last_remark = at - 1 in comments and rows[at][0] != "#"
+        if len(rows[at]) == body.width and (is_setting or is_last_remark or at + 1 in comments):
+            prose.add(at)
+    return prose
+
+
 def _find_settings(rows: Rows) -> set[int]:
     """Return the indices of consecutive metadata rows such as "Operator:,Smith", which must not be mistaken for the table's header."""
     keyed = {at for at, cells in enumerate(rows) if sum(cell.endswith(":") for cell in cells) == 1 and not cells[-1].endswith(":")}
@@ -270,7 +289,7 @@ def _align_header(rows: Rows, at: int, body: TableBody) -> list[str]:
     A leading comment sign is removed. An empty name is prepended if the first column holds unnamed row labels, as in files written by R.
     """
     cells = list(rows[at])
-    if len(cells) == body.width + 1 and COMMENT.fullmatch(cells[0]):
+    if len(cells) == body.width + 1 and MARKER.fullmatch(cells[0]):
         return cells[1:]
     if at and cells[0].startswith("#") and rows[at - 1][0].startswith("#"):
         cells[0] = cells[0].lstrip("# ") or cells[0]
@@ -291,6 +310,8 @@ def detect_header(sample: Sample, body: TableBody, at: int, *, is_declared: bool
     rows = sample.rows
     names, first, end = _align_header(rows, at, body), at, at + 1
     notes = ["The header is one name short, so the first column was read as row names."] if len(names) > len(rows[at]) else []
+    if sample.separator == " " and len(names) > body.width:
+        notes.append(f"The header has {len(names)} names, but most rows have {body.width} values. If names are shifted, use --header.")
     if at and not is_declared and _is_upper_header(rows[at - 1], names):
         names, first = _merge_names(rows[at - 1], names), at - 1
     if first and not is_declared:

@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from .growing_file_reader import ProgressCallback
 from .non_data_row_filter import IrregularLines
+from .source_spec import Source
 from .text_table import Table
 from .tokenizer import Block
 
 
-class MemorySource(str):
-    """A data source whose cells are in memory. As a string, it is the name that messages use for it."""
+@dataclass(frozen=True, slots=True)
+class MemorySource(Source):
+    """A data source whose cells are in memory. Its `location` is the name that messages use for it."""
 
-    columns: Mapping[str, Sequence[str]]
-
-    def __new__(cls, name: str, columns: Mapping[str, Sequence[str]]) -> MemorySource:
-        source = super().__new__(cls, name)
-        source.columns = columns
-        return source
+    columns: Mapping[str, Sequence[str]] = field(kw_only=True, repr=False)
 
     def open(self) -> Table:
         """Return the table of these cells."""

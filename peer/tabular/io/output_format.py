@@ -17,7 +17,6 @@ from typing import IO, Any, Final
 from ...learning.errors import DataError
 from .codepages import MIXED
 from .number_formats import ColumnFormat, parse_formatted_number
-from .source_spec import split_sheet_source
 from .table import Table
 
 FORMULA = ("=", "+", "-", "@", "\t", "\r")
@@ -166,7 +165,7 @@ def _choose_encoding(table: Table, texts: tuple[str, ...]) -> str:
     if found == MIXED:
         return "utf-8-sig"
     if found == "utf-8-sig":
-        with split_sheet_source(table.source)[0].open("rb") as file:
+        with table.source.path.open("rb") as file:
             return found if file.read(3) == codecs.BOM_UTF8 else "utf-8"
     try:
         "".join(texts).encode(found)

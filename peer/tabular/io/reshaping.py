@@ -15,7 +15,6 @@ from ...learning.errors import DataError
 from ...learning.measurement_units import looks_like_unit
 from ..dates import DateFormatDetector
 from .conversion_to_csv import check_column_count
-from .file_validation import source_label
 from .growing_file_reader import ProgressCallback
 from .non_data_row_filter import IrregularLines
 from .text_table import BLOCK_ROWS, Table, capitalize_first, make_names_unique, quote_cell
@@ -72,7 +71,7 @@ def pivot_table(table: Table, columns: Sequence[str]) -> Table:
     rows, notes = _load_rows(table)
     groups, kept = _group_by_key(table, rows, entity, keys, value, notes)
     entities = sorted({name for group in groups for name in group.values})
-    check_column_count(f"The pivoted {source_label(table.source)}", len(kept) + len(entities))
+    check_column_count(f"The pivoted {table.source.label}", len(kept) + len(entities))
     _check_cell_count(table, len(groups) * len(entities))
     notes.append(f"{len(rows):,} rows were pivoted into {len(groups):,}, with one column per {columns[0]}.")
     if dropped := [name for k, name in enumerate(table.names) if k not in (*kept, entity, value)]:
@@ -182,14 +181,10 @@ def _load_rows(table: Table) -> tuple[list[Row], list[str]]:
 
 def _check_cell_count(table: Table, count: int) -> None:
     if count > MAX_CELLS:
-        raise DataError(
-            f"{source_label(table.source)} is too large to reshape: the limit is {MAX_CELLS:,} cells.", "export fewer rows or columns"
-        )
+        raise DataError(f"{table.source.label} is too large to reshape: the limit is {MAX_CELLS:,} cells.", "export fewer rows or columns")
 
 
 def _find_column(table: Table, name: str) -> int:
     if name not in table.names:
-        raise DataError(
-            f"{source_label(table.source)} has no column {name}; it has {', '.join(table.names[:12])}.", "check the column's name"
-        )
+        raise DataError(f"{table.source.label} has no column {name}; it has {', '.join(table.names[:12])}.", "check the column's name")
     return table.names.index(name)

@@ -1,44 +1,112 @@
-"""Parsing of source strings such as `visits.xlsx#2026#carry=record_id`, and discovery of the files that they name.
+"""The `Source` type, which says where a table is and how it is laid out, and its text form `visits.xlsx#2026#carry=record_id`.
 
 A source is a file, folder or glob pattern. It may be followed by a part (a sheet, database table or archive member) and by layout
-options. One string therefore describes a table completely, in config.toml, the REST API and scenario files alike.
+options. One string therefore describes a table completely, in config.toml, the REST API and scenario files alike. That string is parsed
+once, where it enters the reader.
 """
 
 from __future__ import annotations
 
 import csv
-import glob
 import os
 import re
 from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote, unquote
 
+from .file_listing import list_files
+
 OPTION: Final = re.compile(r"#(header|pivot|carry)=([^#/]*)$")
 
-TABLE_NAME: Final = re.compile(
-    r".*\.(csv|tsv|tab|dat|data|jsonl|ndjson|parquet|xls[xmb]?|ods|z?sav|dta|sas7bdat|xpt|gz|zip)", re.IGNORECASE
-)
-TEXT_NAME: Final = re.compile(r".*\.(txt|log|json)", re.IGNORECASE)
-"""Names of data files in a folder or archive. The second kind counts only if the first is absent, since it may be documentation."""
+BUNDLED_PREFIX: Final = "sklearn:"
+
+FileStamp = tuple[int, int, int]
+"""The latest modification time in nanoseconds, the total size in bytes and the first inode of a source's files."""
 
 
-def split_options(source: str) -> tuple[str, dict[str, str]]:
-    """Split a data source string such as `visits.csv#header=3` into the source and a dictionary of its options.
+@dataclass(frozen=True, slots=True)
+class Source:
+    """The location and layout of a table. `str(source)` gives the text that `parse` reads.
 
-    If an option is repeated, the last value applies.
+    Attributes
+    ----------
+    location : str
+        A file, folder or glob pattern as the user wrote it, or `sklearn:NAME`.
+    part : str, optional
+        The sheet, database table or archive member.
+    layout : mapping of str to str
+        The options "header", "pivot" and "carry", where they are given.
     """
-    options: dict[str, str] = {}
-    while match := OPTION.search(source):
-        options.setdefault(match[1], unquote(match[2]))
-        source = source[: match.start()]
-    return source, options
+
+    location: str
+    part: str | None = None
+    layout: Mapping[str, str] = field(default_factory=dict)
+
+    @staticmethod
+    def parse(source: SourceLike) -> Source:
+        """Parse the text form of a source. A `Source` is returned unchanged.
+
+        A file name may itself contain "#", so the file system decides where the part begins.
+        """
+        if isinstance(source, Source):
+            return source
+        text, layout = _split_layout(str(source))
+        if "#" not in text or os.path.exists(os.path.expanduser(text)):
+            return Source(text, None, layout)
+        for at in range(len(text) - 1, 0, -1):
+            if text[at] == "#" and _can_have_part(text[:at], text[at + 1 :]):
+                return Source(text[:at], text[at + 1 :], layout)
+        return Source(text, None, layout)
+
+    def __str__(self) -> str:
+        return self.location + format_selector(self.part, self.layout)
+
+    @property
+    def is_bundled(self) -> bool:
+        """True for a dataset that comes with scikit-learn and has no file."""
+        return self.location.startswith(BUNDLED_PREFIX)
+
+    @property
+    def path(self) -> Path:
+        return Path(os.path.expanduser(self.location))
+
+    @property
+    def label(self) -> str:
+        """The short name that messages use, such as `visits.xlsx#2026`."""
+        text = self.location + format_selector(self.part, {})
+        return Path(text).name or text
+
+    def select(self, selector: str) -> Source:
+        """Return the source with the part and the layout options in `selector`, such as `2026#header=3`. The others are kept."""
+        part, layout = _split_layout(selector)
+        return replace(self, part=part or self.part, layout={**self.layout, **layout})
+
+    def stat(self) -> FileStamp | None:
+        """Return a stamp that changes with the source's files, or None if it has none."""
+        try:
+            stats = [file.stat() for file in list_files(self.path) or [self.path]]
+            # SQLite appends new rows to a write-ahead log and leaves the database file unchanged until a checkpoint.
+            log = f"{self.path}-wal"
+            if os.path.isfile(log) and os.path.getsize(log):
+                stats.append(os.stat(log))
+        except (OSError, ValueError):
+            return None
+        return max(stat.st_mtime_ns for stat in stats), sum(stat.st_size for stat in stats), stats[0].st_ino
 
 
-def join_options(source: str, options: Mapping[str, str | None]) -> str:
-    """Return a data source string with each non-empty option appended as `#name=value`."""
-    return source + "".join(f"#{name}={quote(value, safe=', ()')}" for name, value in sorted(options.items()) if value)
+SourceLike = Source | str | Path
+"""A source, or its text form."""
+
+
+def format_selector(part: str | None, layout: Mapping[str, str | None]) -> str:
+    """Return the text that follows a source's location, such as `#2026#header=3`. Empty options are left out."""
+    text = "" if part is None else f"#{part}"
+    for name, value in sorted(layout.items()):
+        if value:
+            text += f"#{name}={quote(value, safe=', ()')}"
+    return text
 
 
 def split_names(text: str) -> list[str]:
@@ -46,46 +114,26 @@ def split_names(text: str) -> list[str]:
     return [name.strip() for name in next(csv.reader([" ".join(text.splitlines())]), [])]
 
 
-def split_sheet_source(source: str | Path) -> tuple[Path, str | None]:
-    """Split a data source string such as `book.xlsx#2026` into its path and the sheet, table or archive member name (or None).
-
-    Trailing `#name=value` options are ignored. The file name itself may contain `#`.
-    """
-    path = Path(split_options(str(source))[0]).expanduser()
-    text = str(path)
-    if "#" in text and not path.exists():
-        for at in reversed([at for at, letter in enumerate(text) if letter == "#" and at]):
-            if os.path.isfile(text[:at]) or ("/" not in text[at:] and list_files(Path(text[:at]))):
-                return Path(text[:at]), text[at + 1 :]
-    return path, None
+def stat_source(source: SourceLike) -> FileStamp | None:
+    """Return a stamp that changes with a source's files, or None if it has none."""
+    return Source.parse(source).stat()
 
 
-def select_table_names(names: list[str]) -> list[str]:
-    """Return the names in a folder or archive that look like data files, without hidden files and lock files."""
-    visible = [name for name in names if not Path(name).name.startswith((".", "~$"))]
-    return list(filter(TABLE_NAME.fullmatch, visible)) or list(filter(TEXT_NAME.fullmatch, visible))
+def _split_layout(text: str) -> tuple[str, dict[str, str]]:
+    """Split the trailing layout options from a text. If an option is repeated, the last value applies."""
+    layout: dict[str, str] = {}
+    while match := OPTION.search(text):
+        layout.setdefault(match[1], unquote(match[2]))
+        text = text[: match.start()]
+    return text, layout
 
 
-def list_files(path: Path) -> list[Path] | None:
-    """Return the data files of a folder or glob pattern in natural order, or None if the path is neither. Raises OSError."""
-    if os.path.isdir(path):
-        names = select_table_names([str(file) for file in path.iterdir()])
-    elif re.search(r"[*?]|\[.+\]", str(path)) and not os.path.exists(path):
-        names = glob.glob(str(path))
-    else:
-        return None
-    names.sort(key=lambda name: re.sub(r"\d+", lambda digits: digits[0].zfill(20), name))
-    return [Path(name) for name in names if os.path.isfile(name)]
-
-
-def stat_source(source: str) -> tuple[int, int, int] | None:
-    """Return the latest modification time in nanoseconds, total size and first inode of a source's files, or None if it has none."""
+def _can_have_part(location: str, part: str) -> bool:
+    """Return True if `location` is a file, or a folder or pattern whose files could each have this part."""
+    path = Path(os.path.expanduser(location))
+    if os.path.isfile(path):
+        return True
     try:
-        path = split_sheet_source(source)[0]
-        stats = [file.stat() for file in list_files(path) or [path]]
-        # SQLite appends new rows to a write-ahead log and leaves the database file unchanged until a checkpoint.
-        if os.path.isfile(log := f"{path}-wal") and os.path.getsize(log):
-            stats.append(os.stat(log))
-    except (OSError, RuntimeError, ValueError):
-        return None
-    return max(stat.st_mtime_ns for stat in stats), sum(stat.st_size for stat in stats), stats[0].st_ino
+        return "/" not in part and bool(list_files(path))
+    except (OSError, ValueError):
+        return False

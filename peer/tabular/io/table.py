@@ -13,17 +13,18 @@ from functools import partial
 from typing import Final, TypeVar
 
 from ...learning.errors import DataError, describe_os_error
-from .cell_type_detection import fits_kinds
+from .cell_type_detection import COMMENT, fits_kinds
 from .conversion_to_csv import check_column_count
 from .file_concatenation import concatenate_files
-from .file_validation import detect_encoding, source_label, validate_file
+from .file_listing import list_entries
+from .file_validation import detect_encoding, validate_file
 from .growing_file_reader import has_unterminated_line, last_line_end
 from .header_detection import RARE_SEPARATORS, SEPARATORS, Header, Sample, detect_header, detect_separator
 from .memory_source import MemorySource
 from .non_data_row_filter import INCOMPLETE, RowPattern
 from .reshaping import carry_baseline, pivot_table
 from .sklearn_datasets import get_column_names
-from .source_spec import list_files, split_names, split_options, split_sheet_source
+from .source_spec import Source, SourceLike, split_names
 from .text_table import EmptyTable as EmptyTable
 from .text_table import Table as Table
 from .text_table import capitalize_first as capitalize_first
@@ -43,37 +44,38 @@ MARKUP: Final = re.compile(r"<(!doctype|html|head|body|table|meta|\?xml)", re.IG
 T = TypeVar("T")
 
 
-def read_table(source: str, *, is_growing: bool = False, only_column: str | None = None) -> Table:
+def read_table(source: SourceLike, *, is_growing: bool = False, only_column: str | None = None) -> Table:
     """Open a source and detect its encoding, delimiter and header.
 
     If `is_growing` is True, the file is still being written and data after its last newline is ignored. Raises DataError unless the
     source has a header and at least two columns. A caller that needs just one column names it in `only_column`, and the source may then
     consist of one column.
     """
+    source = Source.parse(source)
     if isinstance(source, MemorySource):
         return source.open()
-    if source.startswith("sklearn:"):
-        return Table(source, get_column_names(source), (), False, None)
-    base, options = split_options(source)
+    if source.is_bundled:
+        return Table(source, get_column_names(str(source)), (), False, None)
     try:
-        files = list_files(split_sheet_source(base)[0])
+        listing = list_entries(source.path)
     except (OSError, ValueError, RuntimeError) as error:
-        raise DataError(f"{base} cannot be read: {describe_os_error(error)}.") from None
-    read = partial(_read_file, declared=options.get("header"), only_column=only_column)
-    table = read(base, is_growing) if files is None else concatenate_files(base, files, read, is_growing=is_growing)
-    if "pivot" in options:
-        table = pivot_table(table, split_names(options["pivot"]))
-    if "carry" in options:
-        table = carry_baseline(table, options["carry"])
-    return replace(table, source=source)
+        raise DataError(f"{source.location} cannot be read: {describe_os_error(error)}.") from None
+    read = partial(_read_file, only_column=only_column)
+    table = read(source, is_growing) if listing is None else concatenate_files(source, listing, read, is_growing=is_growing)
+    if "pivot" in source.layout:
+        table = pivot_table(table, split_names(source.layout["pivot"]))
+    if "carry" in source.layout:
+        table = carry_baseline(table, source.layout["carry"])
+    return table
 
 
-def process_table(source: str, use: Callable[[Table], T], *, is_growing: bool = False) -> T:
+def process_table(source: SourceLike, use: Callable[[Table], T], *, is_growing: bool = False) -> T:
     """Open a data file as a table and return `use(table)`. If that raises DataError and the last line may be half-written, retry without
     that line.
 
     If the file is known to be still being written (`is_growing`), such a line is ignored from the start.
     """
+    source = Source.parse(source)
     table = read_table(source, is_growing=is_growing)
     try:
         return use(table)
@@ -81,18 +83,19 @@ def process_table(source: str, use: Callable[[Table], T], *, is_growing: bool = 
         if is_growing or not has_unterminated_line(source):
             raise
     table = read_table(source, is_growing=True)
-    return use(replace(table, notes=(*table.notes, INCOMPLETE.format(file=source_label(source)))))
+    return use(replace(table, notes=(*table.notes, INCOMPLETE.format(file=source.label))))
 
 
 # Dialect and header detection.
 
 
-def _read_file(source: str, is_growing: bool, declared: str | None, only_column: str | None) -> Table:
+def _read_file(source: Source, is_growing: bool, only_column: str | None) -> Table:
     """Open one data file as a table.
 
-    `declared` optionally overrides header detection with a line number, "none" or a list of column names.
+    The source's option "header" overrides header detection with a line number, "none" or a list of column names.
     """
-    name = source_label(source)
+    declared = source.layout.get("header")
+    name = source.label
     path, end, converted = validate_file(source)
     if is_growing and converted is None:
         end = last_line_end(path, end)
@@ -118,12 +121,12 @@ def _read_file(source: str, is_growing: bool, declared: str | None, only_column:
     return Table(source, names, notes, sample.separator == ";", dialect, units=header.units)
 
 
-def _sample_file(source: str, dialect: Dialect) -> list[Sample]:
+def _sample_file(source: Source, dialect: Dialect) -> list[Sample]:
     """Parse a file's first rows once with each candidate delimiter, and return these samples.
 
     Raises DataError for empty files, HTML and XML.
     """
-    name = source_label(source)
+    name = source.label
     known = dialect.converted.separator if dialect.converted else None
     samples = [sample for sample in read_samples(source, dialect, known or [*SEPARATORS, *RARE_SEPARATORS]) if sample.rows]
     if not samples:
@@ -177,7 +180,14 @@ def _find_layout(
             raise DataError(f"{name} has no header: line {sample.lines[first]} looks like the rows below it.", ADD_HEADER_HINT)
         header = Header(("",) * body.width, first, (f"The rows start at line {sample.lines[first]}.",) if first else ())
     if declared and declared != "none" and not starts_at_header:
-        if len(names := split_names(declared)) != len(header.names):
+        names = split_names(declared)
+        first = body.find_first_row(sample.rows)
+        has_notes_below = any(COMMENT.match(cells[0]) for cells in sample.rows[header.above : first])
+        if has_notes_below or len(header.names) != len(names) == body.width:
+            # The line that was taken for the header is a remark, or its words do not line up with the columns.
+            at = None
+            header = Header(("",) * body.width, first, (f"The rows start at line {sample.lines[first]}.",))
+        if len(names) != len(header.names):
             raise DataError(f"{name} has {len(header.names)} columns, but --header names {len(names)}.", ADD_HEADER_HINT)
         header = replace(header, names=tuple(names))
     written = header.names if at is None else sample.rows[at]

@@ -12,12 +12,11 @@ from typing import Final, Protocol
 from ...cell_text import remove_controls, unwrap_cell
 from ...learning.errors import DataError
 from ...learning.stats.sufficient_statistics import Floats
-from .file_validation import source_label
 from .growing_file_reader import ProgressCallback
 from .non_data_row_filter import IrregularLines
 from .number_formats import ColumnFormat
 from .sklearn_datasets import iter_rows
-from .source_spec import split_options
+from .source_spec import Source
 from .tokenizer import Block, Dialect, iter_blocks
 
 BLOCK_ROWS: Final = 1024
@@ -43,7 +42,7 @@ class Table:
     It holds the column `names` and parsing messages (`notes`) for the user.
     """
 
-    source: str
+    source: Source
     names: tuple[str, ...]
     notes: tuple[str, ...]
     has_decimal_comma: bool
@@ -53,6 +52,8 @@ class Table:
     units: tuple[str, ...] = ()
     """The unit of each column, if the file has a units row."""
     derived: DerivedRows | None = None
+    skipped_copies: tuple[str, ...] = ()
+    """The files of a folder that were left out because another file holds all their rows."""
 
     def parse_numbers(self, place: int | str, cells: Sequence[str], *, is_target: bool = False) -> tuple[Floats, list[int]]:
         """Parse text cells as numbers in the format inferred for the column with index `place`.
@@ -72,13 +73,13 @@ class Table:
         if self.derived is not None:
             yield from self.derived.blocks(on_progress, irregular)
         elif self.dialect is None:
-            found = iter_rows(self.source)
+            found = iter_rows(self.source.location)
             at = 0
             while batch := list(islice(found, BLOCK_ROWS)):
                 yield Block(range(at + 1, at + 1 + len(batch)), tuple(zip(*batch, strict=True)))
                 at += len(batch)
         else:
-            yield from iter_blocks(split_options(self.source)[0], self.dialect, len(self.names), on_progress, irregular)
+            yield from iter_blocks(self.source, self.dialect, len(self.names), on_progress, irregular)
 
     def ending_before(self, line: int, note: str) -> Table:
         """Return a copy of the table that ends before `line`, with an explanatory note added."""
@@ -90,8 +91,8 @@ class Table:
         if self.derived is not None:
             return self.derived.describe_line(line)
         if self.dialect is not None and self.dialect.pattern is None:
-            return f"row {line - 1} of {source_label(self.source)}"
-        return f"line {line} of {source_label(self.source)}" if self.dialect is not None else f"row {line} of {self.source}"
+            return f"row {line - 1} of {self.source.label}"
+        return f"line {line} of {self.source.label}" if self.dialect is not None else f"row {line} of {self.source}"
 
 
 def quote_cell(cell: str) -> str:

@@ -13,7 +13,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import chain, islice
-from pathlib import Path
 from typing import Final, TextIO
 
 import numpy as np
@@ -22,10 +21,10 @@ from ...learning.errors import DataError, describe_os_error
 from .cell_type_detection import COMMENT
 from .conversion_to_csv import MAX_FILE_COLUMNS, ConvertedText
 from .fast_numbers import LazyCells, starts_from_ends, to_code_points
-from .file_validation import source_label
 from .growing_file_reader import ProgressCallback, open_prefix
 from .header_detection import RARE_SEPARATORS, Sample
 from .non_data_row_filter import DAMAGE_MARK, IrregularLines, Record, RowFilter, RowPattern
+from .source_spec import Source
 from .text_layouts import LineConverter, detect_line_converter
 
 MAX_LINE_CHARACTERS: Final = 1024 * 1024
@@ -69,7 +68,7 @@ class Block:
     columns: tuple[Sequence[str], ...]
 
 
-def read_samples(source: str, dialect: Dialect, separators: Iterable[str]) -> list[Sample]:
+def read_samples(source: Source, dialect: Dialect, separators: Iterable[str]) -> list[Sample]:
     """Return a sample of a file's first rows for each candidate delimiter, skipping `dialect.above` lines. Raises DataError."""
     head: list[str] = []
     size = count = 0
@@ -93,10 +92,10 @@ def read_samples(source: str, dialect: Dialect, separators: Iterable[str]) -> li
 
 
 def iter_blocks(
-    source: str, dialect: Dialect, width: int, on_progress: ProgressCallback | None, irregular: IrregularLines
+    source: Source, dialect: Dialect, width: int, on_progress: ProgressCallback | None, irregular: IrregularLines
 ) -> Iterator[Block]:
     """Yield blocks of data rows with `width` cells, recording other lines in `irregular`. Raises DataError if a row cannot fit."""
-    rows = None if dialect.pattern is None else RowFilter(source_label(source), width, dialect.pattern, irregular)
+    rows = None if dialect.pattern is None else RowFilter(source.label, width, dialect.pattern, irregular)
     for block in _split_blocks(source, dialect, width, on_progress, rows):
         if rows is not None:
             rows.note_text_only_rows(block.lines, block.columns)
@@ -104,7 +103,7 @@ def iter_blocks(
 
 
 def _split_blocks(
-    source: str, dialect: Dialect, width: int, on_progress: ProgressCallback | None, rows: RowFilter | None
+    source: Source, dialect: Dialect, width: int, on_progress: ProgressCallback | None, rows: RowFilter | None
 ) -> Iterator[Block]:
     """Split a file into blocks, passing the chunks that may hold irregular lines through the filter `rows`."""
     with _open_lines(source, dialect, on_progress) as lines:
@@ -131,7 +130,7 @@ def _split_blocks(
         rows.finish()
 
 
-def _fit_record(source: str, line: int, cells: list[str], width: int) -> list[Record]:
+def _fit_record(source: Source, line: int, cells: list[str], width: int) -> list[Record]:
     """Return a record of a source in which every line is data, or no record for a blank line.
 
     In a table of one column, a blank line is a missing value.
@@ -139,7 +138,7 @@ def _fit_record(source: str, line: int, cells: list[str], width: int) -> list[Re
     if not any(cells) and width > 1:
         return []
     if len(cells) != width:
-        raise DataError(f"Line {line} of {source_label(source)} has {len(cells)} values instead of {width}.", "correct the line")
+        raise DataError(f"Line {line} of {source.label} has {len(cells)} values instead of {width}.", "correct the line")
     return [(line, cells)]
 
 
@@ -194,13 +193,11 @@ class _LineReader(Iterator[str]):
 
 
 @contextmanager
-def _open_lines(source: str, dialect: Dialect, on_progress: ProgressCallback | None) -> Iterator[_LineReader]:
+def _open_lines(source: Source, dialect: Dialect, on_progress: ProgressCallback | None) -> Iterator[_LineReader]:
     """Open a file's lines with normalized newlines, converting decoding, CSV and I/O errors in the context to DataError."""
-    name = source_label(source)
+    name = source.label
     try:
-        with io.TextIOWrapper(
-            open_prefix(Path(source).expanduser(), dialect.end, on_progress, dialect.converted), dialect.encoding
-        ) as file:
+        with io.TextIOWrapper(open_prefix(source.path, dialect.end, on_progress, dialect.converted), dialect.encoding) as file:
             yield _LineReader(_convert_lines(chunk, dialect.convert_line) for chunk in _iter_chunks(file, name))
     except UnicodeError:
         raise DataError(f"{name} cannot be decoded as {dialect.encoding}; export it as CSV in UTF-8.") from None

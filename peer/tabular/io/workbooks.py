@@ -20,7 +20,7 @@ from .binary_sheet_size import XLS_SIGNATURE, check_xls_sheets, check_xlsb_sheet
 from .conversion_to_csv import ConvertedText, check_column_count, encode_rows, format_value
 from .excel_percent import PercentCells, find_percent_cells, find_sheet_path
 from .sheet_size import MAX_EMPTY_ROWS, STRAY_REMEDY, check_ods_sheets, check_xlsx_sheet
-from .source_spec import split_sheet_source as split_sheet_source
+from .source_spec import Source
 
 if TYPE_CHECKING:
     from python_calamine import CalamineSheet, CalamineWorkbook
@@ -156,3 +156,9 @@ def _convert_cell(value: Any, *, is_percent: bool) -> Any:
 def _holds_table(text: bytes) -> bool:
     rows: Iterable[bytes] = text.splitlines()
     return sum(len(re.findall(rb"[^\t]+", row)) > 1 for row in rows) > 1
+
+
+def split_sheet_source(source: str | Path) -> tuple[Path, str | None]:
+    """Return the path and the sheet of a source. Only the import paths of released versions lead here (see protocol/moved.toml)."""
+    parsed = Source.parse(source)
+    return parsed.path, parsed.part

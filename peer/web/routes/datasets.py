@@ -209,6 +209,20 @@ class UnmatchedValue(ResponseModel, frozen=True):
     value: str
     rows: int
     choices: list[str]
+    meaning: str | UnsetType = UNSET
+    """The choice that the mapping already makes."""
+
+
+class UnitQuestion(ResponseModel, frozen=True):
+    """A column that the local data has in the unit `given`, and the card in the unit `wanted`.
+
+    The mapping entry {"column: unit": declaration} confirms the conversion. The word FACTOR in it must be replaced by a number.
+    """
+
+    column: str
+    given: str
+    wanted: str
+    declaration: str
 
 
 class Preview(ResponseModel, frozen=True):
@@ -232,6 +246,7 @@ class Preview(ResponseModel, frozen=True):
     missing: list[str]
     suggested: dict[str, str]
     unmatched: list[UnmatchedValue] | UnsetType = UNSET
+    units: list[UnitQuestion] | UnsetType = UNSET
     absent_targets: list[str] | UnsetType = UNSET
     """In a task with several targets, those that the file lacks and can do without."""
     refusal: str | UnsetType = UNSET

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
+from msgspec import UNSET, UnsetType
 from starlette.requests import Request
 from starlette.responses import Response
 
@@ -30,9 +31,10 @@ from ...core.events import ExtensionCommand, Seconds
 from ...core.studies.commands import find_repeat
 from ...core.studies.coordinator import Studies
 from ...core.studies.stored_state import Enrolment
+from ...daemon.dataset_catalog import list_study_columns
 from ...expressions.errors import StudyError
 from ...home.config import load_config
-from ...home.dataset_mappings import UNIT, WantedColumn, describe_saved_mapping
+from ...home.dataset_mappings import describe_saved_mapping
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
@@ -40,7 +42,7 @@ from ..routing import ApiRoute, json_route, parse_query, read_json_body, submit_
 from ..static import HEADERS
 from ..study_reports import StudyReporter, describe_answer, describe_columns, describe_size
 from . import study_schemas as schemas
-from .datasets import UnmatchedValue
+from .datasets import UnitQuestion, UnmatchedValue
 from .default_updates import read_default_updates
 
 if TYPE_CHECKING:
@@ -71,13 +73,19 @@ class StudyCheckRequest(RequestModel, frozen=True):
 
 
 class StudyCheck(ResponseModel, frozen=True):
-    """How a study would read a dataset. `map` includes the dataset's saved entries, and `unmatched` lists values that the study lacks."""
+    """How a study would read a dataset. `map` includes the dataset's saved entries, and `unmatched` lists values that the study lacks.
+
+    If the dataset is in other units than the study, `units` lists those that need confirming, and `error` and `next` say so in words.
+    """
 
     source: str
     rows: int
     notes: list[str]
     map: dict[str, str]
     unmatched: list[UnmatchedValue]
+    units: list[UnitQuestion] | UnsetType = UNSET
+    error: str | UnsetType = UNSET
+    next: str | UnsetType = UNSET
 
 
 def routes(daemon: Daemon) -> list[ApiRoute]:
@@ -189,6 +197,8 @@ class StudyApi:
         spellings = study.log.record.spellings if study.analyst is None else {}
         settings = {"card": study.log.card.encode(), "source": source, "map": mapping, "spellings": spellings}
         report = await self._daemon.read_file("studies.preview", settings)
+        if "units" in report:
+            return {"source": source, "rows": 0, "notes": [], "map": mapping, "unmatched": [], **report}
         notes = [*describe_saved_mapping(mapping, params.map), *report["notes"], *_warn_of_few_rows(study.log.card, report["rows"])]
         return {"source": source, "rows": report["rows"], "notes": notes, "map": mapping, "unmatched": report["unmatched"]}
 
@@ -204,7 +214,7 @@ class StudyApi:
         warnings = _warn_of_few_rows(log.card, report["rows"])
         few_rows = report["rows"] if warnings else 0
         enrolment = Enrolment(source, mapping, report["origin"], report["label"], params.review, report["dataset"], few_rows=few_rows)
-        self._daemon.datasets.remember_mapping(source, params.map | mapping, [column.name for column in log.card.columns])
+        self._daemon.datasets.remember_mapping(source, params.map | mapping | report.get("units", {}), list_study_columns(log.card))
         disclosure = study.disclosure + [OPTIONAL_WARNING] * (params.optional and not log.card.epsilon and not log.card.is_per_site)
         disclosure += warnings
         spellings = report["spellings"] if study.analyst is not None else None
@@ -367,11 +377,7 @@ class StudyApi:
 
     def _complete_mapping(self, study: StudyReporter, source: str, given: Mapping[str, str]) -> dict[str, str]:
         """Return the owner's mapping for a study, completed with the entries that the dataset has saved."""
-        wanted = [
-            WantedColumn(column.name, column.is_numeric and not column.is_date, column.levels or ()) for column in study.log.card.columns
-        ]
-        mapping = self._daemon.datasets.complete_mapping(source, wanted, given)
-        return {key: value for key, value in mapping.items() if not key.endswith(f":{UNIT}") or key in given}
+        return self._daemon.datasets.complete_mapping(source, list_study_columns(study.log.card), given)
 
     async def _submit(self, study: StudyReporter, verb: str, **arguments: Any) -> None:
         await submit_command(self._daemon, ExtensionCommand(Studies.name, verb, {"study": study.log.id, **arguments}))

@@ -9,7 +9,7 @@ from starlette.requests import ClientDisconnect, Request
 
 from ...api_client import ControlError, Exit
 from ...home.uploads import MAX_BYTES, TooLarge
-from ...tabular.io.source_spec import join_options
+from ...tabular.io.source_spec import format_selector
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..routing import parse_query
@@ -44,7 +44,7 @@ async def receive_upload(request: Request, store: StoreUpload) -> Mapping[str, A
     """Pass the file in the request body to `store`, and return its result. Raises ControlError if the upload fails or is too large."""
     query = parse_query(request, UploadQuery)
     length = request.headers.get("content-length", "")
-    selector = join_options(f"#{query.sheet}" if query.sheet else "", query.options)
+    selector = format_selector(query.sheet or None, query.options)
     try:
         if length.isascii() and length.isdigit() and int(length) > MAX_BYTES:
             raise TooLarge(query.name)

@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 from ...cell_text import parse_float
 from ...learning.errors import DataError
 from ...learning.secagg.table_cell_hashes import SOURCE_PREFIX, Cells, Indices, SourceRows, hash_numbers
+from ...tabular.column_names import match_ignoring_case
 from ...tabular.io.fast_numbers import parse_plain_numbers
 from ...tabular.io.file_validation import source_label
 from ...tabular.io.table import Table, process_table
@@ -27,7 +28,7 @@ def read_source_rows(source: str, read: Collection[str], positions: Indices, hel
     `read` names the file's columns that a task or study reads. `positions` and `held_out` number its training and test rows.
     """
     count = 1 + int(max(positions.max(initial=-1), held_out.max(initial=-1)))
-    cells = process_table(source, lambda table: _hash_table(table, read), is_growing=is_growing)
+    cells, read = process_table(source, lambda table: _hash_table(table, read), is_growing=is_growing)
     if len(cells) < count:
         raise DataError(f"{source_label(source)} changed while it was read.", "try again")
     read_names = tuple(name for name in cells.names if name.removeprefix(SOURCE_PREFIX) in read)
@@ -40,13 +41,15 @@ def attach_all_rows(cells: Cells, source: str, names: Collection[str], mapping: 
     return replace(cells, source=read_source_rows(source, read, np.arange(len(cells)), np.empty(0, np.intp)))
 
 
-def _hash_table(table: Table, read: Collection[str]) -> Cells:
+def _hash_table(table: Table, read: Collection[str]) -> tuple[Cells, set[str]]:
+    """Hash a table's leading columns and those in `read`. Also return `read` as the table spells it, which may differ in case."""
+    read = {*read, *match_ignoring_case(read, table.names, {}).values()}
     places = [place for place, name in enumerate(table.names) if place < LEADING_COLUMNS or name in read]
     parts: dict[int, list[NDArray[np.uint32]]] = {place: [np.empty(0, np.uint32)] for place in places}
     for block in table.blocks():
         for place in places:
             parts[place].append(_hash_cells(block.columns[place], table.has_decimal_comma))
-    return Cells.from_hashes({SOURCE_PREFIX + table.names[place]: np.concatenate(parts[place]) for place in places})
+    return Cells.from_hashes({SOURCE_PREFIX + table.names[place]: np.concatenate(parts[place]) for place in places}), read
 
 
 def _hash_cells(cells: Sequence[str], has_decimal_comma: bool) -> NDArray[np.uint32]:

@@ -27,11 +27,11 @@ def source(tmp_path):
 def test_absent_column_is_missing_in_every_row(source):
     with pytest.raises(DataError, match="has no column smoker") as error:
         read_frame(CARD, source, {})
-    assert error.value.next.endswith("--map smoker=NA")
+    assert error.value.next.endswith("--map smoker=COLUMN")
     frame, notes = read_frame(CARD, source, {"smoker": "NA", "age": "NA"})
     assert len(frame) == 40
     assert np.isnan([frame.values["smoker"], frame.values["age"]]).all()
-    assert "smoker counts as missing in all 40 rows of this device." in notes
+    assert "smoker is declared missing in every row." in notes
 
 
 def test_value_that_the_analyst_lacks_is_listed_until_it_is_mapped(source):

@@ -5,10 +5,10 @@ import pandas as pd
 import pytest
 
 import chinwag
-from peer.analytics.date_columns import parse_dates
 from peer.learning.errors import DataError
 from peer.tabular.column_types import make_date_columns
 from peer.tabular.dataset_profile import derive_card_fields, profile_source
+from peer.tabular.date_columns import parse_dates
 from peer.tabular.date_coverage import DateRange, DayCounts, format_day, parse_day
 from peer.tabular.encoders import add_conventions
 from peer.tabular.loader import read_rows, read_to_predict

@@ -70,7 +70,7 @@ def test_declaration_overrides_unit_in_column_name(make_task, make_file):
         (Column("glucose (mg/dL)", False), "glucose (mmol/L)", "5", "mmol/L*18.016"),
         (Column("hb_g_dl", False), "hb_g_l", "5", "g/l*0.1"),
         (Column("dose (drops)", False), "dose (puffs)", "5", "puffs*FACTOR"),
-        (Column("patient_age_years", False), "patient_age_months", "5", "months*FACTOR"),
+        (Column("patient_age_years", False), "patient_age_months", "5", "months*0.0833333"),
         (Column("price", False, unit="€"), "price", "$5", "$*FACTOR"),
     ],
 )
@@ -143,13 +143,15 @@ def test_mismatch_suggests_name_and_unit(make_task, make_file):
         ),
         (
             {"rpm: unit": "1/s"},
-            "rpm cannot be converted: the card of pumps has no supported unit for it.",
-            ["chinwag", "task", "show", "pumps"],
+            "rpm cannot be converted: the card of pumps has no supported unit for it. "
+            "Ask the author which unit is meant, and replace FACTOR by the number to multiply its values by.",
+            ["chinwag", "data", "map", "pumps", "--unit", "rpm=1/s*FACTOR"],
         ),
         (
             {"price: unit": "€"},
-            "price cannot be converted: the card of pumps has no supported unit for it.",
-            ["chinwag", "task", "show", "pumps"],
+            "price cannot be converted: the card of pumps has no supported unit for it. "
+            "Ask the author which unit is meant, and replace FACTOR by the number to multiply its values by.",
+            ["chinwag", "data", "map", "pumps", "--unit", "price=€*FACTOR"],
         ),
     ],
 )

@@ -4,11 +4,15 @@ import { createSelect } from "./controls.js";
 import { h } from "./dom.js";
 import { pluralize } from "./format.js";
 import { removeCommands } from "./next-steps.js";
+import { createUnitQuestions, describeUnitQuestions } from "./unit-questions.js";
 
 export const ABSENT = "NA"; // The daemon reads a column with this mapping as missing in every row.
 
 /** Return true if a preview shows a mismatch that the owner can resolve by mapping. */
-export const needsMapping = (result) => result.missing.length > 0 || result.unmatched?.length > 0 || result.absent_targets?.length > 0;
+export const needsMapping = (result) =>
+	result.missing.length > 0 || result.units?.length > 0 || result.unmatched?.some(({ meaning }) => !meaning) || result.absent_targets?.length > 0;
+
+let formCount = 0; // Several requests can be open at once, and their controls need distinct ids.
 
 const toOptions = (texts) => texts.map((text) => [text, text]);
 
@@ -21,25 +25,37 @@ export function renderMapping(result, map, loadPreview, renderPreview, target, s
 		values = h("div"),
 		rows = h("div");
 	let latest = 0;
-	const choose = (key, label, fallback, options) => {
+	const units = createUnitQuestions(`task-${++formCount}`, () => {
+		for (const key of Object.keys(map)) if (key.endsWith(": unit")) delete map[key];
+		Object.assign(map, units.read());
+		update(false);
+	});
+	const choose = (key, label, fallback, options, known = saved[key]) => {
 		const onchange = ({ target: { value } }) => {
 			if (value) map[key] = value;
 			else delete map[key];
-			update([...missing, ...absentTargets].includes(key));
+			const isColumn = [...missing, ...absentTargets].includes(key);
+			if (isColumn) {
+				for (const unitKey of Object.keys(units.read())) delete map[unitKey];
+				units.clear();
+			}
+			update(isColumn);
 		};
-		const isSaved = options.some(([value]) => value === saved[key]);
-		const select = createSelect(null, isSaved ? options : [["", fallback], ...options], map[key] ?? saved[key], onchange);
+		const isSaved = options.some(([value]) => value === known);
+		const select = createSelect(null, isSaved ? options : [["", fallback], ...options], map[key] ?? known, onchange);
 		return h("label", { class: "matched" }, label, select);
 	};
-	const chooseValue = ({ column, value, rows: count, choices }) =>
-		choose(`${column}:${value}`, `${column} “${value}” (${pluralize(count, "row")}) is`, "none of these", toOptions(choices));
+	const chooseValue = ({ column, value, rows: count, choices, meaning }) =>
+		choose(`${column}:${value}`, `${column} “${value}” (${pluralize(count, "row")}) is`, "none of these", toOptions(choices), meaning);
 	const show = ({ unmatched = [], ...mapped }, hasNewColumns) => {
 		if (hasNewColumns) values.replaceChildren(...unmatched.map(chooseValue));
 		if (hasNewColumns && unmatched.length) values.prepend(h("p", {}, "The task does not list these values. Does it have another name for them?"));
 		// The controls replace the commands that the notes suggest.
 		const notes = mapped.notes?.map((note) => removeCommands(note));
 		result.proposal = mapped.proposal && Object.assign(mapped.proposal, { isWanted: result.proposal?.isWanted ?? true });
-		rows.replaceChildren(h("div", {}, mapped.error ? h("p", {}, removeCommands(mapped.error)) : renderPreview({ ...mapped, notes })));
+		units.show(mapped.units);
+		const problem = mapped.units ? describeUnitQuestions(mapped.units) : mapped.error && removeCommands(mapped.error);
+		rows.replaceChildren(h("div", {}, problem ? h("p", {}, problem) : renderPreview({ ...mapped, notes })));
 	};
 	async function update(hasNewColumns) {
 		const request = ++latest;
@@ -55,6 +71,7 @@ export function renderMapping(result, map, loadPreview, renderPreview, target, s
 		missing.map((name) => choose(name, `${name} is`, "Choose one", [...toOptions(result.columns), ...(name === target ? [] : [[ABSENT, "not in my table"]])])),
 		absentTargets.length > 0 && h("p", {}, "This device also gets a model for targets that it has no labels for, if enough others have them."),
 		absentTargets.map((name) => choose(name, `${name} is`, "not in my table", toOptions(result.columns))),
+		units.element,
 		values,
 		rows,
 	];

@@ -12,7 +12,8 @@ const PLAIN = { class: "button plain" };
 
 /** Return the dataset that has most of the named columns. The default dataset wins a tie. */
 export function findBestDataset(columns) {
-	const score = (dataset) => columns.filter((name) => dataset.columns.includes(name) || name in dataset.map).length + dataset.is_default / 2;
+	const hasColumn = (dataset, name) => dataset.columns.some((local) => local.toLowerCase() === name.toLowerCase());
+	const score = (dataset) => columns.filter((name) => hasColumn(dataset, name) || name in dataset.map).length + dataset.is_default / 2;
 	return state.datasets.toSorted((a, b) => score(b) - score(a))[0];
 }
 

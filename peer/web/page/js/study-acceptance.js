@@ -11,6 +11,7 @@ import { renderAnswerButtons } from "./request-card.js";
 import { offerStandingConsent } from "./standing-consent.js";
 import { findDatasetOf, state } from "./state.js";
 import { getCellOverrides } from "./study-terms.js";
+import { createUnitQuestions, describeUnitQuestions } from "./unit-questions.js";
 
 /** Notes on the accepted file by study, which must outlive the form. */
 export const acceptanceNotes = new Map();
@@ -35,9 +36,10 @@ function readMapping(selects) {
  * Create the comparison of the file's categories with the study's.
  *
  * `update(request)` reads the file and lists the values that differ. It resolves to true if a value or note was not shown before.
+ * It rejects while a unit needs confirming, after adding that question to `units`.
  * `read` returns the owner's answers as mapping entries.
  */
-function createSpellingCheck(study, path) {
+function createSpellingCheck(study, path, units) {
 	const element = h("div", { class: "stack" });
 	let selects = new Map();
 	let shownNotes = [];
@@ -65,7 +67,10 @@ function createSpellingCheck(study, path) {
 	async function update(request) {
 		const number = ++latest;
 		const result = await post(`${path}/check`, request);
-		return number === latest && show(result);
+		if (number !== latest) return false;
+		if (!result.units) return show(result);
+		units.show(result.units);
+		throw new Error(describeUnitQuestions(result.units));
 	}
 
 	const showError = (error) => element.replaceChildren(h("p", { class: "trouble" }, removeCommands(error.message)));
@@ -81,15 +86,22 @@ export function renderAcceptForm(study, path) {
 
 	const review = createCheckbox(null, study.is_reviewed);
 	const optional = createCheckbox(null, study.decision === "optional");
-	const spellings = createSpellingCheck(study, path);
+	const units = createUnitQuestions(`study-${study.id}`, checkFile);
+	const spellings = createSpellingCheck(study, path, units);
 	const options = [["", "Choose a column"], ...dataset.columns.map((name) => [name, name]), [ABSENT, "not in my table"]];
-	const missing = study.form.columns.filter((name) => !dataset.columns.includes(name));
-	const columns = new Map(missing.map((name, index) => [name, createSelect(`map-${index}`, options, dataset.map[name], checkFile)]));
+	const countMatches = (name) => dataset.columns.filter((local) => local.toLowerCase() === name.toLowerCase()).length;
+	const missing = study.form.columns.filter((name) => !dataset.columns.includes(name) && countMatches(name) !== 1);
+	const columns = new Map(missing.map((name, index) => [name, createSelect(`map-${index}`, options, dataset.map[name], changeColumn)]));
 	const listUnanswered = () => missing.filter((name) => !columns.get(name).value);
 
 	function readFileChoices() {
 		const overrides = dataset.is_default && state.data ? getCellOverrides(study.columns) : {};
-		return { source: dataset.source, map: { ...overrides, ...readMapping(columns) } };
+		return { source: dataset.source, map: { ...overrides, ...readMapping(columns), ...units.read() } };
+	}
+
+	function changeColumn() {
+		units.clear();
+		checkFile();
 	}
 
 	function checkFile() {
@@ -115,6 +127,7 @@ export function renderAcceptForm(study, path) {
 		{ class: "stack" },
 		datasetChoice,
 		[...columns].map(([name, select]) => renderField(`Your column for ${name}`, select)),
+		units.element,
 		spellings.element,
 		renderCheckbox(review, "Hold each question until I approve it"),
 		study.optional_warning && renderFold("More options", ...optionalChoice),

@@ -134,3 +134,22 @@ def test_header_option_selects_a_line_or_numbers_the_columns(make_file):
 def test_repeated_header_in_another_order_is_rejected(make_file):
     with pytest.raises(DataError, match="another table from line 4"):
         rows(read_table(make_file("a,b\n1,2\n1,2\nb,a\n2,1\n")))
+
+
+CAST = "".join(f"{k * 0.25:9.3f}{9 + k % 7 / 10:9.3f}{31 + k % 5 / 10:9.3f}\n" for k in range(40))
+
+
+@pytest.mark.parametrize("marker", ["#", ";", ";;", "$", "--", "'", "REM", "#Fields:", "; Probe 7\n;"])
+def test_marker_before_a_header_shifts_no_names(tmp_path, marker):
+    (tmp_path / "cast.txt").write_text(f"{marker} pressure temp salinity\n{CAST}")
+    assert read_table(tmp_path / "cast.txt").names == ("pressure", "temp", "salinity")
+
+
+def test_instrument_notes_are_no_header(tmp_path):
+    notes = "* Probe file\n# nquan 3\n# name 1 = t: temperature, in situ [deg C]\n# ascii =\n*END*\n"
+    (tmp_path / "cast.cnv").write_text(notes + CAST)
+    with pytest.raises(DataError, match="has no header"):
+        read_table(tmp_path / "cast.cnv")
+    table = read_table(f"{tmp_path}/cast.cnv#header=pressure,temp,salinity")
+    assert table.names == ("pressure", "temp", "salinity")
+    assert sum(len(block.lines) for block in table.blocks()) == 40

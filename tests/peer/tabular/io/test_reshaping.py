@@ -8,7 +8,7 @@ import pytest
 
 from peer.learning.errors import DataError
 from peer.tabular.dataset_profile import profile_source
-from peer.tabular.io.source_spec import join_options
+from peer.tabular.io.source_spec import format_selector
 from peer.tabular.io.table import read_table
 
 
@@ -19,7 +19,7 @@ def read(source):
 
 def follow_proposal(source):
     option, value = shlex.split(profile_source(source).problems[0].partition(", add --")[2])
-    return join_options(source, {option: value})
+    return source + format_selector(None, {option: value})
 
 
 def test_long_table_is_pivoted_with_units_and_constant_columns(make_file):

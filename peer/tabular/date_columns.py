@@ -1,4 +1,4 @@
-"""Parsing of the date columns of a study into whole days since 1970."""
+"""Parsing of the date columns of a study or a definition into whole days since 1970."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import numpy as np
 
 from ..expressions.local_table import Floats
 from ..learning.errors import DataError
-from ..tabular.date_coverage import (
+from .date_coverage import (
     MAX_LISTED_DAYS,
     PLAUSIBLE_DAYS,
     DayCounts,
@@ -20,10 +20,10 @@ from ..tabular.date_coverage import (
     list_confirmed_days,
     list_missing_days,
 )
-from ..tabular.dates import DateFormatDetector, find_stated_order
-from ..tabular.encoders import resolve_day_order, select_overrides
-from ..tabular.io.number_formats import NUMERIC_MISSING
-from ..tabular.io.table import quote_cell
+from .dates import DateFormatDetector, find_stated_order
+from .encoders import resolve_day_order, select_overrides
+from .io.number_formats import NUMERIC_MISSING
+from .io.table import quote_cell
 
 
 def parse_dates(

@@ -1,0 +1,77 @@
+"""Discovery of the data files in a folder, a glob pattern or an archive."""
+
+from __future__ import annotations
+
+import glob
+import os
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+TABLE_NAME: Final = re.compile(
+    r".*\.(csv|tsv|tab|dat|data|jsonl|ndjson|parquet|xls[xmb]?|ods|z?sav|dta|sas7bdat|xpt|gz|zip)", re.IGNORECASE
+)
+TEXT_NAME: Final = re.compile(r".*\.(txt|log|json)", re.IGNORECASE)
+"""Names of data files in a folder or archive. The second kind counts only if the first is absent, since it may be documentation."""
+
+LOCK_NAME: Final = re.compile(r"(~\$|\.~lock\.|\._|~syncthing~).*|.*(\.(lock|lck|swp|tmp|part|crdownload)|-wal|-shm|-journal)")
+"""Names of the files that office programs, editors, databases and downloads keep beside a file while they work on it."""
+
+GLOB_SYNTAX: Final = re.compile(r"[*?]|\[.+\]")
+
+
+@dataclass(frozen=True, slots=True)
+class FileListing:
+    """The entries of a folder or pattern, each in one of three lists in natural order.
+
+    `temporary` holds the lock files and hidden files. `others` holds the subfolders and the files whose names do not suggest a table.
+    """
+
+    files: list[Path]
+    temporary: list[Path]
+    others: list[Path]
+
+
+def select_table_names(names: list[str]) -> list[str]:
+    """Return the names in a folder or archive that look like data files, without hidden files and lock files."""
+    visible = [name for name in names if not _is_temporary(name)]
+    return list(filter(TABLE_NAME.fullmatch, visible)) or list(filter(TEXT_NAME.fullmatch, visible))
+
+
+def list_entries(path: Path) -> FileListing | None:
+    """Classify the entries of a folder or glob pattern. Return None if the path is neither. Raises OSError."""
+    if os.path.isdir(path):
+        names = [str(entry) for entry in path.iterdir()]
+        selected = set(select_table_names(names))
+    elif GLOB_SYNTAX.search(str(path)) and not os.path.exists(path):
+        names = glob.glob(str(path))
+        # A pattern that itself asks for names such as *.part gets them.
+        is_explicit = LOCK_NAME.fullmatch(path.name) is not None
+        selected = {name for name in names if is_explicit or not LOCK_NAME.fullmatch(os.path.basename(name))}
+    else:
+        return None
+    listing = FileListing([], [], [])
+    for name in sorted(names, key=_pad_numbers):
+        if name in selected and os.path.isfile(name):
+            listing.files.append(Path(name))
+        elif _is_temporary(name):
+            listing.temporary.append(Path(name))
+        else:
+            listing.others.append(Path(name))
+    return listing
+
+
+def list_files(path: Path) -> list[Path] | None:
+    """Return the data files of a folder or glob pattern in natural order, or None if the path is neither. Raises OSError."""
+    listing = list_entries(path)
+    return None if listing is None else listing.files
+
+
+def _is_temporary(path: str) -> bool:
+    name = os.path.basename(path)
+    return name.startswith(".") or LOCK_NAME.fullmatch(name) is not None
+
+
+def _pad_numbers(name: str) -> str:
+    return re.sub(r"\d+", lambda digits: digits[0].zfill(20), name)
