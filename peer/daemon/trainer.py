@@ -270,11 +270,12 @@ class Trainer:
         if job.job != "open" and job.task in self._opens and job.task not in self._loaded_tasks:
             response = await self._request(self._opens[job.task])
             if response.error is not None:
-                return replace(response, job=job.job)
+                return replace(response, job=job.job, facts={**response.facts, "file_problem": response.error})
             self._loaded_tasks.add(job.task)
         response = await self._request(job)
         if job.job == "open" and response.error is None:
-            self._opens[job.task] = job
+            # A replay is not the owner's choice, so earlier rows may stand in for a file that has become unusable since.
+            self._opens[job.task] = replace(job, settings={**job.settings, "is_trial": False})
             self._loaded_tasks.add(job.task)
         return response
 

@@ -19,7 +19,8 @@ A job takes settings and arrays, and returns arrays and JSON facts:
     preview  card (signed), source, map                               three rows as the task would encode them
 
 Under secure aggregation, `open` also returns the row fingerprints, the file version and `origin`, which is equal for tasks that use the
-same table. `look` and `preview` need no accepted task, and their results go only to the owner's web page.
+same table. If it had to use earlier rows, it returns the reason as `file_problem` (`last_reads.py`). `look` and `preview` need no
+accepted task, and their results go only to the owner's web page.
 """
 
 from __future__ import annotations
@@ -58,6 +59,7 @@ from ..tabular.preview import inspect_source, preview
 from ..tabular.unmatched_values import list_unmatched_values
 from .dataset_registration import add_saved_recodes, identify_budget, predict_budget
 from .dataset_split import DatasetSplit
+from .last_reads import OpenedRows, get_last_reads
 from .multi_model_status import evaluate_submodels, score_submodels
 from .multi_target_prediction import MultiTargetPredictor
 from .prediction import MODEL_JOBS, RowPredictor
@@ -232,9 +234,15 @@ class JobRunner:
             remedy = shlex.join(["chinwag", "task", "accept", task.name, "--data", "FILE"])
             raise DataError(f"No data file is configured for {task.name}.", remedy)
         file_version = source_version(source) if task.has_private_sums else 0.0
-        split, view_facts = self._snapshots.open(task_id, task, settings, self._on_progress)
+        opened = self._read_split(task_id, task, settings)
+        split = opened.data
         rows, train, test, notes = split.rows, split.train, split.test, list(split.notes)
-        budget, budget_notes = identify_budget(settings.get("home"), source, is_private=task.epsilon is not None)
+        view_facts: dict[str, Any] = {} if opened.view is None else {"view": opened.view}
+        if opened.problem is None:
+            budget, budget_notes = identify_budget(settings.get("home"), source, is_private=task.epsilon is not None)
+        else:
+            budget, budget_notes = predict_budget(settings["home"], source), []
+            view_facts["file_problem"] = opened.problem.sentence
         notes += budget_notes
         dataset, test_rows = TaskDataset(task, train, test), len(test)
         if len(train) < task.thresholds.min_rows:
@@ -265,6 +273,18 @@ class JobRunner:
         self._datasets[task_id] = dataset
         self._predictors[task_id] = _create_predictor(task, split, baselines)
         return arrays, facts
+
+    def _read_split(self, task_id: bytes, task: Task, settings: Mapping[str, Any]) -> OpenedRows[DatasetSplit]:
+        """Load a task's train/test split, or that of its last usable read while the file is short or unreadable. Raises DataError."""
+
+        def open_rows(chosen: Mapping[str, Any]) -> OpenedRows[DatasetSplit]:
+            split, facts = self._snapshots.open(task_id, task, chosen, self._on_progress)
+            return OpenedRows(split, len(split.train), facts.get("view"))
+
+        # A private task trains once, so it has no contribution to keep up to date. Without a home folder, nothing can be remembered.
+        if task.epsilon is not None or not settings.get("snapshots"):
+            return open_rows(settings)
+        return get_last_reads(settings["snapshots"]).open(task_id, settings, task.thresholds.min_rows, open_rows)
 
 
 def _create_predictor(task: Task, split: DatasetSplit | None, baselines: Mapping[int, Model | None]) -> RowPredictor | MultiTargetPredictor:

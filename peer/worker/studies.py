@@ -24,6 +24,7 @@ import numpy as np
 
 from protocol.studies.messages import MAX_ANSWER_BYTES
 from protocol.studies.study_definition import Question, StudyCard
+from protocol.tasks import DEFAULT_MIN_ROWS
 from protocol.tensors import Arrays
 from protocol.wire import decode
 
@@ -41,6 +42,7 @@ from ..learning.secagg.table_cell_hashes import Cells
 from ..tabular.io.file_validation import source_label
 from .dataset_registration import describe_shared_budget, register_source
 from .dataset_snapshots import get_store
+from .last_reads import OpenedRows, get_last_reads
 from .release_rule.source_cells import attach_all_rows
 
 _RUNS: dict[Path, AlgorithmRuns] = {}
@@ -59,7 +61,7 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
         return {}, {}
     card = decode(StudyCard, settings["card"])
     if job == "studies.read" and not card.epsilon:
-        return {}, {"view": _open_view(task, card, settings)[1]}
+        return {}, {"view": _read_view(task, card, settings)}
     if job == "studies.preview":
         frame, notes = read_frame(card, settings["source"], settings["map"])
         return {}, {
@@ -67,7 +69,27 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
             "notes": notes,
             "unmatched": list_unmatched(card.columns, count_labels(frame), settings["spellings"]),
         }
-    return {}, _read_dataset(card, folder, settings)
+    facts = _read_dataset(card, folder, settings)
+    if not card.epsilon:
+        _check_length(task, {**settings, "is_trial": True}, facts["rows"])
+    return {}, facts
+
+
+def _read_view(study: bytes, card: StudyCard, settings: Mapping[str, Any]) -> str:
+    """Take a snapshot of an exact study's current rows, and return the id of their view. Raises DataError."""
+    frame, view = _open_view(study, card, settings)
+    _check_length(study, settings, len(frame))
+    return view
+
+
+def _check_length(study: bytes, settings: Mapping[str, Any], n_rows: int) -> None:
+    """Raise DataError if the file had a full batch of rows at its last read and no longer has, as after the rotation of a log.
+
+    The refresh then waits for this device as if it were offline, and questions go on using the frozen rows.
+    """
+    last_reads = get_last_reads(str(Path(settings["home"], "snapshots")))
+    located = {**settings, "source": _find_source(settings)}
+    last_reads.open(study, located, DEFAULT_MIN_ROWS, lambda _: OpenedRows(None, n_rows, None))
 
 
 def _read_dataset(card: StudyCard, folder: Path, settings: Mapping[str, Any]) -> dict[str, Any]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from protocol.identity import PeerId
 from protocol.release_rule.plans import Terms
@@ -27,6 +27,10 @@ if TYPE_CHECKING:
     from ..release_rule.scope_state import Permit
 
 
+READ_RETRY_S: Final = 10.0
+"""Seconds after which a file that could not be used is read again, for as long as a refresh waits for it."""
+
+
 class Member:
     """This device's participation in a study: it reads the local data and decides which of the analyst's questions to answer.
 
@@ -47,6 +51,7 @@ class Member:
         self._read_for: int | None = None
         """The discovery question for which the file was last read."""
         self._reads = 0
+        self._failed_at = 0.0
         self._view: str | None = None
         card = log.card
         self._terms = Terms(log.id, card.name, card.colluders + 2, card.quorum, DEFAULT_MIN_ROWS, updates=card.update_policy, noun="study")
@@ -142,23 +147,54 @@ class Member:
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
         if result.job == "studies.read":
-            self._reads, self._view, self.read_error, self.is_dirty = self._reads - 1, result.facts.get("view"), result.error, True
+            self._reads -= 1
+            self._view = result.facts.get("view")
+            self.read_error = result.error
+            self.is_dirty = True
+            if result.error is not None:
+                self._failed_at = now
         return self.session.on_job_done(result, now) if self.session is not None else []
 
     def advance(self, now: Seconds) -> list[Action]:
         """Return any job that is due to load the study's local data, and report the data's readiness to the differencing attack check."""
-        number, jobs = self.discovery, list[Action]()
-        readiness = self.get_readiness(number) if number is not None and self.has_data else None
-        is_forming = readiness == "ready" and self.state.is_forming and not self.log.card.epsilon
-        if not (is_forming or self.read_error or self.log.card.epsilon):
-            self._read_for = None  # The ledger compares rows in the trainer, which does not outlive a long wait.
-        if (is_forming or readiness == "loading") and self._read_for != number:
-            self._read_for, self._reads = number, self._reads + 1
-            jobs.append(Train(self.log.id, "studies.read", {}, self.describe_dataset()))
-        if not self.log.card.epsilon and self.log.record.grant_name:
-            status = "ready" if is_forming and not self._reads else "loading" if readiness == "ready" else "frozen"
-            self.ledger.update(self._terms, status if self.has_data else "left", self._view, self.consent)
-        return jobs + self._approve_few_rows(now)
+        number = self.discovery
+        readiness = None
+        if number is not None and self.has_data:
+            readiness = self.get_readiness(number)
+        is_exact = not self.log.card.epsilon
+        is_forming = is_exact and readiness == "ready" and self.state.is_forming
+
+        if is_exact and not is_forming and not self.read_error:
+            # The ledger compares rows in the trainer, which exits during a long wait, so they must be read again.
+            self._read_for = None
+
+        actions: list[Action] = []
+        needs_rows = is_forming or readiness == "loading"
+        if needs_rows and self._read_for != number:
+            self._read_for = number
+            self.read_error = None
+            actions.append(self._start_read())
+        elif readiness == "unreadable" and not self._reads and now >= self._failed_at + READ_RETRY_S:
+            actions.append(self._start_read())
+
+        # A private study is protected by noise, so it never enters the ledger.
+        if is_exact and self.log.record.grant_name:
+            status = self._get_ledger_status(readiness, is_forming)
+            self.ledger.update(self._terms, status, self._view, self.consent)
+        return actions + self._approve_few_rows(now)
+
+    def _start_read(self) -> Train:
+        self._reads += 1
+        return Train(self.log.id, "studies.read", {}, self.describe_dataset())
+
+    def _get_ledger_status(self, readiness: str | None, is_forming: bool) -> str:
+        if not self.has_data:
+            return "left"
+        if readiness != "ready":
+            return "frozen"
+        if is_forming and not self._reads:
+            return "ready"
+        return "loading"
 
     def _approve_few_rows(self, now: Seconds) -> list[Action]:
         """Approve a dataset's first release of very few rows, if the owner accepted the study in the knowledge of their number."""
@@ -209,7 +245,8 @@ class Member:
             is_read = self._read_for == number and not self._reads
             if self.log.card.epsilon and not is_read:
                 return "loading"
-            if is_read and self.read_error and not self.log.card.epsilon:  # A private study silently keeps its earlier copy.
+            # A private study silently keeps its earlier copy.
+            if self._read_for == number and self.read_error and not self.log.card.epsilon:
                 return "unreadable"
         return "budget" if self.find_budget_problem(self.get_cost(number)) else "ready"
 

@@ -93,6 +93,10 @@ class Participation:
         self.facts: dict[str, Any] = {}
         self.problem: str | None = None
         self.problem_next: str | None = None
+        self.file_problem: str | None = None
+        """The reason why the last read could not use the data file. Unless `problem` is set too, earlier rows stand in for it."""
+        self.unreadable: frozenset[PeerId] = frozenset()
+        """The participants that have announced such a problem."""
         self.restart_at: float | None = None
         self._is_own = False
         """True if this peer must start the pending epoch itself, even if another peer starts one first."""
@@ -309,9 +313,24 @@ class Participation:
         return [Persist(tuple(records))] if records else []
 
     def _on_data_loaded(self, event: Trained, now: float) -> list[Action]:
+        # A file that cannot be used is read again from time to time, which must not repeat the same notification.
         if event.error is not None:
-            self.problem, self.problem_next = event.error, event.facts.get("next")
-            return [self._notify("task.failed", error=event.error, next=self.problem_next)]
+            is_known = self.problem == event.error
+            self.file_problem = event.error
+            self.problem = event.error
+            self.problem_next = event.facts.get("next")
+            return [] if is_known else [self._notify("task.failed", error=event.error, next=self.problem_next)]
+        earlier_problem = self.file_problem
+        self.file_problem = event.facts.get("file_problem")
+        is_unchanged = self.problem is None and self.statistics.is_taking_part and self.facts.get("view") == event.facts.get("view")
+        if self.file_problem is None:
+            return self._adopt_rows(event, now)
+        actions = [] if is_unchanged else self._adopt_rows(event, now)
+        if earlier_problem is None:
+            actions.append(self._notify("task.failed", error=self.file_problem, next=None))
+        return actions
+
+    def _adopt_rows(self, event: Trained, now: float) -> list[Action]:
         self.problem = None
         self.facts = dict(event.facts)
         self.scoring.is_due = True
