@@ -18,8 +18,7 @@ import msgspec
 
 from ..home.atomic_files import make_private_folder, write_atomic
 from ..learning.errors import DataError
-from ..tabular.io.file_validation import source_label
-from ..tabular.io.source_spec import split_options
+from ..tabular.io.source_spec import Source
 from .dataset_snapshots import SnapshotStore, get_store
 
 SUFFIX: Final = ".read"
@@ -90,7 +89,8 @@ class LastReads:
             self._save(scope, LastRead(key, opened.view))
             return opened
         self._discard(scope, opened.view)
-        message = f"{source_label(settings['source'])} has shrunk to {opened.n_rows:,} usable rows, and {min_rows:,} are needed."
+        label = Source.parse(settings["source"]).label
+        message = f"{label} has shrunk to {opened.n_rows:,} usable rows, and {min_rows:,} are needed."
         return self._fall_back(last, settings, open_rows, DataError(message))
 
     def _fall_back(
@@ -141,7 +141,8 @@ def get_last_reads(folder: str) -> LastReads:
 
 def _hash_settings(settings: Mapping[str, Any]) -> str:
     """Hash the settings that say which rows are read. Earlier rows must not stand in after the owner has changed one of them."""
-    source, options = split_options(settings["source"])
-    options.pop("names", None)  # The remembered header comes and goes with the state of the file.
-    chosen = [source, options, settings.get("test"), settings.get("holdout"), settings.get("map") or {}]
+    source = Source.parse(settings["source"])
+    layout = dict(source.layout)
+    layout.pop("names", None)  # The remembered header comes and goes with the state of the file.
+    chosen = [source.location, source.part, layout, settings.get("test"), settings.get("holdout"), settings.get("map") or {}]
     return hashlib.sha256(msgspec.json.encode(chosen, order="sorted")).hexdigest()
