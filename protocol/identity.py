@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass, field
+from typing import Final
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -30,9 +31,11 @@ from .keys import BadKey, KeyId, PeerId, format_short_id, key_from_seed, key_id,
 __all__ = [
     "LAPSED_DAYS",
     "LEAF_DAYS",
+    "MAX_FORMER_NETWORKS",
     "Authority",
     "BadCertificate",
     "BadKey",
+    "FormerMembership",
     "Identity",
     "KeyId",
     "MemberCertificate",
@@ -55,6 +58,22 @@ __all__ = [
     "verify_root",
 ]
 
+MAX_FORMER_NETWORKS: Final = 6
+"""Number of former network ids that a peer remembers after recoveries. More would not fit the longest invite link."""
+
+
+@dataclass(frozen=True, slots=True)
+class FormerMembership:
+    """The DER certificates that proved a peer's membership of a network before a recovery replaced its root."""
+
+    root: bytes = field(repr=False)
+    inviter: bytes = field(repr=False)
+    leaf: bytes = field(repr=False)
+    network: bytes = field(init=False, repr=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "network", bytes(verify_root(self.root, None)))
+
 
 @dataclass(frozen=True, slots=True)
 class Identity:
@@ -64,6 +83,9 @@ class Identity:
     DER certificates, where `inviter` is the authority that signed `leaf`. A peer that may invite also holds `authority` and
     `authority_key`, and the founder holds `root_key`. Install a renewed leaf with `dataclasses.replace(identity, leaf=...,
     inviter=...)`.
+
+    In a recovered network, `former_networks` lists the ids that the network had before, and `former_memberships` holds this peer's
+    certificates from that time. Both are ordered from oldest to newest.
     """
 
     key: Ed25519PrivateKey = field(repr=False)
@@ -73,6 +95,8 @@ class Identity:
     authority_key: Ed25519PrivateKey | None = field(default=None, repr=False)
     authority: bytes | None = field(default=None, repr=False)
     root_key: Ed25519PrivateKey | None = field(default=None, repr=False)
+    former_networks: tuple[bytes, ...] = field(default=(), repr=False)
+    former_memberships: tuple[FormerMembership, ...] = field(default=(), repr=False)
     peer: PeerId = field(init=False, repr=False)
     network: bytes = field(init=False, repr=False)
     certificate: MemberCertificate = field(init=False)
@@ -107,6 +131,10 @@ class Identity:
     def may_make_inviters(self) -> bool:
         """True if this peer can grant the right to invite, which requires the founder's root key."""
         return self.root_key is not None
+
+    def belongs_to(self, network: bytes) -> bool:
+        """Return True if `network` is the id of this peer's network, now or before a recovery."""
+        return network == self.network or network in self.former_networks
 
     def verify(self, now: float) -> None:
         """Raise BadCertificate unless the certificate chain is valid at `now`."""

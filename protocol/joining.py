@@ -1,6 +1,6 @@
 """Invite links and both sides of the join handshake (SPEC 6.3).
 
-A link contains the inviter's addresses, the hash of its key and a single-use token. The joiner connects over TLS without a client
+A link contains the inviter's addresses, the hash of its key and a token. The joiner connects over TLS without a client
 certificate, checks the server's key against the link, waits for HELLO and sends JOIN. The inviter returns the certificates in JOINED,
 and both sides close the connection. The joiner is then a regular member.
 
@@ -19,17 +19,19 @@ import base64
 import binascii
 import hashlib
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from cryptography.exceptions import InvalidSignature
 
 from .connection import Closed, Connection, HelloReceived, MessageReceived
 from .identity import (
+    MAX_FORMER_NETWORKS,
     BadCertificate,
     BadKey,
     Identity,
     MemberCertificate,
+    PeerId,
     format_short_id,
     issue_authority,
     issue_leaf,
@@ -37,10 +39,12 @@ from .identity import (
     peer_id,
     public_key,
     raw_public_key,
+    seed_of,
 )
 from .messages import PEER, CloseCode, Join, Joined
 from .peer_records import ADDRESS, MAX_ADDRESSES, parse_address
-from .wire import Bytes, Many, Nested, Structure, Text, UInt, WireError, decode, optional, wire
+from .recovery import FormerNetworks, NotFormerMember, link_identities, list_chains, list_memberships
+from .wire import Bool, Bytes, Many, Nested, Structure, Text, UInt, WireError, decode, optional, wire
 
 MAX_INVITE_ADDRESSES: Final = MAX_ADDRESSES
 
@@ -53,7 +57,7 @@ CHECK_BYTES: Final = 4
 """Length of the link's truncated SHA-256 checksum. It misses one typo in 4 billion, which the inviter then rejects."""
 
 MAX_LINK_CHARACTERS: Final = 2048
-"""Maximum length of an invite link. The longest generated link has 1,600 characters."""
+"""Maximum length of an invite link. The longest generated link has 2,000 characters."""
 
 
 class BadLink(ValueError):
@@ -76,13 +80,19 @@ class InviterBroker(Structure):
 
 @dataclass(frozen=True, slots=True)
 class Invite(Structure):
-    """The contents of an invite link. `inviter` is a peer id, and `expires` is a Unix time in seconds."""
+    """The contents of an invite link. `inviter` is a peer id, and `expires` is a Unix time in seconds.
+
+    `former_networks` lists the ids that a recovered network had before, which its older tasks still name. If `is_recovery` is true, the
+    link admits only members of those networks, with the keys that they have.
+    """
 
     addresses: tuple[str, ...] = wire(Many(ADDRESS, MAX_INVITE_ADDRESSES, low=1))
     inviter: bytes = wire(PEER)
     token: bytes = wire(Bytes(TOKEN_BYTES, TOKEN_BYTES))
     expires: int = wire(UInt(0, 2**40))
     broker: InviterBroker | None = optional(Nested(InviterBroker))
+    former_networks: tuple[bytes, ...] | None = optional(Many(PEER, MAX_FORMER_NETWORKS, low=1))
+    is_recovery: bool | None = optional(Bool())
 
     def validate(self) -> None:
         for address in self.addresses:
@@ -208,10 +218,39 @@ class Joiner:
                 raise BadCertificate("the certificate was not signed by the inviter")
         except BadCertificate as error:
             return self._fail(f"the inviter's answer cannot be used: {error}")
+        self._accept(replace(identity, former_networks=self._invite.former_networks or ()), joined)
+
+    def _accept(self, identity: Identity, joined: Joined) -> None:
         self.identity = identity
 
     def _fail(self, reason: str, code: int | None = None) -> None:
         self.error, self.code = reason, code
+
+
+class RecoveryJoiner(Joiner):
+    """The client side of the join handshake for a member that follows a recovery link (SPEC 21.2).
+
+    It keeps the key of `member`, and accepts the new root only from a device that `former` knows as a member in good standing.
+    """
+
+    def __init__(self, invite: Invite, listener: bytes, name: str, member: Identity, former: FormerNetworks, now: float) -> None:
+        seed = seed_of(member.key)
+        super().__init__(invite, listener, name, seed, seed, now)
+        self._member = member
+        self._former = former
+        self._join = replace(self._join, inviter_key=None, former=list_chains(list_memberships(member)))
+
+    def _accept(self, identity: Identity, joined: Joined) -> None:
+        try:
+            self._former.verify_member(PeerId(self._invite.inviter), joined.former or ())
+        except NotFormerMember as error:
+            return self._fail(f"the device that made this link {error}")
+        self.identity = link_identities(self._member, identity)
+
+    def _fail(self, reason: str, code: int | None = None) -> None:
+        if code == CloseCode.INVITE_REFUSED:
+            reason = "the link has expired or was withdrawn, or this device was revoked or is from another network"
+        super()._fail(reason, code)
 
 
 def _describe_close(code: int, reason: str) -> str:

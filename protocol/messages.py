@@ -12,7 +12,7 @@ from enum import IntEnum
 from typing import ClassVar, Final, TypeVar
 
 from .secagg.groups import MAX_BITS
-from .wire import Bool, Bytes, Choice, Many, OutOfBounds, Structure, Text, UInt, decode, optional, wire
+from .wire import Bool, Bytes, Choice, Many, Nested, OutOfBounds, Structure, Text, UInt, decode, optional, wire
 
 VERSION: Final = 1
 """The protocol version, currently the only one."""
@@ -272,11 +272,24 @@ class Result(Message):
     digest: bytes = wire(DIGEST)
 
 
+MAX_FORMER_MEMBERSHIPS: Final = 4
+"""Number of former memberships that a peer proves in a recovery. Four chains of the maximum size fit the handshake's byte limit."""
+
+
+@dataclass(frozen=True, slots=True)
+class CertificateChain(Structure):
+    """A member's DER certificate (`leaf`) and the intermediate CA certificate that signed it (`inviter`)."""
+
+    inviter: bytes = wire(Bytes(1, 1536))
+    leaf: bytes = wire(Bytes(1, 1536))
+
+
 @dataclass(frozen=True, slots=True)
 class Join(Message):
     """Requests membership with an invite token. An unauthenticated client sends it in reply to HELLO (SPEC 6.3).
 
     `key` and `inviter_key` are raw Ed25519 public keys. `proof` is a signature by `key` over the token and the listener's peer id.
+    `former` answers a recovery link with the certificates that `key` had before (SPEC 21.2).
     """
 
     TYPE: ClassVar[int] = 0x20
@@ -285,6 +298,7 @@ class Join(Message):
     key: bytes = wire(Bytes(32, 32))
     proof: bytes = wire(Bytes(64, 64))
     inviter_key: bytes | None = optional(Bytes(32, 32))
+    former: tuple[CertificateChain, ...] | None = optional(Many(Nested(CertificateChain), MAX_FORMER_MEMBERSHIPS, low=1))
 
 
 @dataclass(frozen=True, slots=True)
@@ -292,7 +306,7 @@ class Joined(Message):
     """A message that admits a peer to the network by delivering its DER certificates.
 
     `leaf` is its membership certificate, and `inviter` the intermediate CA certificate that signed it. `authority` is its own CA
-    certificate, present if it may invite others.
+    certificate, present if it may invite others. In a recovery, `former` holds the certificates that the sender had before.
     """
 
     TYPE: ClassVar[int] = 0x21
@@ -300,6 +314,7 @@ class Joined(Message):
     inviter: bytes = wire(Bytes(1, 4096))
     leaf: bytes = wire(Bytes(1, 4096))
     authority: bytes | None = optional(Bytes(1, 4096))
+    former: tuple[CertificateChain, ...] | None = optional(Many(Nested(CertificateChain), MAX_FORMER_MEMBERSHIPS, low=1))
 
 
 @dataclass(frozen=True, slots=True)

@@ -132,6 +132,11 @@ class Revocations:
         """The peers that the network's root key has expelled, regardless of which certificate they present."""
         return frozenset(self._ids[None])
 
+    @property
+    def subjects(self) -> frozenset[PeerId]:
+        """The peers that any revocation names, whether the root or an inviter signed it."""
+        return frozenset(entry.subject for entry in self._entries.values())
+
     def _verify_issuer(self, revocation: RevocationBody, signer: KeyId) -> _AuthorityId:
         """Verify that a revocation's signer issued the revoked certificate, and return that inviter's (key id, peer id).
 

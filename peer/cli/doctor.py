@@ -5,16 +5,19 @@ from __future__ import annotations
 import sys
 import time
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from .membership_diagnostics import DOCTOR_COMMAND, find_membership_problems
+from .membership_diagnostics import DOCTOR_COMMAND, MembershipProblem, find_membership_problems
 from .output import CommandOutput, get_output
 from .root_command import Command
 
 if TYPE_CHECKING:
     from ..doctor.checks import Check
+
+WARNING: Final = "warning"
+"""The name of a check that passes, but whose advice the owner should follow."""
 
 
 @click.command(cls=Command)
@@ -41,15 +44,17 @@ def doctor(context: click.Context) -> None:
 def _collect_settings(out: CommandOutput) -> tuple[dict[str, Any], list[Check]]:
     """Load the settings that `chinwag doctor` needs, such as the port, interfaces and certificate validity.
 
-    Return them as keyword arguments for `run_checks`, with a failed check for each configuration, identity or membership problem.
+    Return them as keyword arguments for `run_checks`, with a check for each configuration, identity or membership problem.
     """
     from ..api_client import Control, ControlError
+    from ..daemon.membership_warnings import warn_of_expiry
     from ..doctor.checks import Check
     from ..home.config import DEFAULT_PORT, ConfigError, Home, NoPeerHere, load_config, load_identity
 
     home = Home(out.home)
     arguments: dict[str, Any] = {"port": DEFAULT_PORT}
     failures = []
+    problems = []
     try:
         peer = load_config(home).peer
         arguments |= {"port": peer.port, "interfaces": peer.interfaces, "uses_mdns": "mdns" in peer.discovery}
@@ -60,6 +65,9 @@ def _collect_settings(out: CommandOutput) -> tuple[dict[str, Any], list[Check]]:
     try:
         identity = load_identity(home)
         arguments |= {"validity": (identity.certificate.not_before, identity.certificate.not_after), "tag": identity.tag}
+        expiring = warn_of_expiry(identity.certificate.not_after, time.time())
+        if expiring is not None and not identity.may_invite:
+            problems = [MembershipProblem(expiring.message, expiring.next, expiring.hint, expiring.kind)]
     except NoPeerHere:
         pass
     except ConfigError as error:
@@ -69,9 +77,12 @@ def _collect_settings(out: CommandOutput) -> tuple[dict[str, Any], list[Check]]:
         arguments |= {"daemon": status["pid"], "port": status["port"]}
         # The regular checks report the problems whose suggested fix is to run this command.
         problems = [t for t in find_membership_problems(status, time.time()) if t.next != DOCTOR_COMMAND]
-        failures += [Check("membership", False, t.message, f"{t.next} ({t.hint})" if t.hint else t.next) for t in problems]
     except ControlError:
-        pass
+        pass  # Without the daemon, only the certificate's expiry is known.
+    for problem in problems:
+        remedy = f"{problem.next} ({problem.hint})" if problem.hint else problem.next
+        is_ok = problem.kind not in ("error", "expiring")  # A network with one inviter works, so that is only a warning.
+        failures.append(Check(WARNING if is_ok else "membership", is_ok, problem.message, remedy))
     return arguments, failures
 
 
@@ -85,9 +96,16 @@ def _format_checks(out: CommandOutput, checks: list[Check]) -> list[str]:
         good, bad = "ok", "!!"
     lines = []
     for check in checks:
-        lines.append(f"{out.good(good) if check.is_ok else out.bad(bad)} {check.name}: {check.says}")
-        if check.next and not check.is_ok:
+        is_warning = check.name == WARNING
+        mark = out.good(good) if check.is_ok else out.bad(bad)
+        lines.append(f"{out.bad('!') if is_warning else mark} {check.name}: {check.says}")
+        if check.next and (is_warning or not check.is_ok):
             lines.append(f"    next: {out.settings.add_home_option(check.next)}")
     failed = sum(not check.is_ok for check in checks)
-    lines.append("All checks passed." if not failed else f"{failed} of {len(checks)} checks failed.")
+    if failed:
+        lines.append(f"{failed} of {len(checks)} checks failed.")
+    elif any(check.name == WARNING for check in checks):
+        lines.append("No check failed, but see the warning above.")
+    else:
+        lines.append("All checks passed.")
     return lines

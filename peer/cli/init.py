@@ -6,7 +6,7 @@ import os
 import socket
 import time
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
@@ -22,29 +22,60 @@ if TYPE_CHECKING:
     from ..home.config import Config, Home
 
 
-@click.command(cls=Command)
-@click.option("--data", "source", metavar="FILE", help="Local data: a CSV file, or sklearn:NAME (iris, digits, wine, …).")
-@click.option("--target", metavar="COLUMN", help="Column to predict.")
-@sheet_option
-@click.option("--name", help="Name shown to other devices (default: the host name).")
-@click.option(
+data_option = click.option("--data", "source", metavar="FILE", help="Local data: a CSV file, or sklearn:NAME (iris, digits, wine, …).")
+target_option = click.option("--target", metavar="COLUMN", help="Column to predict.")
+name_option = click.option("--name", help="Name shown to other devices (default: the host name).")
+updates_option = click.option(
     "--updates",
     type=click.Choice(["batched", "per-site", "immediate"]),
-    help="Update policy of new tasks and studies: per-site for an organisation's records, batched for a person's or a household's.",
+    help="Update policy of new tasks and studies: per-site for an organisation's records, batched for a person's or a household's, "
+    "immediate if all the devices are yours.",
 )
+
+
+class Initialized(NamedTuple):
+    """The outcome of `init`: its JSON result, its lines of text, and a command that resolves a problem with a task's data, if any."""
+
+    result: dict[str, Any]
+    lines: list[str]
+    remedy: str | None
+
+
+@click.command(cls=Command)
+@data_option
+@target_option
+@sheet_option
+@name_option
+@updates_option
 @click.option("--force", is_flag=True, help="Create a new network even if this device belongs to one. The old identity is backed up.")
 def init(source: str | None, sheet: str | None, target: str | None, name: str | None, updates: str | None, force: bool) -> None:
     """Set up this device as a peer.
 
     This shares nothing. Running it again changes only the options that you pass.
     """
+    from ..home.config import Home
+
+    out = get_output()
+    result, lines, remedy = initialize(out, select_sheet(out, source, sheet), target, name, updates, force=force)
+    if result["is_new"]:
+        lines.insert(1, "It is the only member of its network until it invites another device or joins another network.")
+    out.print_result(result, *lines)
+    out.next(
+        remedy or ("chinwag status" if Home(out.home).control.exists() else "chinwag start"),
+        "then, in another terminal: chinwag invite, or chinwag join LINK" if result["is_new"] else "",
+    )
+
+
+def initialize(
+    out: CommandOutput, source: str | None, target: str | None, name: str | None, updates: str | None, *, force: bool = False
+) -> Initialized:
+    """Create the peer's configuration and identity if they are missing, and apply the options that are not None."""
     from protocol.identity import format_short_id
 
     from ..home.config import Home, save_config
     from ..home.default_updates import ENVIRONMENT_VARIABLE, with_default_updates
 
-    out = get_output()
-    home, source = Home(out.home), select_sheet(out, source, sheet)
+    home = Home(out.home)
     before, config = prepare_config(home, source, target, name)
     # Read the file first, so that nothing is created if it is unusable.
     profile = load_profile(out, config.rows.source, target) if source is not None and config.rows.source is not None else None
@@ -64,8 +95,6 @@ def init(source: str | None, sheet: str | None, target: str | None, name: str | 
         f"{out.strong(config.peer.name)} {format_short_id(identity.peer)} is {'now' if is_new else 'already'} a peer; its "
         f"home is {home.path}"
     ]
-    if is_new:
-        lines.append("It is the only member of its network until it invites another device or joins another network.")
     if updates is not None:
         lines.append(f"New tasks and studies use --updates {updates}. To change that: chinwag init --updates POLICY")
     if profile is not None:
@@ -77,11 +106,9 @@ def init(source: str | None, sheet: str | None, target: str | None, name: str | 
         "short": format_short_id(identity.peer),
     }
     result |= {"network": identity.network.hex(), "is_new": is_new, "report": asdict(profile) if profile else None}
-    out.print_result(result, *lines, *notes, *(task_messages if config.tasks else ["Nothing is shared yet."]))
-    out.next(
-        remedy or ("chinwag status" if home.control.exists() else "chinwag start"),
-        "then, in another terminal: chinwag invite, or chinwag join LINK" if is_new else "",
-    )
+    lines += notes
+    lines += task_messages if config.tasks else ["Nothing is shared yet."]
+    return Initialized(result, lines, remedy)
 
 
 def _register_default_dataset(home: Home, source: str) -> list[str]:
@@ -95,13 +122,13 @@ def _register_default_dataset(home: Home, source: str) -> list[str]:
 
 def _ask_for_update_policy(out: CommandOutput) -> str:
     """Ask whose data the device holds, and return the update policy that suits the answer."""
-    from ..home.default_updates import CHOICES, QUESTION
+    from ..home.default_updates import CHOICES, QUESTION, STRICTEST
 
     out.print_info(out.strong(QUESTION))
     for number, choice in enumerate(CHOICES, start=1):
         out.print_info(f"  {number}  {choice.label}", f"     {choice.consequence}")
-    # The default is the stricter policy, so that pressing Enter gives up no protection.
-    answer: int = click.prompt("Choose", type=click.IntRange(1, len(CHOICES)), default=len(CHOICES), err=True)
+    default = [choice.updates for choice in CHOICES].index(STRICTEST) + 1
+    answer: int = click.prompt("Choose", type=click.IntRange(1, len(CHOICES)), default=default, err=True)
     return CHOICES[answer - 1].updates
 
 

@@ -1,70 +1,19 @@
-"""Commands that manage network membership and device names: `invite`, `join`, `admit`, `name` and `revoke`."""
+"""Commands that manage network membership and device names: `join`, `admit`, `name` and `revoke`."""
 
 from __future__ import annotations
 
-import time
+import shlex
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from .duration_option import DurationOption
-from .output import CommandOutput, format_duration, format_time, get_output
+from .output import CommandOutput, get_output
 from .root_command import Command
 
 if TYPE_CHECKING:
-    from ..home.config import Home
-
-
-@click.command(cls=Command)
-@click.option("--ttl", type=DurationOption(), default="10m", show_default=True, help="Time until the invite expires.")
-@click.option("--may-invite", is_flag=True, help="The new device may invite others in turn.")
-@click.option("--confirm", is_flag=True, help="Share nothing with the new device until you have compared three verification words.")
-@click.option("--qr/--no-qr", "has_code", default=None, help="Draw the QR code (default: on a terminal).")
-def invite(ttl: int, may_invite: bool, confirm: bool, has_code: bool | None) -> None:
-    """Create a single-use invite link for another device."""
     from ..api_client import Control
-
-    out = get_output()
-    request = {"ttl_s": ttl, "may_invite": may_invite} | ({"confirm": True} if confirm else {})
-    response = Control.of(out.home).post("/invites", request)
-    command = f"chinwag join {response['link']}"
-    code = _render_qr_code(out, response["link"]) if has_code or (has_code is None and out.is_terminal) else []
-    lines = ["On the other device run:", "", f"  {command}", ""]
-    out.print_result(response | {"command": command}, *lines, *code)
-    where = f"on a network that reaches {' or '.join(response['addresses'])}"
-    if all(address.startswith("127.") for address in response["addresses"]):
-        where = "on this computer only, because no network interface is in use (see: chinwag doctor)"
-    out.print_info(
-        f"It can be used once, for {format_duration(response['expires'] - time.time())} (until "
-        f"{format_time(response['expires'])}), {where}.",
-        "Anyone with the link can join, so treat it like a password.",
-    )
-    if confirm:
-        out.next("chinwag admit", "once it has joined, to compare the words on both screens")
-
-
-def _render_qr_code(out: CommandOutput, link: str) -> list[str]:
-    """Render `link` as a QR code made of block characters, and return its lines.
-
-    With colour, the code is black on white in every theme. Without colour, it is inverted, because most terminals have a dark
-    background.
-    """
-    import segno
-
-    # Links are case-insensitive, and upper case makes the code a fifth smaller.
-
-    rows = [[bool(m) for m in row] for row in segno.make(link.upper(), error="l", micro=False).matrix_iter(border=2)]
-    rows += [[False] * len(rows[0])] * (len(rows) % 2)
-    glyphs = {(True, True): "█", (True, False): "▀", (False, True): "▄", (False, False): " "}
-    lines = []
-    for upper, lower in zip(rows[::2], rows[1::2], strict=True):
-        if out.has_colour:
-            line = click.style("".join(glyphs[a, b] for a, b in zip(upper, lower, strict=True)), fg="black", bg="bright_white")
-        else:
-            line = "".join(glyphs[not a, not b] for a, b in zip(upper, lower, strict=True))
-        lines.append("  " + line)
-    return [*lines, ""]
+    from ..home.config import Home
 
 
 @click.command(cls=Command)
@@ -76,13 +25,12 @@ def join(link: tuple[str, ...], name: str | None, leave_network: bool) -> None:
 
     Joining does not accept any task. It works with or without a running daemon, and does not require `init`.
     """
-    from protocol.joining import read_link
-
     from ..api_client import JOIN_TIMEOUT_S, Control, ControlError, Exit
+    from ..links.join_client import parse_link
 
     out = get_output()
     text = "".join(link)  # A terminal or mail client may have wrapped the link.
-    read_link(text)
+    parse_link(text, "join")
     try:
         control: Control | None = Control.of(out.home)
     except ControlError as error:
@@ -94,14 +42,14 @@ def join(link: tuple[str, ...], name: str | None, leave_network: bool) -> None:
         with out.busy("joining …"):
             answer = control.post("/join", request, timeout_s=JOIN_TIMEOUT_S)
         tasks = control.get("/tasks")["tasks"]
-        out.print_result(answer | {"tasks": tasks}, _format_membership(answer), *_format_verification_words(answer.get("words")))
+        out.print_result(answer | {"tasks": tasks}, format_membership(answer), *format_verification_words(answer.get("words")))
         if not tasks:
             out.print_info("The network's tasks will appear after the first connection to a neighbour.")
         offered = next((task["name"] for task in tasks if task["decision"] == "offered"), None)
         out.next(f"chinwag task accept {offered}" if offered else "chinwag status" if tasks else "chinwag task list")
         return
     answer = _join_without_daemon(out, text, name, leave_network)
-    out.print_result(answer, _format_membership(answer), *_format_verification_words(answer["words"]))
+    out.print_result(answer, format_membership(answer), *format_verification_words(answer["words"]))
     out.next("chinwag start", "then, in another terminal: chinwag task list")
 
 
@@ -147,19 +95,19 @@ def _join_without_daemon(out: CommandOutput, link: str, name: str | None, leave_
     finally:
         store.close()
     save_identity(home, identity)
-    _save_static_addresses(home, invite.addresses)
+    save_static_addresses(home, invite.addresses)
     words = derive_verification_words(identity.network, identity.certificate.invited_by, identity.peer)
     return {"network": identity.network.hex(), "peer": identity.peer.hex(), "words": words}
 
 
-def _format_membership(answer: dict[str, Any]) -> str:
+def format_membership(answer: dict[str, Any]) -> str:
     """Confirm a join, and state the device's id, which is new in every network."""
     from protocol.identity import PeerId, format_short_id
 
     return f"This device is a member now. Its new id is {format_short_id(PeerId(bytes.fromhex(answer['peer'])))}."
 
 
-def _format_verification_words(words: Sequence[str] | None) -> list[str]:
+def format_verification_words(words: Sequence[str] | None) -> list[str]:
     """Format the words that the joining user compares with the inviter's screen to detect a man-in-the-middle attack.
 
     Return no lines if an older daemon supplied none.
@@ -167,7 +115,7 @@ def _format_verification_words(words: Sequence[str] | None) -> list[str]:
     return [f"If the device that invited it asks for three words, they are:  {'  '.join(words)}"] if words else []
 
 
-def _save_static_addresses(home: Home, addresses: tuple[str, ...]) -> None:
+def save_static_addresses(home: Home, addresses: tuple[str, ...]) -> None:
     """Save the inviter's addresses as static peers, so that the daemon can connect where multicast discovery does not work."""
     import msgspec
 
@@ -233,15 +181,40 @@ def revoke(peer: str, is_sure: bool) -> None:
     """Permanently remove a device from the network.
 
     PEER is an id, a short id or a name. The revocation takes effect locally before the next exchange and is sent to all members ahead of
-    other messages.
+    other messages. Revoking an inviter also revokes the members whose certificates it signed.
     """
     from ..api_client import Control, ControlError, Exit
 
     out = get_output()
     control = Control.of(out.home)
+    dependents = _list_dependents(control, peer)
+    if dependents:
+        out.note(f"{peer} signed the certificates of {', '.join(dependents)}, which are revoked with it.")
+    if dependents and not is_sure:
+        out.note(f"To keep them, first run: {shlex.join(['chinwag', 'renew', *dependents])}")
     if not is_sure:
         if not out.is_terminal:
             raise ControlError("A revocation cannot be undone.", f"chinwag revoke {peer} --yes", Exit.USAGE)
         click.confirm(f"Revoke {peer}'s membership? This cannot be undone", abort=True)
     answer = control.post("/revocations", {"peer": peer})
     out.print_result(answer | {"revoked": True}, f"{peer} is no longer a member. Its rows leave the model with the next epoch.")
+    if any(entry["devices"] is not None for entry in _fetch_list(control, "invites")):
+        out.next("chinwag invite --list", "an invite is still open, and anyone with its link can join under a new id")
+
+
+def _list_dependents(control: Control, reference: str) -> list[str]:
+    """Return the names of the members whose certificate a device signed, given its id, short id or name."""
+    peers = [peer for peer in _fetch_list(control, "peers") if peer["state"] != "revoked"]
+    ids = {peer["id"] for peer in peers if reference in (peer["id"], peer["name"], peer["own_name"]) or reference.upper() == peer["short"]}
+    return [peer["name"] for peer in peers if peer.get("certified_by") in ids and peer["id"] not in ids]
+
+
+def _fetch_list(control: Control, name: str) -> list[dict[str, Any]]:
+    """Fetch the list of peers or invites for a warning. The daemon of an earlier release may not serve it."""
+    from ..api_client import ControlError
+
+    try:
+        entries: list[dict[str, Any]] = control.get(f"/{name}")[name]
+    except ControlError:
+        return []
+    return entries

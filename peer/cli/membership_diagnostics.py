@@ -12,15 +12,19 @@ REJOIN_COMMAND: Final = "chinwag join LINK --leave-network"
 
 
 class MembershipProblem(NamedTuple):
-    """A problem with this device's network membership, such as an expired certificate, and the command suggested to fix it."""
+    """A problem with this device's network membership, such as an expired certificate, and the command suggested to fix it.
+
+    `kind` is "error" if the device cannot take part now, or else the kind of a warning in the daemon's status.
+    """
 
     message: str
     next: str
     hint: str = ""
+    kind: str = "error"
 
 
 def find_membership_problems(status: dict[str, Any], now: float) -> list[MembershipProblem]:
-    """Return the problems in a GET /status response: a revoked membership, a cloned identity or an expired certificate."""
+    """Return the problems in a GET /status response: a revoked membership, a cloned identity, an expired certificate or a warning."""
     if status.get("is_revoked"):
         message = "This device's membership was revoked; it can no longer take part in tasks."
         return [MembershipProblem(message, REJOIN_COMMAND, "with a new invite, if that was a mistake")]
@@ -37,7 +41,9 @@ def find_membership_problems(status: dict[str, Any], now: float) -> list[Members
     if until is not None and until <= now:
         message = (
             f"This device's membership ended at {format_time(until, now)}, if its clock is right. "
-            "It is renewed on the next connection to a device that can issue invites."
+            "It is renewed on the next connection to a device that can issue invites. If all of those are lost, run: chinwag recover"
         )
         problems.append(MembershipProblem(message, DOCTOR_COMMAND, "compares the clock"))
+    for warning in status.get("membership", {}).get("warnings", ()):
+        problems.append(MembershipProblem(warning["message"], warning["next"], warning["hint"], warning["kind"]))
     return problems

@@ -21,7 +21,7 @@ from .errors import convert_expected_error, convert_usage_error
 from .output import GlobalOptions
 
 SECTIONS: Final[dict[str, dict[str, str]]] = {
-    "Getting started": {"demo": ".demo.command:demo", "init": "init", "open": "open_web_page:open_page"},
+    "Getting started": {"demo": ".demo.command:demo", "init": "init", "setup": "setup", "open": "open_web_page:open_page"},
     "Daemon": {
         "start": "start:start",
         "stop": "start:stop",
@@ -31,11 +31,14 @@ SECTIONS: Final[dict[str, dict[str, str]]] = {
         "release": "release_signing:release",
     },
     "Devices": {
-        "invite": "membership:invite",
+        "invite": "invites:invite",
         "join": "membership:join",
         "admit": "membership:admit",
         "name": "membership:name",
         "revoke": "membership:revoke",
+        "promote": "inviters:promote",
+        "renew": "inviters:renew",
+        "recover": "recover",
         "relay": "relay",
         "identity": "identity",
     },

@@ -154,6 +154,21 @@ def _run_in_background(out: CommandOutput, home: Home, config: Config) -> None:
     out.next("chinwag status", "chinwag stop stops it")
 
 
+def ensure_daemon(out: CommandOutput, home: Home) -> Control:
+    """Return a client of the peer's daemon, which is started in the background if it is not running."""
+    from ..api_client import Control, ControlError
+
+    try:
+        control = Control.of(home.path)
+        if control.is_answering():
+            return control
+    except ControlError:
+        pass
+    status = launch(out, home)
+    out.print_info(f"Started the daemon in the background (process {status['pid']}).")
+    return Control.of(home.path)
+
+
 def launch(out: CommandOutput, home: Home) -> dict[str, Any]:
     """Start the daemon in the background and return its status. Raise ControlError if it exits or does not respond."""
     import secrets

@@ -187,7 +187,7 @@ class ConnectionManager:
 
     def request_renewal(self, link: Link, hello: Hello, now: Seconds) -> list[Action]:
         """Ask a neighbour that can issue certificates to renew this peer's membership certificate, if it is nearing expiry."""
-        if INVITER not in hello.capabilities or not self._membership.wants_renewal(now):
+        if INVITER not in hello.capabilities or not self._membership.wants_renewal(link.peer, now):
             return []
         self._membership.note_renewal_request(now)
         return [self._links.send_message(link, Renew())]

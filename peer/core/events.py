@@ -188,7 +188,7 @@ class SetBudgetCap:
 
 @dataclass(frozen=True, slots=True)
 class OpenInvite:
-    """The owner has created a single-use invite token that is valid until `expires`.
+    """The owner has created an invite token that admits `devices` devices until `expires`, or a recovery link if that is None.
 
     If `is_compared` is true, the new member receives no task data until the owner confirms its verification words.
     """
@@ -197,6 +197,7 @@ class OpenInvite:
     expires: Seconds
     may_invite: bool
     is_compared: bool = False
+    devices: int | None = 1
 
 
 @dataclass(frozen=True, slots=True)

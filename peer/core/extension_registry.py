@@ -13,6 +13,7 @@ from .custom_models.training_coordinator import CustomModels
 from .events import Action, ExtensionCommand, Seconds, Trained
 from .exchange_coordinator import ExchangeCoordinator
 from .overlay.connection_table import Link
+from .overlay.membership_commands import MembershipCommands
 from .owner_commands import OwnerCommands
 from .persisted_records import Saved
 from .protocol_extension import Extension, NodeContext
@@ -43,6 +44,7 @@ def create_extensions(context: NodeContext, saved: Saved, exchanges: ExchangeCoo
         CustomModels(context, saved),
         Releases(context, saved),
         StatisticsForwarding(context, saved),
+        MembershipCommands(context, saved, commands),
     ]
 
 

@@ -173,8 +173,8 @@ class Node:
         return self._gate.attach_audit_entries(actions)
 
     def take_pending_writes(self) -> tuple[Any, ...]:
-        """Remove and return the audit entries that must still be persisted at shutdown."""
-        return self._gate.take_audit_entries()
+        """Remove and return the audit entries and the neighbours' records and certificates that must still be persisted at shutdown."""
+        return (*self._deferred.flush(()), *self._gate.take_audit_entries())
 
     def next_deadline(self) -> Seconds:
         """Return the time of the earliest pending timer, at which the caller must pass a Tick event to `handle`."""
@@ -280,8 +280,8 @@ class Node:
                 return (
                     [ev.PublishToBroker(task, topic, message) for topic, message in messages.items()] if isinstance(messages, dict) else []
                 )
-            case ev.OpenInvite(token, expires, may_invite, is_compared):
-                return self._membership.open_invite(token, expires, may_invite=may_invite, is_compared=is_compared)
+            case ev.OpenInvite(token, expires, may_invite, is_compared, devices):
+                return self._membership.open_invite(token, expires, may_invite=may_invite, is_compared=is_compared, devices=devices)
             case ev.ConfirmMember(peer, is_same):
                 return self._commands.confirm_member(peer, is_same, now)
             case ev.RevokePeer(peer):
@@ -486,6 +486,11 @@ class Node:
     def get_model_arrays(self, task: TaskId) -> Arrays | None:
         """Return the arrays of a task's current model for local prediction, or None if there is no model yet."""
         return self._tasks[task].get_model_arrays() if task in self._tasks else None
+
+    @property
+    def membership(self) -> Membership:
+        """This peer's invites, and the certificates and revocations that it knows. Callers must only read from it."""
+        return self._membership
 
     @property
     def record(self) -> bytes:

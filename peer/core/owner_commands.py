@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from protocol.identity import PeerId
+from protocol.messages import CloseCode
 from protocol.revocations import MayNotRevoke
 from protocol.tasks import TASK
 
@@ -136,6 +137,11 @@ class OwnerCommands:
             return [Notify("command.refused", {"reason": str(error)})]
         self._view.display_names[peer] = name  # Keep the name for display, since the peer's record is deleted.
         return [*actions, Persist((KeepName(peer, name),)), *self._cards.spread_revocation(card, None, now)]
+
+    def reconnect(self, now: Seconds) -> list[Action]:
+        """Close all established connections, so that the next handshakes present this device's current certificates and capabilities."""
+        links = list(self._links.get_established())
+        return [action for link in links for action in self._connections.close(link, CloseCode.NORMAL, now)]
 
     def confirm_member(self, peer: PeerId, is_same: bool, now: Seconds) -> list[Action]:
         """Confirm a newly joined device if it showed the same verification words as this one (`is_same`), or revoke it otherwise."""

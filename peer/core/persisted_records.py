@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Final
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from protocol.exchange import Epoch
 from protocol.identity import PeerId
@@ -18,6 +20,12 @@ from ..consent.grants import Grant
 from ..consent.signed_grant import SignedGrant
 from .custom_models.checkpoints import Checkpoint
 from .events import Action, Persist, Seconds, TaskId
+
+FORMER_LEAVES: Final = "former-leaves"
+"""Namespace of the members' certificates from before a recovery, keyed by the network id followed by the peer id."""
+
+FORMER_REVOCATIONS: Final = "former-revocations"
+"""Namespace of the revocations from before a recovery, keyed by their ids."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,6 +180,14 @@ class KeepLeaf:
 
     leaf: bytes
     inviter: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class KeepAuthority:
+    """Store the key and the DER certificate with which this peer may invite from now on."""
+
+    key: Ed25519PrivateKey = field(repr=False)
+    authority: bytes
 
 
 @dataclass(frozen=True, slots=True)

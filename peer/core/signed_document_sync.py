@@ -27,7 +27,7 @@ from .overlay.dissemination import Dissemination
 from .overlay.membership import Membership
 from .overlay.partial_view import View
 from .overlay.reputation import Reputation
-from .persisted_records import DeferredWrites, KeepRecord, KeepTask, Saved
+from .persisted_records import DeferredWrites, KeepName, KeepRecord, KeepTask, Saved
 from .tasks.summary import check_size
 from .tasks.table import TaskTable
 
@@ -84,6 +84,10 @@ class CardSync:
             for participation in self._table.supported.values():
                 if neighbour.takes_part_in(participation.task_id):
                     participation.request_epoch(now)
+            if neighbour.name and neighbour.peer not in self._view.display_names:
+                # The peer's record is deleted, but status messages still refer to the peer.
+                self._view.display_names[neighbour.peer] = neighbour.name
+                actions.append(Persist((KeepName(neighbour.peer, neighbour.name),)))
             self._view.forget(neighbour.peer)
         if self._membership.is_self_revoked:
             actions += [a for k in self._links for a in self._connections.close(k, CloseCode.REVOKED, now)]
@@ -144,7 +148,7 @@ class CardSync:
         signer, task = open_task(card, __version__)
         if known is not None or self._table.count_open() >= MAX_TASKS or self._table.is_full:
             return []
-        if task.author != signer or task.network != self._membership.identity.network or self._membership.is_barred(signer):
+        if task.author != signer or not self._membership.identity.belongs_to(task.network) or self._membership.is_barred(signer):
             return []
         if not isinstance(task, UnsupportedTask):
             check_size(task)

@@ -20,14 +20,16 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final, Protocol
 
-from protocol.identity import Identity
-from protocol.joining import read_link
+from protocol.identity import Identity, PeerId, format_short_id
+from protocol.joining import Invite, read_link
 from protocol.peer_records import parse_address
+from protocol.recovery import refound_network
 
 from .. import __version__
 from ..api_client import ControlError, Exit
 from ..core.events import Event, Notify, TaskId, Trained
 from ..core.node import Node
+from ..core.overlay.membership_commands import MembershipCommands
 from ..core.persisted_records import KeepGuest
 from ..core.software_distribution import Releases
 from ..core.tasks.lifecycle import TaskLifecycle
@@ -35,7 +37,7 @@ from ..core.vertical.coordinator import VerticalCoordinator
 from ..home.config import Config, ConfigError, Home, TaskTable, load_config, save_identity
 from ..home.declined_tasks import DeclinedRequests
 from ..home.mqtt_settings import load_brokers
-from ..links.join_client import join
+from ..links.join_client import join, parse_link, rejoin
 from ..relay.inviter_connection import connect_to_inviter
 from ..tabular.io.file_validation import source_label
 from .core_event_loop import MonotonicWallClock
@@ -45,6 +47,7 @@ from .default_dataset import DataFile
 from .desktop_notifications import build_notification, show_notification
 from .event_stream import EventRing
 from .logs import log_event
+from .membership_warnings import find_membership_warnings
 from .runtime import PeerRuntime
 from .sd_notify import SystemdNotifier
 
@@ -158,7 +161,14 @@ class Daemon:
         result = self._active_runtime.node.status(self.clock.now())
         declined = {task["id"] for task in self.tasks() if task["declined"]} if self.declined else set()
         tasks = [task | DECLINED if task["id"] in declined else task for task in result["tasks"]]
-        return {**result, "tasks": self._sources.add_serving(tasks), **own}
+        status = {**result, "tasks": self._sources.add_serving(tasks), **own}
+        status["membership"] = self.node.extensions.get(MembershipCommands).describe(status["members"], self.clock.now())
+        status["membership"]["warnings"] = [warning._asdict() for warning in find_membership_warnings(status, self.clock.now())]
+        return status
+
+    def get_model_update_time(self, task_id: str) -> float | None:
+        """Return the Unix time at which a task's model was last updated on this device, or None if that is unknown."""
+        return self._active_runtime.model_updates.get(task_id)
 
     def _format_status_line(self) -> str:
         return f"{self._sources.config.peer.name} at {', '.join(self.addresses()) or 'no address'}" if self._runtime is not None else ""
@@ -260,6 +270,7 @@ class Daemon:
         if self._restart_lock.locked():
             raise _make_busy_error()
         async with self._restart_lock:
+            parse_link(link, "join")  # A recovery link must not be answered with the advice to leave the network.
             status = self._active_runtime.node.status(self.clock.now())
             if not leave_network and not (self.identity.root_key is not None and status["known_peers"] == 0):
                 sentence = "This device is in a network with others; it can be in one network only."
@@ -268,29 +279,71 @@ class Daemon:
                 self._sources.rename(name)
             name, brokers = self._sources.config.peer.name, load_brokers(self.home.path)
             identity = await join(link, name, brokers, connect_relay=connect_to_inviter, own_id=self.identity.peer)
-            invite = read_link(link)
-            if invite.broker is not None:
-                from ..relay.broker_probe import save_inviter_broker
+            await self._enter_network(identity, read_link(link))
+            self.publish("network.joined", {"network": identity.network.hex(), "peer": identity.peer.hex()})
 
-                await save_inviter_broker(self.home.path, invite)
-            # Finish switching networks even if the client disconnects.
-            await asyncio.shield(asyncio.create_task(self._switch_identity(identity)))
-            # Without multicast, the invite is the only source of peer addresses.
-            for text in invite.addresses:
-                self._active_runtime.add_candidate(parse_address(text))
+    async def refound_network(self) -> None:
+        """Replace the network's root with a new one that this device holds, keeping all its state. Raises ControlError."""
+        self._check_may_recover()
+        async with self._restart_lock:
+            identity = refound_network(self.identity, os.urandom(32), os.urandom(32), self.clock.now())
+            await self._enter_network(identity, None)
+            self.publish("network.recovered", {"network": identity.network.hex(), "founder": self._sources.config.peer.name})
+
+    async def follow_recovery(self, link: str) -> PeerId:
+        """Move to the root of a recovery link, keeping all state, and return the new founder's id. Repeating this changes nothing.
+
+        Raises ControlError on failure, in which case the device stays in its current network.
+        """
+        invite = parse_link(link, "recover")
+        founder = PeerId(invite.inviter)
+        if founder == self.identity.peer:
+            return founder
+        self._check_may_recover()
+        async with self._restart_lock:
+            history = self.node.membership.collect_history()
+            if founder in history.revoked_peers:
+                remedy = "chinwag recover, on a member that was not revoked"
+                raise ControlError("The device that made this link was revoked.", remedy, Exit.REFUSED)
+            name = self._sources.config.peer.name
+            identity = await rejoin(invite, name, self.identity, history, load_brokers(self.home.path), connect_to_inviter)
+            if identity.network != self.identity.network:
+                names = {peer["id"]: peer["name"] for peer in self.peers()}
+                founder_name = names.get(founder.hex()) or format_short_id(founder)
+                await self._enter_network(identity, invite)
+                self.publish("network.recovered", {"network": identity.network.hex(), "founder": founder_name})
+        return founder
+
+    def _check_may_recover(self) -> None:
+        if self._restart_lock.locked():
+            raise _make_busy_error()
+        if self.node.membership.is_self_revoked:
+            remedy = "chinwag join LINK --leave-network, with a new invite"
+            raise ControlError("This device's membership was revoked, so it cannot take part in a recovery.", remedy, Exit.REFUSED)
+
+    async def _enter_network(self, identity: Identity, invite: Invite | None) -> None:
+        """Restart the runtime with a new identity, and connect to the device that made the link, if there is one."""
+        if invite is not None and invite.broker is not None:
+            from ..relay.broker_probe import save_inviter_broker
+
+            await save_inviter_broker(self.home.path, invite)
+        # Finish switching networks even if the client disconnects.
+        await asyncio.shield(asyncio.create_task(self._switch_identity(identity)))
+        # Without multicast, the invite is the only source of peer addresses.
+        for text in invite.addresses if invite is not None else ():
+            self._active_runtime.add_candidate(parse_address(text))
 
     async def _switch_identity(self, identity: Identity) -> None:
         port = self._active_runtime.port
         await self._stop_runtime()
-        # The store discards the old network's state when it is opened with a different root certificate.
+        # The store discards the old network's state when it is opened with a root certificate that no recovery links to the old one.
         try:
             await asyncio.to_thread(save_identity, self.home, identity)
         except OSError as error:
             await self._start_runtime_or_exit(port)
-            remedy = "free some disk space, then chinwag join with a new link"
+            remedy = "free some disk space, then try again with a new link"
             raise ControlError(f"The new identity cannot be written: {error.strerror}.", remedy, Exit.FAILED) from None
         await self._start_runtime_or_exit(port)
-        self.publish("network.joined", {"network": identity.network.hex(), "peer": identity.peer.hex()})
 
     async def reload(self) -> bool:
         """Reload config.toml and relay.json, and return True if the [peer] section or the MQTT broker settings changed.

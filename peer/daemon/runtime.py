@@ -39,7 +39,7 @@ from ..core.events import (
     Trained,
 )
 from ..core.node import Node, NodeConfig
-from ..core.persisted_records import KeepLeaf, Saved
+from ..core.persisted_records import KeepAuthority, KeepLeaf, Saved
 from ..core.software_distribution import Releases
 from ..discovery.interfaces import choose_interfaces, list_advertised_addresses, read_interfaces
 from ..discovery.mdns import Discovery
@@ -52,6 +52,7 @@ from ..verification_words import derive_verification_words
 from .core_event_loop import Driver, MonotonicWallClock
 from .data_sources import POLL_S, DataFileWatcher, DataSources, build_open_settings, read_file_stamp
 from .device_conditions import DeviceConditionMonitor
+from .model_update_times import ModelUpdateTimes
 from .software_updater import UpdateAgent
 from .trainer import Trainer
 
@@ -95,6 +96,7 @@ class PeerRuntime:
         self.port = 0
         self.identity: Identity
         self.node: Node
+        self.model_updates: ModelUpdateTimes
         self._driver: Driver
         self._hosts: tuple[str, ...] = ()
         self._has_sent = True
@@ -216,10 +218,11 @@ class PeerRuntime:
         stack.push_async_callback(loop.run_in_executor, writer, self._flush_pending_writes, store)
         self._sources.list_former = self.node.lineage.list_former
         self._transport.is_banned = lambda peer: self.node.reputation.is_banned(peer, "", self._clock.now())
+        self.model_updates = ModelUpdateTimes(saved)
         self._driver = Driver(
             self.node,
             self._transport,
-            commit=store.commit,
+            commit=lambda records: store.commit((*records, *self.model_updates.stamp(records, time.time()))),
             writer=writer,
             train=self._train,
             publish=self._on_notification,
@@ -393,6 +396,9 @@ class PeerRuntime:
             self._has_sent |= isinstance(record, AuditEntry)
             if isinstance(record, KeepLeaf):
                 self.identity = replace(self.identity, leaf=record.leaf, inviter=record.inviter)
+                self._transport.replace_identity(self.identity)
+            elif isinstance(record, KeepAuthority):
+                self.identity = replace(self.identity, authority_key=record.key, authority=record.authority)
                 self._transport.replace_identity(self.identity)
 
     def _own_addresses(self) -> tuple[str, ...]:

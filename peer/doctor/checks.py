@@ -260,11 +260,12 @@ def check_clock(now: float, validity: tuple[int, int] | None, platform: str = sy
         past = _format_duration(now - validity[1])
         is_renewable = now <= validity[1] + LAPSED_DAYS * DAY_S
         renewed = "start this peer and one that may invite: it renews the certificate when they connect"
+        remedy_if_right = renewed if is_renewable else "get a new invite: chinwag join LINK --leave-network"
         return Check(
             "clock",
             False,
             f"It is {message}: this peer's certificate expired {past} ago, or the clock is ahead.",
-            f"{remedy}; if the time is right, {renewed if is_renewable else 'get a new invite: chinwag join LINK --leave-network'}",
+            f"{remedy}; if the time is right, {remedy_if_right}; if every device that may invite is lost: chinwag recover",
         )
     return Check(
         "clock",

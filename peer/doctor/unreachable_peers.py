@@ -29,11 +29,17 @@ VERSION_MISMATCH: Final = Advice(
 )
 MEMBERSHIP_EXPIRED: Final = Advice(
     "{name}'s membership has expired, or one of the two clocks is wrong.",
-    "Check both clocks. If they are correct, start {name} while a device that can invite is online, which renews the membership.",
+    "Check both clocks. If they are correct, start {name} while a device that can invite is online, which renews the membership. "
+    "If every such device is lost, recover the network with: chinwag recover",
+)
+AWAITS_RECOVERY: Final = Advice(
+    "{name} has not been seen since the network was recovered.",
+    "If {name} is lost, revoke it. Otherwise run the command that the new founder printed on it:",
+    "chinwag recover LINK",
 )
 NOT_A_MEMBER: Final = Advice(
     "{name} is no longer a member of this network.",
-    "To add it back, invite it again.",
+    "If it has moved to a recovered network, follow it with chinwag recover LINK. Otherwise, to add it back, invite it again.",
     "chinwag invite --confirm",
 )
 
@@ -76,7 +82,7 @@ NOT_SEEN_SINCE_START: Final = Advice(
 )
 
 
-def explain_unreachable(peer: Mapping[str, Any]) -> Advice | None:
+def explain_unreachable(peer: Mapping[str, Any], *, awaits_recovery: bool = False) -> Advice | None:
     """Return advice for an unreachable peer, given its entry in `GET /peers`.
 
     Return None if the peer is live, revoked or disconnected without an error, as most peers in a large network are.
@@ -85,6 +91,8 @@ def explain_unreachable(peer: Mapping[str, Any]) -> Advice | None:
         return None
     error = (peer.get("trouble") or "").lower()
     template = next((advice for fragment, advice in ADVICE.items() if fragment in error), None)
+    if awaits_recovery:
+        template = AWAITS_RECOVERY
     if template is None and peer["state"] == "quiet" and not error:
         return None
     template = template or (STOPPED_RESPONDING if peer["last_heard"] is not None else NOT_SEEN_SINCE_START)

@@ -38,7 +38,15 @@ CHOICES: Final = (
         "One person's or one household's data",
         "Other members see only totals over several devices. Changes can wait for new rows or approvals on other devices.",
     ),
+    PolicyChoice(
+        "immediate",
+        "All these devices are mine",
+        "Other members can work out every edit, down to one row. Models follow each change at once, and nothing waits for approval.",
+    ),
 )
+
+STRICTEST: Final = "batched"
+"""The policy that a prompt preselects, so that pressing Enter gives up no protection."""
 
 
 def load_default_updates(home: Home) -> str | None:

@@ -6,6 +6,8 @@ peer with the leaf of one network and the root of another.
 
 from __future__ import annotations
 
+import hashlib
+import json
 import os
 import shutil
 import ssl
@@ -18,7 +20,7 @@ from .layout import INIT, ConfigError, Home, IdentityDamaged, NoPeerHere
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-    from protocol.identity import Identity
+    from protocol.identity import FormerMembership, Identity
 
 ROOT: Final = "root.pem"
 LEAF: Final = "leaf.pem"
@@ -28,6 +30,8 @@ KEY: Final = "key.pem"
 AUTHORITY: Final = "authority.pem"
 AUTHORITY_KEY: Final = "authority.key"
 ROOT_KEY: Final = "root.key"
+FORMER: Final = "former.json"
+"""File with the former ids of a recovered network, and this peer's certificates from that time."""
 
 
 def save_identity(home: Home, identity: Identity) -> None:
@@ -46,6 +50,8 @@ def save_identity(home: Home, identity: Identity) -> None:
         files |= {AUTHORITY: _encode_certificates(identity.authority), AUTHORITY_KEY: _encode_key(identity.authority_key)}
     if identity.root_key is not None:
         files |= {ROOT_KEY: _encode_key(identity.root_key)}
+    if identity.former_networks:
+        files |= {FORMER: _encode_history(identity)}
     for name, content in files.items():
         write_atomic(staging / name, content)
     os.rename(staging, _staged_identity(home))
@@ -59,6 +65,23 @@ def save_leaf(home: Home, leaf: bytes, inviter: bytes) -> None:
     write_atomic(home.identity / LEAF, _encode_certificates(leaf, inviter))
 
 
+def save_authority(home: Home, key: Ed25519PrivateKey, authority: bytes) -> None:
+    """Store the key and the DER certificate with which this device invites. Raises OSError."""
+    install_staged_identity(home)
+    # The key is written first, because it is loaded only if the certificate exists.
+    write_atomic(home.identity / AUTHORITY_KEY, _encode_key(key))
+    write_atomic(home.identity / AUTHORITY, _encode_certificates(authority))
+
+
+def find_former_network(home: Home, root_file_digest: bytes) -> bytes | None:
+    """Return the id of the former network whose `root.pem` had this SHA-256 hash, or None if the peer was not recovered from it."""
+    _, memberships = _read_history(home.identity / FORMER)
+    for membership in memberships:
+        if hashlib.sha256(_encode_certificates(membership.root)).digest() == root_file_digest:
+            return membership.network
+    return None
+
+
 def load_identity(home: Home) -> Identity:
     """Load the peer's keys and certificates without checking their validity periods. Raises NoPeerHere or IdentityDamaged."""
     from protocol.identity import BadCertificate, Identity
@@ -70,8 +93,9 @@ def load_identity(home: Home) -> Identity:
     authority = _read_certificates(folder / AUTHORITY, 1)[0] if (folder / AUTHORITY).exists() else None
     authority_key = _read_key(folder / AUTHORITY_KEY) if authority is not None else None
     root_key = _read_key(folder / ROOT_KEY) if (folder / ROOT_KEY).exists() else None
+    networks, memberships = _read_history(folder / FORMER)
     try:
-        return Identity(_read_key(folder / KEY), root, inviter, leaf, authority_key, authority, root_key)
+        return Identity(_read_key(folder / KEY), root, inviter, leaf, authority_key, authority, root_key, networks, memberships)
     except BadCertificate as error:
         raise _identity_error(f"The files in {folder} do not belong together: {error}.") from None
 
@@ -103,6 +127,28 @@ def _encode_key(key: Ed25519PrivateKey) -> bytes:
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+
+
+def _encode_history(identity: Identity) -> bytes:
+    networks = [network.hex() for network in identity.former_networks]
+    memberships = [[former.root.hex(), former.inviter.hex(), former.leaf.hex()] for former in identity.former_memberships]
+    return json.dumps({"networks": networks, "memberships": memberships}).encode()
+
+
+def _read_history(path: Path) -> tuple[tuple[bytes, ...], tuple[FormerMembership, ...]]:
+    """Return the former network ids and memberships, which are empty unless the network was recovered."""
+    from protocol.identity import FormerMembership
+
+    if not path.exists():
+        return (), ()
+    text = _read(path)
+    try:
+        history = json.loads(text)
+        networks = tuple(map(bytes.fromhex, history["networks"]))
+        memberships = tuple(FormerMembership(*map(bytes.fromhex, chain)) for chain in history["memberships"])
+    except (ValueError, KeyError, TypeError):
+        raise _identity_error(f"{path} does not hold the history of a recovered network.") from None
+    return networks, memberships
 
 
 def _read_certificates(path: Path, count: int) -> list[bytes]:

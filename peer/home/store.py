@@ -57,7 +57,9 @@ from .database import (
     transaction,
     translate_store_errors,
 )
+from .identity_files import find_former_network, save_authority
 from .model_checkpoints import erase_checkpoints, load_checkpoints, write_checkpoint
+from .recovered_state import carry_state_over
 
 __all__ = ["Store", "StoreBusy", "StoreDamaged", "StoreError", "StoreFull", "StoreTooNew", "read_saved"]
 
@@ -95,8 +97,8 @@ class Store:
     Methods are thread-safe. After a StoreError from `commit`, memory may be ahead of the disk, so the caller must stop and restart from
     `load`.
 
-    Opening it removes files left by a crash. If the root certificate has changed, all state of the old network is cleared. If only the
-    key has changed, tasks and results remain but the averaging state is dropped.
+    Opening it removes files left by a crash. If the root certificate has changed, all state of the old network is cleared, unless a
+    recovery changed it. If only the key has changed, tasks and results remain but the averaging state is dropped.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -140,6 +142,8 @@ class Store:
                 if isinstance(record, s.KeepLeaf):
                     # A renewed certificate is valid even if the transaction fails, so save it first.
                     save_leaf(self._home, record.leaf, record.inviter)
+                elif isinstance(record, s.KeepAuthority):
+                    save_authority(self._home, record.key, record.authority)
             try:
                 located = [(record, self._store_arrays(record)) for record in records]
                 with transaction(self._database):
@@ -170,7 +174,11 @@ class Store:
             for name, file, tables in (("network", ROOT, TABLES), ("key", KEY, PER_KEY_TABLES)):
                 path = self._home.identity / file
                 now, before = sha256(path.read_bytes()).digest() if path.exists() else None, get_value(self._database, name, None)
-                if None not in (before, now) and before != now:
+                has_changed = None not in (before, now) and before != now
+                former_network = find_former_network(self._home, before) if has_changed and name == "network" else None
+                if former_network is not None:
+                    carry_state_over(self._database, former_network)
+                elif has_changed:
                     for table in tables:
                         # Privacy budgets belong to the data, so they outlive the membership of a network.
                         self._database.execute(f"DELETE FROM {table}" + " WHERE name NOT GLOB 'value/budgets/*'" * (table == "own"))
@@ -268,7 +276,7 @@ class Store:
                 run(f"DELETE FROM scores WHERE task = ? AND id <= ({newest})", (record.task, record.task, MAX_SCORES))
             case AuditEntry():
                 audit_log.write(self._database, record)
-            case s.KeepLeaf():
+            case s.KeepLeaf() | s.KeepAuthority():
                 pass
             case _:
                 raise TypeError(f"{type(record).__name__} is not a store record")

@@ -17,9 +17,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from protocol.identity import Identity, PeerId
-from protocol.joining import BadLink, Invite, Joiner, read_link
+from protocol.joining import BadLink, Invite, Joiner, RecoveryJoiner, read_link
 from protocol.messages import CloseCode
 from protocol.peer_records import parse_address
+from protocol.recovery import FormerNetworks
 
 from ..api_client import ControlError, Exit
 from ..clock_sync_advice import clock_sync_command
@@ -42,6 +43,9 @@ READ_BYTES: Final = 16 * 1024
 
 RelayConnector = Callable[[BrokerSettings, PeerId, float], AbstractAsyncContextManager[socket.socket]]
 """A function that opens a byte stream through a broker, given the broker, the inviter's id and a timeout in seconds."""
+
+JoinerFactory = Callable[[bytes], Joiner]
+"""A function that starts the join handshake, given the certificate that the listener presented."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +75,20 @@ async def _start_tls(sock: socket.socket) -> UnauthenticatedLink:
     return UnauthenticatedLink(reader, writer, certificate)
 
 
+def parse_link(link: str, command: str) -> Invite:
+    """Parse a link for `command`, which is "join" or "recover". Raises ControlError if it is damaged or meant for the other command."""
+    try:
+        invite = read_link(link)
+    except BadLink as error:
+        raise ControlError(_format_sentence(str(error)), f"chinwag {command} LINK, with the whole link", Exit.USAGE) from None
+    if invite.is_recovery and command != "recover":
+        raise ControlError("This is a recovery link, for devices that are members already.", "chinwag recover LINK", Exit.USAGE)
+    if not invite.is_recovery and command == "recover":
+        remedy = "chinwag recover, on the new founder, prints the link"
+        raise ControlError("This is an invite for a new device, not a recovery link.", remedy, Exit.USAGE)
+    return invite
+
+
 async def join(
     link: str,
     name: str,
@@ -85,20 +103,43 @@ async def join(
     If the inviter cannot be reached directly, `connect_relay` is used to try `brokers` and then any broker named in the link. Without
     `connect_relay`, only direct addresses are tried. Raises ControlError with a suggested remedy.
     """
-    try:
-        invite = read_link(link)
-    except BadLink as error:
-        raise ControlError(_format_sentence(str(error)), "chinwag join LINK, with the whole link", Exit.USAGE) from None
+    invite = parse_link(link, "join")
     if invite.inviter == own_id:
         raise ControlError("This device created that invite.", "on the other device: chinwag join LINK", Exit.USAGE)
-    seeds = os.urandom(32), os.urandom(32)
+    key_seed = os.urandom(32)
+    authority_seed = os.urandom(32)
+
+    def make_joiner(listener: bytes) -> Joiner:
+        return Joiner(invite, listener, name, key_seed, authority_seed, wall())
+
+    return await _try_endpoints(invite, make_joiner, brokers, wall, connect_relay)
+
+
+async def rejoin(
+    invite: Invite, name: str, member: Identity, history: FormerNetworks, brokers: Sequence[BrokerSettings], connect_relay: RelayConnector
+) -> Identity:
+    """Follow a recovery link and return the identity of the same peer under the new root. Raises ControlError."""
+
+    def make_joiner(listener: bytes) -> Joiner:
+        return RecoveryJoiner(invite, listener, name, member, history, time.time())
+
+    return await _try_endpoints(invite, make_joiner, brokers, time.time, connect_relay)
+
+
+async def _try_endpoints(
+    invite: Invite,
+    make_joiner: JoinerFactory,
+    brokers: Sequence[BrokerSettings],
+    wall: Callable[[], float],
+    connect_relay: RelayConnector | None,
+) -> Identity:
     failures = []
     relays = (*brokers, *brokers_from_invite(invite)) if connect_relay is not None else ()
     endpoints: tuple[str | BrokerSettings, ...] = (*invite.addresses, *relays)
     for endpoint in endpoints:
         text = endpoint if isinstance(endpoint, str) else endpoint.url
         try:
-            joiner = await _join_at(endpoint, invite, name, seeds, wall, connect_relay)
+            joiner = await _join_at(endpoint, invite, make_joiner, wall, connect_relay)
         except (OSError, UnicodeError) as error:
             failures.append(f"{text}: {describe_connection_error(error)}")
             continue
@@ -115,8 +156,7 @@ async def join(
 async def _join_at(
     endpoint: str | BrokerSettings,
     invite: Invite,
-    name: str,
-    seeds: tuple[bytes, bytes],
+    make_joiner: JoinerFactory,
     wall: Callable[[], float],
     connect_relay: RelayConnector | None,
 ) -> Joiner:
@@ -125,16 +165,14 @@ async def _join_at(
     Return the finished join state machine, which holds the new credentials or an error. Raises OSError if the connection fails.
     """
     if isinstance(endpoint, str):
-        return await _request_membership(await connect_unauthenticated(parse_address(endpoint)), invite, name, seeds, wall)
+        return await _request_membership(await connect_unauthenticated(parse_address(endpoint)), make_joiner, wall)
     assert connect_relay is not None
     async with connect_relay(endpoint, PeerId(invite.inviter), DIAL_S) as sock:
-        return await _request_membership(await _start_tls(sock), invite, name, seeds, wall)
+        return await _request_membership(await _start_tls(sock), make_joiner, wall)
 
 
-async def _request_membership(
-    link: UnauthenticatedLink, invite: Invite, name: str, seeds: tuple[bytes, bytes], wall: Callable[[], float]
-) -> Joiner:
-    joiner = Joiner(invite, link.certificate, name, *seeds, wall())
+async def _request_membership(link: UnauthenticatedLink, make_joiner: JoinerFactory, wall: Callable[[], float]) -> Joiner:
+    joiner = make_joiner(link.certificate)
     try:
         async with asyncio.timeout(ANSWER_S):
             while joiner.identity is None and joiner.error is None:
@@ -157,6 +195,8 @@ def _build_refusal_error(joiner: Joiner) -> ControlError:
         return ControlError(sentence, "install the newer version of Chinwag on the other device", Exit.VERSION)
     if joiner.is_clock_wrong:
         return ControlError(sentence, f"{clock_sync_command()}; then join again, with a new invite if this one is used", Exit.REFUSED)
+    if isinstance(joiner, RecoveryJoiner):
+        return ControlError(sentence, "chinwag recover, on a member that was not revoked, prints a new link", Exit.REFUSED)
     return ControlError(sentence, "chinwag invite, on the device that is a member already", Exit.REFUSED)
 
 

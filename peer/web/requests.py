@@ -22,7 +22,7 @@ from ..request_model import RequestModel as RequestModel
 MIN_INVITE_S = 60
 """Minimum lifetime of an invite in seconds, which leaves time to type it on another device."""
 
-MAX_INVITE_S = 7 * 24 * 3600
+MAX_INVITE_S = 30 * 24 * 3600
 """Maximum lifetime of an invite in seconds. It is limited because an invite is a credential that may linger in a chat history."""
 
 DEFAULT_INVITE_S = 600

@@ -16,6 +16,7 @@ from peer.core.persisted_records import (
     ForgetGuest,
     ForgetRecord,
     HoldState,
+    KeepAuthority,
     KeepCertificate,
     KeepGrant,
     KeepGuest,
@@ -42,6 +43,7 @@ Record = (
     HoldState | KeepResult | Prepare | Settle | Apply | KeepTask | EraseTask | KeepRevocation | KeepRecord | ForgetRecord
     | KeepCertificate | KeepInvite | SpendInvite | KeepLeaf | KeepSequence | KeepPause | KeepGrant | KeepGuest | ForgetGuest
     | KeepName | KeepHead | KeepShown | WitnessReport | AddScore | AuditEntry | StoreValue | StoreCheckpoint | StoreStep
+    | KeepAuthority
 )  # fmt: skip
 
 MAX_SCORES = 100
@@ -67,6 +69,7 @@ class Disk:
         self.sequence = 0
         self.scores: dict[TaskId, list[AddScore]] = {}
         self.leaf: KeepLeaf | None = None
+        self.authority: KeepAuthority | None = None
         self.paused_since: Seconds | None = None
         self.grants: dict[TaskId, GrantRecord] = {}
         self.guests: dict[PeerId, KeepGuest] = {}
@@ -120,6 +123,8 @@ class Disk:
                 self.scores[record.task] = [*self.scores.get(record.task, [])[-MAX_SCORES:], record]
             case KeepLeaf():
                 self.leaf = record
+            case KeepAuthority():
+                self.authority = record
             case KeepPause(since):
                 self.paused_since = since
             case KeepGrant(task, grant):

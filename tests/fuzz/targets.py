@@ -35,6 +35,7 @@ from .exchanges import fuzz_exchange
 from .group_runs import fuzz_group_runs
 from .input_provider import InputProvider
 from .ledger import fuzz_release_rule
+from .membership import fuzz_membership
 from .node import fuzz_node, kit
 from .releases import fuzz_releases
 from .secagg import fuzz_secagg
@@ -322,5 +323,6 @@ TARGETS: dict[str, Callable[[bytes], None]] = {
     "releases": fuzz_releases,
     "statistics": fuzz_stored_statistics,
     "groups": fuzz_group_runs,
+    "membership": fuzz_membership,
 }
 """Fuzz targets by name. Each corpus file is named after its target."""

@@ -72,6 +72,8 @@ def make_largest_message(message: type[Message]) -> Message:
                 return max(words, key=len)
             case Many(item, high):
                 return (most(item),) * high
+            case Nested(structure):
+                return make_largest_message(structure)
         raise AssertionError(kind)
 
     return message(**{name: most(kind) for name, kind, _ in get_declared_fields(message)})

@@ -21,6 +21,7 @@ from peer.learning.models import LEARNERS
 from protocol import (
     audit_checkpoints,
     joining,
+    membership_messages,
     messages,
     model_registry,
     peer_records,
@@ -85,6 +86,8 @@ STRUCTURES: dict[str, type[Structure]] = {
     "RevocationBody": revocations.RevocationBody,
     "LogHead": audit_checkpoints.LogHead,
     "Invite": joining.Invite,
+    "CertificateChain": messages.CertificateChain,
+    **{name: getattr(membership_messages, name) for name in ("InviterOffer", "InviterKey", "InviterGrant", "FormerRevocation")},
     "InviterBroker": joining.InviterBroker,
     **{s.__name__: s for s in (tasks.Task, tasks.Column, tasks.Target, tasks.Settings, tasks.Thresholds)},
 }

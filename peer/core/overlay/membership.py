@@ -5,23 +5,28 @@ Revocations are gossiped first and override any record. Any neighbour that may i
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import lru_cache
 from typing import Any, Final
 
-from protocol.identity import Identity, MemberCertificate, PeerId, is_renewable, issue_leaf, renewal_due, verify_chain
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from protocol.identity import Identity, MemberCertificate, PeerId, is_renewable, issue_leaf, renewal_due, verify_authority, verify_chain
 from protocol.joining import JoinRefused, admit
 from protocol.messages import Join, Joined, Renewed
 from protocol.peer_records import MAX_TASKS, PeerRecord, open_record, select_advertised_addresses, sign_record
+from protocol.recovery import FormerNetworks, NotFormerMember, list_chains, list_memberships
 from protocol.revocations import Revocations, revoke
 from protocol.signed_envelopes import card_id
 from protocol.wire import WireError
 
 from ..events import Action, Address, AllowJoins, Notify, Persist, Seconds
 from ..persisted_records import (
+    FORMER_LEAVES,
+    FORMER_REVOCATIONS,
     ForgetGuest,
+    KeepAuthority,
     KeepCertificate,
     KeepGuest,
     KeepInvite,
@@ -29,9 +34,10 @@ from ..persisted_records import (
     KeepRevocation,
     KeepSequence,
     Saved,
-    SpendInvite,
+    StoreValue,
 )
 from .clone_detection import CloneDetector, CloneVerdict
+from .invites import CONFIRMATION_PREFIX, RECOVERY_PREFIX, InviteTable, get_token_prefix, hash_token
 
 RECORD_LIFE_S: Final = 7 * 86_400
 """Validity of a peer record in seconds. A laptop may be switched off for a week."""
@@ -45,10 +51,10 @@ MAX_REVOCATIONS: Final = 4096
 CERTIFICATE_CACHE_SIZE: Final = 1024
 """Size of the parsed certificate cache. Every revocation is checked against every neighbour, and parsing takes 0.1 ms."""
 
-CONFIRMATION_PREFIX: Final = b"compared "
-"""Hash prefix for the tokens of invites that require confirmation.
+ISSUER_PRIORITY: Final = 1 / 4
+"""Fraction of a certificate's lifetime above which only its issuer is asked to renew it: the first week of the renewal period.
 
-Older versions without confirmation do not recognize the digest, so they admit nobody with such an invite.
+Revoking an inviter revokes every certificate that it signed, so a member should depend on another inviter only when it has to.
 """
 
 INVITER: Final = "inviter"
@@ -62,13 +68,14 @@ class Membership:
         self.identity = identity
         self._name = name
         self._sequence = saved.sequence
-        self._invites = dict(saved.invites)
+        self.invites = InviteTable(saved)
         self.certificates = dict(saved.certificates)
         self.guests: dict[PeerId, KeepGuest] = dict(saved.guests)
         """Members admitted by this peer whose verification words the owner has not confirmed. No data is sent to them."""
         self.revocations = Revocations(identity.root)
         for card in saved.revocations:
             self.revocations.add(card)
+        self.former = _load_former_networks(identity, saved)
         self.is_self_revoked = self._check_self_revoked()
         self.clones = CloneDetector(saved.sequence)
         self.addresses: tuple[Address, ...] = ()
@@ -121,18 +128,30 @@ class Membership:
     # Revocations
 
     def is_revoked(self, certificate: MemberCertificate) -> bool:
-        return self.revocations.is_revoked(certificate)
+        return certificate.peer in self.former.revoked_peers or self.revocations.is_revoked(certificate)
 
     def is_barred(self, peer: PeerId) -> bool:
         """Return True if the peer's key, or its last known certificate, is revoked."""
-        if not len(self.revocations):
+        if not len(self.revocations) and not self.former.revoked_peers:
             return False
+        if peer in self.revocations.revoked_peers or peer in self.former.revoked_peers:
+            return True
+        certificate = self.get_certificate(peer)
+        if certificate is None:
+            return self.former.has_revoked_leaf(peer)
+        return self.is_revoked(certificate)
+
+    def get_certificate(self, peer: PeerId) -> MemberCertificate | None:
+        """Return the last certificate that a peer presented, or None if it has presented none under the present root."""
         leaf = self.certificates.get(peer)
-        return peer in self.revocations.revoked_peers or (leaf is not None and self.is_revoked(_parse_certificate(leaf)))
+        if leaf is None or self.former.has_leaf(peer, leaf):
+            return None
+        return _parse_certificate(leaf)
 
     def revoked_peers(self) -> list[PeerId]:
         """Return the sorted ids of all peers known to be revoked."""
-        return sorted(self.revocations.revoked_peers | {peer for peer in self.certificates if self.is_barred(peer)})
+        barred = {peer for peer in self.certificates if self.is_barred(peer)}
+        return sorted(self.revocations.revoked_peers | self.former.revoked_peers | barred)
 
     def _check_self_revoked(self) -> bool:
         return self.revocations.is_revoked(self.identity.certificate)
@@ -161,42 +180,76 @@ class Membership:
 
     # Invites
 
-    def open_invite(self, token: bytes, expires: Seconds, *, may_invite: bool, is_compared: bool = False) -> list[Action]:
-        """Store the hash of a single-use invite token, and accept join requests until it expires."""
-        invite = KeepInvite(hashlib.sha256((CONFIRMATION_PREFIX if is_compared else b"") + token).digest(), expires, may_invite)
-        self._invites[invite.digest] = invite
-        return [Persist((invite,)), self.make_join_window()]
+    def open_invite(
+        self, token: bytes, expires: Seconds, *, may_invite: bool, is_compared: bool = False, devices: int | None = 1
+    ) -> list[Action]:
+        """Store the hash of an invite token, and accept join requests until it expires.
+
+        The token admits `devices` new devices. If that is None, it is a recovery link for the members of a former network.
+        """
+        prefix = get_token_prefix(is_compared=is_compared, is_recovery=devices is None)
+        records = self.invites.add(KeepInvite(hash_token(token, prefix), expires, may_invite), devices)
+        return [Persist(tuple(records)), self.make_join_window()]
 
     def make_join_window(self) -> AllowJoins:
         """Return the action that lets devices without a certificate connect until the last open invite expires."""
-        return AllowJoins(max((i.expires for i in self._invites.values()), default=None))
+        return self.invites.make_join_window()
 
     def expire_invites(self, now: Seconds) -> list[Action]:
-        expired = [digest for digest, invite in self._invites.items() if invite.expires <= now]
-        if not expired:
-            return []
-        for digest in expired:
-            del self._invites[digest]
-        return [Persist(tuple(SpendInvite(d) for d in expired)), self.make_join_window()]
+        records = self.invites.close_expired(now)
+        return [Persist(tuple(records)), self.make_join_window()] if records else []
+
+    def withdraw_invites(self, digests: Sequence[bytes], now: Seconds) -> list[Action]:
+        """Close invites before they expire. The devices that have joined with them remain members."""
+        records = []
+        for digest in digests:
+            if self.invites.find(digest, now) is not None:
+                records += self.invites.close(digest)
+        return [Persist(tuple(records)), self.make_join_window()] if records else []
 
     def admit(self, join: Join, now: Seconds) -> tuple[Joined, list[Action]]:
-        """Admit a device with a valid invite token, or raise JoinRefused. The token is durably spent before the reply is sent."""
-        digest, compared = hashlib.sha256(join.token).digest(), hashlib.sha256(CONFIRMATION_PREFIX + join.token).digest()
-        if is_guest := compared in self._invites:
-            digest = compared
-        invite = self._invites.get(digest)
-        if invite is None or invite.expires <= now:
-            raise JoinRefused("this invite is not open: it has been used or has expired")
+        """Admit a device with a valid invite token, or raise JoinRefused. The use of the token is durable before the reply is sent."""
+        if join.former is not None:
+            return self._readmit(join, now)
+        guest_invite = self.invites.find(hash_token(join.token, CONFIRMATION_PREFIX), now)
+        invite = guest_invite or self.invites.find(hash_token(join.token), now)
+        if invite is None:
+            raise JoinRefused("this invite is not open: it has been used, has expired or was withdrawn")
         joined = admit(self.identity, join, invite.may_invite, int(now))
-        del self._invites[digest]
         certificate = MemberCertificate.from_der(joined.leaf)
         self.certificates[certificate.peer] = certificate.der
-        persist = Persist((SpendInvite(digest), KeepCertificate(certificate.peer, certificate.der)))
-        if is_guest:
-            guest = self.guests[certificate.peer] = KeepGuest(certificate.peer, join.name, now)
-            persist = Persist((*persist.records, guest))
-        facts = {"peer": certificate.peer.hex(), "name": join.name, "is_guest": is_guest}
-        return joined, [persist, self.make_join_window(), Notify("member.joined", facts)]
+        records = [*self.invites.use(invite.digest), KeepCertificate(certificate.peer, certificate.der)]
+        if guest_invite is not None:
+            self.guests[certificate.peer] = KeepGuest(certificate.peer, join.name, now)
+            records.append(self.guests[certificate.peer])
+        facts = {"peer": certificate.peer.hex(), "name": join.name, "is_guest": guest_invite is not None}
+        return joined, [Persist(tuple(records)), self.make_join_window(), Notify("member.joined", facts)]
+
+    def _readmit(self, join: Join, now: Seconds) -> tuple[Joined, list[Action]]:
+        """Admit a member of a former network with the key that it had there, or raise JoinRefused."""
+        if self.invites.find(hash_token(join.token, RECOVERY_PREFIX), now) is None:
+            raise JoinRefused("this recovery link is not open: it has expired or was withdrawn")
+        joined = admit(self.identity, join, False, int(now))  # This verifies that the device holds the key.
+        peer = MemberCertificate.from_der(joined.leaf).peer
+        if peer == self.identity.peer or peer in self.revocations.subjects:
+            raise JoinRefused(f"{join.name} was revoked, or has this device's key")
+        try:
+            network, former = self.former.verify_member(peer, join.former or ())
+        except NotFormerMember as error:
+            raise JoinRefused(f"{join.name} {error}") from None
+        self.certificates[peer] = joined.leaf
+        records = (KeepCertificate(peer, joined.leaf), *self._replace_former_leaves(network, former))
+        answer = replace(joined, former=list_chains(self.identity.former_memberships))
+        return answer, [Persist(records), Notify("member.recovered", {"peer": peer.hex(), "name": join.name})]
+
+    def _replace_former_leaves(self, network: bytes, certificate: MemberCertificate) -> list[StoreValue]:
+        """Keep only the former certificate that a member has presented. A revocation of its issuer may still arrive from another member."""
+        outdated = [key for key in self.former.leaves if key[1] == certificate.peer]
+        for key in outdated:
+            del self.former.leaves[key]
+        self.former.leaves[network, certificate.peer] = certificate.der
+        deletions = [StoreValue(FORMER_LEAVES, b"".join(key).hex(), None) for key in outdated]
+        return [*deletions, StoreValue(FORMER_LEAVES, (network + certificate.peer).hex(), certificate.der)]
 
     def confirm_member(self, peer: PeerId) -> list[Action]:
         """Grant full membership to a newly joined device after the owner has confirmed that both devices show the same verification
@@ -207,9 +260,13 @@ class Membership:
 
     # Renewal
 
-    def wants_renewal(self, now: Seconds) -> bool:
-        """Return True if certificate renewal is due and was not requested in the last minute."""
-        return renewal_due(self.identity.certificate, int(now)) and now - self._is_renewing_since >= 60
+    def wants_renewal(self, inviter: PeerId | None, now: Seconds) -> bool:
+        """Return True if it is time to ask `inviter` to renew this peer's certificate. Requests are at least a minute apart."""
+        certificate = self.identity.certificate
+        if not renewal_due(certificate, int(now)) or now - self._is_renewing_since < 60:
+            return False
+        lifetime_s = certificate.not_after - certificate.not_before
+        return inviter == certificate.invited_by or certificate.not_after - now < ISSUER_PRIORITY * lifetime_s
 
     def note_renewal_request(self, now: Seconds) -> None:
         self._is_renewing_since = now
@@ -256,9 +313,52 @@ class Membership:
         until = self.identity.certificate.not_after
         return [Persist((KeepLeaf(leaf, inviter),)), Notify("identity.renewed", {"until": until})]
 
+    # The right to invite
+
+    def accept_authority(self, key: Ed25519PrivateKey, authority: bytes, now: Seconds) -> list[Action]:
+        """Install the right to invite if the root has certified `key` for this peer. Raises WireError otherwise."""
+        if self.identity.may_invite:
+            return []
+        verify_authority(self.identity.root, authority, now)
+        self.identity = replace(self.identity, authority_key=key, authority=authority)
+        return [Persist((KeepAuthority(key, authority),)), Notify("identity.promoted", {})]
+
+    # Recovery
+
+    def add_former_revocation(self, card: bytes, now: Seconds) -> list[Action]:
+        """Store a revocation that a member brings from a former network, and return [] if it is known, invalid or too late.
+
+        Whoever finds the lost founder can still sign with the former root. Its revocations therefore count only while a recovery link
+        is open.
+        """
+        if not self.invites.is_recovery_open(now) or len(self.revocations) >= MAX_REVOCATIONS:
+            return []
+        if not self.former.add_revocations([card]):
+            return []
+        return [Persist((StoreValue(FORMER_REVOCATIONS, card_id(card).hex(), card),))]
+
+    def find_unrepeated_revocations(self) -> list[PeerId]:
+        """Return the peers that a former network revoked and the present root has not, including readmitted ones whose inviter was."""
+        readmitted = [peer for _, peer in self.former.leaves if self.get_certificate(peer) is not None]
+        revoked = self.former.revoked_peers | set(filter(self.former.has_revoked_leaf, readmitted))
+        return sorted(revoked - self.revocations.revoked_peers - {self.identity.peer})
+
+    def collect_history(self) -> FormerNetworks:
+        """Return the revocations of the present and former networks, to check a device that has begun a recovery."""
+        cards = [*self.former.list_revocations(), *self.revocations.cards()]
+        return FormerNetworks(list_memberships(self.identity), cards, {})
+
     def status(self, now: Seconds) -> dict[str, Any]:
         copy = self.clones.status(now)
         return {"may_invite": self.identity.may_invite, "certificate_until": self.identity.certificate.not_after, "copy": copy}
+
+
+def _load_former_networks(identity: Identity, saved: Saved) -> FormerNetworks:
+    leaves = {}
+    for key, leaf in saved.values.get(FORMER_LEAVES, {}).items():
+        ids = bytes.fromhex(key)
+        leaves[ids[:32], PeerId(ids[32:])] = leaf
+    return FormerNetworks(identity.former_memberships, saved.values.get(FORMER_REVOCATIONS, {}).values(), leaves)
 
 
 @lru_cache(CERTIFICATE_CACHE_SIZE)

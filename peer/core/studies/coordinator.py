@@ -302,7 +302,7 @@ class Studies(Extension):
             return []
         if (
             not author == sender == card.analyst
-            or card.network != self.context.membership.identity.network
+            or not self.context.membership.identity.belongs_to(card.network)
             or card_id(signed) in self.members
         ):
             return []

@@ -83,6 +83,27 @@ class Member(ResponseModel, frozen=True):
     python: str | UnsetType | None = UNSET
 
 
+class MembershipNotice(ResponseModel, frozen=True):
+    """A warning of the kind "expiring", "single-inviter" or "recovery-incomplete". `hint` says when or where to run the command `next`."""
+
+    kind: str
+    message: str
+    next: str
+    hint: str
+
+
+class MembershipStatus(ResponseModel, frozen=True):
+    """The devices on which the network's membership depends, by name.
+
+    `inviters` can invite devices and renew certificates. `awaiting_recovery` have not been seen since the network was recovered.
+    """
+
+    is_founder: bool
+    inviters: list[str]
+    awaiting_recovery: list[str]
+    warnings: list[MembershipNotice]
+
+
 class UpdateStatus(ResponseModel, frozen=True):
     """This device's software version and update state.
 
@@ -129,6 +150,7 @@ class Status(ResponseModel, frozen=True, kw_only=True):
     is_revoked: bool
     may_invite: bool
     certificate_until: float
+    membership: MembershipStatus
     copy: Copy | None
     last_exchange: Exchange | None
     refused: dict[str, int]

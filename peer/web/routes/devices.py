@@ -1,50 +1,40 @@
-"""REST endpoints for network membership: listing, inviting, joining, confirming, renaming and revoking devices."""
+"""REST endpoints for network membership: listing, joining, confirming, renaming, promoting and revoking devices."""
 
 from __future__ import annotations
 
 import asyncio
-import secrets
 import unicodedata
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from starlette.requests import Request
 
 from protocol.identity import PeerId, format_short_id
-from protocol.joining import MAX_INVITE_ADDRESSES, Invite, invite_link
+from protocol.membership_messages import MEMBERSHIP
 
 from ...api_client import ControlError, Exit
-from ...core.events import ConfirmMember, NamePeer, OpenInvite, RevokePeer, Seconds
+from ...core.events import ConfirmMember, ExtensionCommand, NamePeer, RevokePeer
 from ...doctor.unreachable_peers import explain_unreachable
-from ...home.mqtt_settings import broker_for_invite, load_brokers
 from ...verification_words import derive_verification_words
 from ..auth import RequestRefused
-from ..requests import DEFAULT_INVITE_S, MAX_INVITE_S, MIN_INVITE_S, RequestModel
+from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..routing import ApiRoute, json_route, read_json_body, submit_command
+from . import invites
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
 
-TOKEN_BYTES: Final = 16
-"""Size of a single-use invite token. 128 bits cannot be guessed."""
+CHANGE_TIMEOUT_S: Final = 20.0
+"""Seconds to wait for a member to reconnect with a new certificate. It normally takes one or two."""
+
+POLL_S: Final = 0.1
 
 MAX_NAME: Final = 64
 """Maximum length of a device name in characters, as in a peer record."""
 
 
 # Request schemas
-
-
-class NewInvite(RequestModel, frozen=True):
-    """A request to create an invite link that lets one device join the network within `ttl_s` seconds.
-
-    With `confirm`, nothing is shared with the new device until the owner confirms that both screens show the same verification words.
-    """
-
-    ttl_s: int = DEFAULT_INVITE_S
-    may_invite: bool = False
-    confirm: bool = False
 
 
 class JoinRequest(RequestModel, frozen=True):
@@ -81,7 +71,7 @@ class Peer(ResponseModel, frozen=True):
 
     `name` is its local nickname, if any, and `own_name` is the name that it announces. `tasks` names the tasks that both devices know.
     If it is unreachable, `why` gives the cause, `next` gives advice and `command` suggests a command. `is_waiting` is true for a new
-    device that this device's owner has yet to confirm.
+    device that this device's owner has yet to confirm. `certified_by` is the id of the inviter that signed its certificate, if known.
     """
 
     id: str
@@ -97,6 +87,7 @@ class Peer(ResponseModel, frozen=True):
     platform: str | None
     python: str | None
     is_waiting: bool
+    certified_by: str | None
     why: str | None
     next: str | None
     command: str | None
@@ -106,15 +97,6 @@ class Peers(ResponseModel, frozen=True):
     """All other known devices in the network."""
 
     peers: list[Peer]
-
-
-class Invited(ResponseModel, frozen=True):
-    """A single-use invite link and its expiry time. `qr` is the link's QR code, with each row of modules as a hexadecimal number."""
-
-    link: str
-    expires: int
-    addresses: list[str]
-    qr: list[str]
 
 
 class Joined(ResponseModel, frozen=True):
@@ -155,7 +137,9 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
     return [
         json_route("GET", "/peers", endpoints.peers, Peers, command="chinwag peers"),
         json_route("POST", "/peers/{id}/name", endpoints.set_label, PeerNamed, takes=NewName, command="chinwag name"),
-        json_route("POST", "/invites", endpoints.invite, Invited, takes=NewInvite, command="chinwag invite"),
+        json_route("POST", "/peers/{id}/promote", endpoints.promote, PeerNamed, command="chinwag promote"),
+        json_route("POST", "/peers/{id}/renew", endpoints.renew, PeerNamed, command="chinwag renew"),
+        *invites.routes(daemon),
         json_route("POST", "/join", endpoints.join, Joined, takes=JoinRequest, command="chinwag join"),
         json_route("GET", "/pending", endpoints.pending, Pending, command="chinwag admit"),
         json_route("POST", "/pending/{id}", endpoints.confirm, PeerNamed, takes=Comparison, command="chinwag admit"),
@@ -172,7 +156,16 @@ class DeviceEndpoints:
     async def peers(self, request: Request) -> Mapping[str, Any]:
         """List the other devices in the network."""
         waiting = {guest.peer.hex() for guest in self._daemon.guests()}
-        return {"peers": [describe_peer(peer, peer["id"] in waiting) for peer in self._daemon.peers()]}
+        membership = self._daemon.node.membership
+        peers = []
+        for peer in self._daemon.peers():
+            peer_id = PeerId(bytes.fromhex(peer["id"]))
+            certificate = membership.get_certificate(peer_id)
+            awaits_recovery = certificate is None and peer_id in membership.certificates
+            description = describe_peer(peer, peer["id"] in waiting, awaits_recovery=awaits_recovery)
+            description["certified_by"] = certificate.invited_by.hex() if certificate is not None else None
+            peers.append(description)
+        return {"peers": peers}
 
     async def set_label(self, request: Request) -> Mapping[str, Any]:
         """Set or clear the local label of a device."""
@@ -184,25 +177,28 @@ class DeviceEndpoints:
         await submit_command(self._daemon, NamePeer(peer, name))
         return {"peer": peer.hex()}
 
-    async def invite(self, request: Request) -> Mapping[str, Any]:
-        """Create an invite link that admits one device to the network."""
-        params = await read_json_body(request, NewInvite)
-        identity = self._daemon.identity
-        if not identity.may_invite:
-            raise ControlError("This device may not invite others into the network.", "ask the device that invited this one", Exit.REFUSED)
-        if params.may_invite and not identity.may_make_inviters:
-            message = "Only the device that founded the network may pass on the right to invite."
-            raise ControlError(message, "chinwag invite without --may-invite", Exit.REFUSED)
-        if not MIN_INVITE_S <= params.ttl_s <= MAX_INVITE_S:
-            raise ControlError(f"An invite must be valid for {MIN_INVITE_S} s to {MAX_INVITE_S // 86400} days.", None, Exit.USAGE)
-        addresses = tuple(self._daemon.addresses()[:MAX_INVITE_ADDRESSES])
-        if not addresses:
-            raise ControlError("No network interface of this device can be reached by others.", "chinwag doctor", Exit.UNREACHABLE)
-        token, expires = secrets.token_bytes(TOKEN_BYTES), int(self._daemon.clock.now()) + params.ttl_s
-        await submit_command(self._daemon, OpenInvite(token, Seconds(expires), params.may_invite, params.confirm))
-        broker = broker_for_invite(load_brokers(self._daemon.home.path))
-        link = invite_link(Invite(addresses=addresses, inviter=identity.peer, token=token, expires=expires, broker=broker))
-        return {"link": link, "expires": expires, "addresses": list(addresses), "qr": await asyncio.to_thread(encode_qr, link)}
+    async def promote(self, request: Request) -> Mapping[str, Any]:
+        """Give a connected member the right to invite devices and renew memberships. Only the network's founder can do this."""
+        peer = resolve_peer(self._daemon, request.path_params["id"])
+
+        def may_invite() -> bool:
+            return any(member["id"] == peer.hex() and member["may_invite"] for member in self._daemon.status()["members"])
+
+        await submit_command(self._daemon, ExtensionCommand(MEMBERSHIP, "promote", {"peer": peer}))
+        await _wait_for_member(may_invite)
+        return {"peer": peer.hex()}
+
+    async def renew(self, request: Request) -> Mapping[str, Any]:
+        """Renew a connected member's certificate from this device, so that it no longer depends on the inviter that signed it."""
+        peer = resolve_peer(self._daemon, request.path_params["id"])
+
+        def is_certified_here() -> bool:
+            certificate = self._daemon.node.membership.get_certificate(peer)
+            return certificate is not None and certificate.invited_by == self._daemon.identity.peer
+
+        await submit_command(self._daemon, ExtensionCommand(MEMBERSHIP, "renew", {"peer": peer}))
+        await _wait_for_member(is_certified_here)
+        return {"peer": peer.hex()}
 
     async def join(self, request: Request) -> Mapping[str, Any]:
         """Join a network using an invite link."""
@@ -249,10 +245,20 @@ class DeviceEndpoints:
         return {"peer": peer.hex()}
 
 
-def describe_peer(peer: Mapping[str, Any], is_waiting: bool) -> dict[str, Any]:
+async def _wait_for_member(has_changed: Callable[[], bool]) -> None:
+    """Wait until a member has reconnected with the expected change. Raises ControlError on timeout."""
+    for _ in range(round(CHANGE_TIMEOUT_S / POLL_S)):
+        if has_changed():
+            return
+        await asyncio.sleep(POLL_S)
+    message = f"The device has not confirmed the change within {CHANGE_TIMEOUT_S:.0f} s."
+    raise ControlError(message, "restart Chinwag on it, then try again", Exit.TIMEOUT)
+
+
+def describe_peer(peer: Mapping[str, Any], is_waiting: bool, *, awaits_recovery: bool = False) -> dict[str, Any]:
     """Return the API representation of another device, with troubleshooting advice if it is unreachable."""
     fields = {key: value for key, value in peer.items() if key not in ("agent", "trouble")}
-    advice = explain_unreachable(peer)
+    advice = explain_unreachable(peer, awaits_recovery=awaits_recovery)
     why, next, command = advice if advice is not None else (None, None, None)
     version = (peer["agent"] or "").partition("/")[2] or peer.get("version")
     return fields | {"version": version, "is_waiting": is_waiting, "why": why, "next": next, "command": command}
@@ -269,11 +275,3 @@ def resolve_peer(daemon: Daemon, reference: str) -> PeerId:
         message = f"{len(matches)} peers are called {text!r}; name one by its id." if matches else f"No peer {text!r} is known here."
         raise RequestRefused(404, message, "chinwag peers", Exit.USAGE)
     return PeerId(bytes.fromhex(matches[0]["id"]))
-
-
-def encode_qr(link: str) -> list[str]:
-    """Encode a link as QR code rows in hexadecimal. Links are case-insensitive, and upper case makes the code a fifth smaller."""
-    import segno
-
-    rows = segno.make(link.upper(), error="l", micro=False).matrix
-    return [format(int("".join("1" if module else "0" for module in row), 2), "x") for row in rows]

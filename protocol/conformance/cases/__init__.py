@@ -27,6 +27,7 @@ from . import (  # noqa: F401
     multi_model_tasks,
     onehot_and_date_features,
     peer_records,
+    recovery,
     relay,
     result_download,
     revocation,

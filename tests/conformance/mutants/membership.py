@@ -94,17 +94,15 @@ INVITES = (
     Mutant(
         "accepts-reused-token",
         MEMBERSHIP,
-        "        del self._invites[digest]\n        certificate = ",
-        "        certificate = ",
+        "records = [*self.invites.use(invite.digest), KeepCertificate(",
+        "records = [KeepCertificate(",
         ("6.3.1",),
     ),
     Mutant(
         "accepts-unknown-token",
         MEMBERSHIP,
-        "        invite = self._invites.get(digest)\n",
-        """        invite = self._invites.get(digest) or next(iter(self._invites.values()), None)
-        digest = invite.digest if invite else digest
-""",
+        "guest_invite or self.invites.find(hash_token(join.token), now)\n",
+        "guest_invite or next(iter(self.invites.list_open(now)), None)\n",
         ("6.3.6",),
     ),
     Mutant(
@@ -159,9 +157,9 @@ INVITES = (
     ),
     Mutant(
         "invite-names-wrong-inviter",
-        "peer/web/routes/devices.py",
-        "inviter=identity.peer, token=token",
-        "inviter=identity.network, token=token",
+        "peer/web/routes/invites.py",
+        "inviter=identity.peer,",
+        "inviter=identity.network,",
         ("3.1.6",),
     ),
 )
@@ -506,15 +504,15 @@ TASK_CARDS = (
     Mutant(
         "tasks-of-other-networks",
         "peer/core/signed_document_sync.py",
-        "task.network != self._membership.identity.network",
+        "not self._membership.identity.belongs_to(task.network)",
         "False",
         ("7.1.4",),
     ),
     Mutant(
         "accepts-forged-task-author",
         "peer/core/signed_document_sync.py",
-        "if task.author != signer or task.network",
-        "if task.network",
+        "if task.author != signer or not",
+        "if not",
         ("7.1.4",),
     ),
     Mutant(

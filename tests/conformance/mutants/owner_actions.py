@@ -33,8 +33,8 @@ ROWS = (
     Mutant(
         "tokens-are-spent-in-memory-only",
         "peer/core/overlay/membership.py",
-        "Persist((SpendInvite(digest), KeepCertificate(certificate.peer, certificate.der)))",
-        "Persist((KeepCertificate(certificate.peer, certificate.der),))",
+        "*self.invites.use(invite.digest), KeepCertificate(",
+        "*self.invites.use(invite.digest)[:0], KeepCertificate(",
         ("6.3.7",),
     ),
     Mutant("ignores-min-rows", PARTICIPATION, ">= self.task.thresholds.min_rows", ">= 1", ("7.2.2",)),

@@ -33,6 +33,7 @@ from tests.peer.web.routes.feature_tours import (
 )
 from tests.peer.web.routes.lifecycle_tour import tour_lifecycle_routes
 from tests.peer.web.routes.test_datasets import upload_file
+from tests.peer.web.routes.test_invites import tour_membership_routes
 
 ROOT = Path(__file__).parents[3]
 
@@ -107,7 +108,7 @@ def test_every_route_is_documented_and_matches_its_schema(tmp_path: Path, called
                 await post(pi, "/stop")
                 return document
 
-    for tour in (tour_lifecycle_routes, tour_custom_model_routes, tour_study_routes, tour_vertical_routes):
+    for tour in (tour_lifecycle_routes, tour_custom_model_routes, tour_study_routes, tour_vertical_routes, tour_membership_routes):
         asyncio.run(tour(tmp_path))
     broker = Mosquitto(tmp_path)
     try:

@@ -1,0 +1,94 @@
+"""The `chinwag recover` command, which gives a network a new founder and keeps every device's state."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from .duration_option import DurationOption
+from .output import CommandOutput, format_time, get_output
+from .root_command import Command
+from .start import ensure_daemon
+from .tasks.display import require_consent
+
+if TYPE_CHECKING:
+    from ..api_client import Control
+
+KEPT: Final = "its id, datasets, consent, release ledgers, privacy budgets and models"
+
+
+@click.command(cls=Command, short_help="Recover a network whose founder is lost.")
+@click.argument("link", nargs=-1)
+@click.option("--ttl", type=DurationOption(), help="Time until the recovery link expires (default: 7d).")
+@click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
+def recover(link: tuple[str, ...], ttl: int | None, is_sure: bool) -> None:
+    """Recover a network whose founder is lost, before or after its memberships expire.
+
+    Run it without LINK on one device, which becomes the founder and prints a link. Then run it with that link on every other device.
+    Each device keeps its id, datasets, consent, release ledgers, privacy budgets and models. Revoked devices stay revoked. The daemon
+    is started if it is not running.
+
+    \b
+    Example:
+      dream$      chinwag recover
+      torgersen$  chinwag recover chinwag:…
+    """
+    from ..home.config import Home, load_identity
+    from ..links.join_client import parse_link
+
+    out = get_output()
+    home = Home(out.home)
+    text = "".join(link)  # A terminal or mail client may have wrapped the link.
+    if link and ttl is not None:
+        raise click.UsageError("--ttl applies only to the device that creates the link.")
+    if link:
+        parse_link(text, "recover")
+    load_identity(home)  # This raises the usual error if the folder holds no peer.
+    control = ensure_daemon(out, home)
+    if link:
+        _follow_link(out, control, text)
+    else:
+        _create_link(out, control, ttl, is_sure)
+
+
+def _create_link(out: CommandOutput, control: Control, ttl: int | None, is_sure: bool) -> None:
+    from ..api_client import JOIN_TIMEOUT_S
+
+    status = control.get("/status")
+    request: dict[str, Any] = {} if ttl is None else {"ttl_s": ttl}
+    if not status["membership"]["is_founder"] and not status["is_revoked"]:
+        out.print_info(
+            f"This device becomes the network's founder, and keeps {KEPT}.",
+            "Do this on one device only. It cannot connect to another member until that one has followed its link.",
+        )
+        connected = [member["name"] for member in status["members"] if member["may_invite"]]
+        if connected:
+            out.print_info(f"{out.bad('warning')}: {connected[0]} is connected and still renews memberships.")
+        require_consent(out, is_sure, "Make this device the founder?")
+        request["replace_root"] = True
+    with out.busy("recovering …"):
+        response = control.post("/recovery", request, timeout_s=JOIN_TIMEOUT_S)
+    command = f"chinwag recover {response['link']}"
+    out.print_result(
+        response | {"command": command}, "This device is the network's founder. On each of the other devices run:", "", f"  {command}", ""
+    )
+    out.print_info(
+        f"The link admits only members that were not revoked, until {format_time(response['expires'])}. "
+        "Running this command again prints a new one."
+    )
+    out.next("chinwag revoke DEVICE", "to remove the lost device; any member can then run: chinwag task take-over TASK")
+
+
+def _follow_link(out: CommandOutput, control: Control, link: str) -> None:
+    from protocol.identity import format_short_id
+
+    from ..api_client import JOIN_TIMEOUT_S
+
+    with out.busy("recovering …"):
+        answer = control.post("/recovery/join", {"link": link}, timeout_s=JOIN_TIMEOUT_S)
+    names = {peer["id"]: peer["name"] for peer in control.get("/peers")["peers"]}
+    names[answer["peer"]] = "this device"
+    founder = names.get(answer["founder"]) or format_short_id(bytes.fromhex(answer["founder"]))
+    out.print_result(answer, f"The network's founder is {founder} now. This device has kept {KEPT}.")
+    out.next("chinwag status")

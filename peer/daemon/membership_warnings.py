@@ -1,0 +1,83 @@
+"""Warnings that a network is about to stop working, or depends on a single device. `status`, `doctor` and the page show them."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+DAY_S: Final = 86_400
+
+WARNING_DAYS: Final = 30
+"""Days before a certificate expires from which the owner is warned. Renewal begins then, so any reachable inviter ends the warning."""
+
+FULL_MESH_PEERS: Final = 24
+"""Number of other members up to which a device meets all of them. In a larger network, only the founder knows every inviter."""
+
+MAX_NAMED: Final = 5
+"""Number of devices that one warning names."""
+
+RECOVER_COMMAND: Final = "chinwag recover"
+
+
+class MembershipWarning(NamedTuple):
+    """A warning of the kind "expiring", "single-inviter" or "recovery-incomplete", with the command that resolves it and a hint."""
+
+    kind: str
+    message: str
+    next: str
+    hint: str
+
+
+def find_membership_warnings(status: Mapping[str, Any], now: float) -> list[MembershipWarning]:
+    """Return the warnings for a GET /status response. An expired or revoked membership is an error, and is reported elsewhere."""
+    if status["is_revoked"] or status["certificate_until"] <= now:
+        return []
+    membership = status["membership"]
+    warnings = []
+    can_renew = status["may_invite"] or any(member["may_invite"] for member in status["members"])
+    expiring = None if can_renew else warn_of_expiry(status["certificate_until"], now)
+    if expiring is not None:
+        warnings.append(expiring)
+    elif _has_single_inviter(status):
+        warnings.append(_warn_of_single_inviter(membership["inviters"], membership["is_founder"]))
+    if membership["is_founder"] and membership["awaiting_recovery"]:
+        message = f"Not yet in the recovered network: {format_names(membership['awaiting_recovery'])}."
+        hint = "prints the command for them; remove a lost device with chinwag revoke"
+        warnings.append(MembershipWarning("recovery-incomplete", message, RECOVER_COMMAND, hint))
+    return warnings
+
+
+def warn_of_expiry(until: float, now: float) -> MembershipWarning | None:
+    """Return a warning if a certificate that is valid until the Unix time `until` is overdue for renewal."""
+    if not 0 < until - now < WARNING_DAYS * DAY_S:
+        return None
+    days = math.ceil((until - now) / DAY_S)
+    message = (
+        f"This device's membership expires within {days} {'day' if days == 1 else 'days'}, and no device that can invite has renewed it. "
+        "After that it cannot connect to the others."
+    )
+    return MembershipWarning("expiring", message, RECOVER_COMMAND, "if every device that can invite is lost; otherwise start one of them")
+
+
+def format_names(names: Sequence[str]) -> str:
+    """List the first few device names, and count the rest."""
+    if len(names) <= MAX_NAMED:
+        return ", ".join(names)
+    return f"{', '.join(names[:MAX_NAMED])} and {len(names) - MAX_NAMED} more"
+
+
+def _has_single_inviter(status: Mapping[str, Any]) -> bool:
+    membership = status["membership"]
+    knows_all_inviters = membership["is_founder"] or status["known_peers"] <= FULL_MESH_PEERS
+    return status["known_peers"] > 0 and knows_all_inviters and len(membership["inviters"]) < 2
+
+
+def _warn_of_single_inviter(inviters: Sequence[str], is_founder: bool) -> MembershipWarning:
+    if not inviters:
+        message = "No device that can invite has been seen for a month, so memberships are not being renewed."
+        return MembershipWarning("single-inviter", message, RECOVER_COMMAND, "if all of them are lost; otherwise start one of them")
+    inviter = "this device" if is_founder else inviters[0]
+    message = f"Only {inviter} can invite devices and renew memberships. Without it, the network stops within 90 days."
+    hint = "lets a second device do so" if is_founder else "on the network's founder; if that is lost, chinwag recover"
+    return MembershipWarning("single-inviter", message, "chinwag promote DEVICE", hint)
