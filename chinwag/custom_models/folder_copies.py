@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import shutil
+import sys
 from collections import deque
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -24,7 +26,7 @@ def copy_folder(source: Path, target: Path) -> Path:
         except OSError:
             entries = None
         if entries is None or (copy != target and len(entries) > free_entries):
-            copy.symlink_to(original)
+            _link_or_copy(original, copy)
             continue
         copy.mkdir()
         free_entries -= len(entries)
@@ -35,8 +37,26 @@ def copy_folder(source: Path, target: Path) -> Path:
             elif is_plain and entry.is_file() and entry.stat().st_size <= free_bytes and _try_copy(entry, copy / entry.name):
                 free_bytes -= entry.stat().st_size
             else:
-                (copy / entry.name).symlink_to(entry)
+                _link_or_copy(entry, copy / entry.name)
     return target
+
+
+def _link_or_copy(source: Path, target: Path) -> None:
+    """Make `source` readable at `target`. On Windows, an ordinary account may create junctions to folders, but no symbolic links."""
+    with suppress(OSError):
+        target.symlink_to(source, target_is_directory=source.is_dir())
+        return
+    if not source.is_dir():
+        _try_copy(source, target)  # A hard link would pass writes on to the original.
+        return
+    if sys.platform == "win32":
+        import _winapi
+
+        with suppress(OSError):
+            _winapi.CreateJunction(str(source), str(target))
+            return
+    with suppress(shutil.Error, PermissionError):  # Whatever cannot be read here could not be read through a link either.
+        shutil.copytree(source, target, ignore_dangling_symlinks=True)
 
 
 def _try_copy(source: Path, target: Path) -> bool:

@@ -9,6 +9,7 @@ import safetensors.numpy
 
 from chinwag.custom_models.flower_apps.dry_run import make_plan
 from chinwag.custom_models.flower_apps.project import Project
+from chinwag.custom_models.flower_apps.random_state import import_torch_if_used
 from chinwag.custom_models.local_test_network import run_scripts, start_local_peers
 from peer.api_client import Control, ControlError
 from tests.examples.flower_projects import MEAN_STEP, OLDER_API, write_project
@@ -184,3 +185,24 @@ def test_dry_run_refuses_what_no_mode_reproduces(tmp_path, monkeypatch, strategy
     monkeypatch.chdir(write_project(tmp_path, f"start({strategy}, grid)"))
     with pytest.raises(ControlError, match=reason):
         make_plan(Project.read(".", [], []), wants_masks=False)
+
+
+@pytest.mark.parametrize("place", ["work", "work/app", "elsewhere"])
+def test_dry_run_changes_no_checkpoint_whatever_its_path(tmp_path, monkeypatch, place):
+    monkeypatch.setattr("chinwag.custom_models.folder_copies.MAX_COPIED_BYTES", 10_000)
+    work = tmp_path / "work"
+    work.mkdir()
+    checkpoints = [work / "large.pt", tmp_path / place / ".runs" / "best.pt", tmp_path / "absolute.pt"]
+    checkpoints[1].parent.mkdir(parents=True)
+    for path in checkpoints:
+        path.write_bytes(b"trained" * 10_000)
+    paths = f"('large.pt', Path(__file__).parent / '.runs' / 'best.pt', {str(checkpoints[2])!r})"
+    statement = f"for path in {paths}: torch.save(torch.ones(2), path); assert torch.load(path).sum() == 2"
+    definitions = "import torch\nfrom pathlib import Path\n" + SUBCLASS.format(statement)
+    write_project(tmp_path / place, "start(Own(), grid)", definitions=definitions)
+    monkeypatch.chdir(work)
+    import_torch_if_used(tmp_path / place)
+    files = set(tmp_path.rglob("*"))
+    assert make_plan(Project.read(str(tmp_path / place), [], ["partition-id=1"]), wants_masks=True).obstacle is None
+    assert [path.read_bytes() for path in checkpoints] == [b"trained" * 10_000] * 3
+    assert set(tmp_path.rglob("*")) == files

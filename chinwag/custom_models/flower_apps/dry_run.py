@@ -1,7 +1,7 @@
 """The dry run with which a task's author learns what a ServerApp needs, before anything is created or sent.
 
-The ServerApp runs up to its first training message. It does so in another process and in a copy of the working directory, because it may
-change its own modules and write files.
+The ServerApp runs up to its first training message. It does so in another process, because it may change its own modules. That process
+works in a copy of the working directory and cannot change the owner's files: a strategy that saves its model would save dummy weights.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import traceback
 from dataclasses import dataclass, replace
 from multiprocessing.connection import Connection
 from pathlib import Path
+from subprocess import CalledProcessError
 from typing import Any, Final
 
 from flwr.app import ConfigRecord, Message
@@ -25,6 +26,7 @@ from protocol.custom_models.messages import MAX_ROSTER
 
 from ..folder_copies import copy_folder
 from ..model_adapters import ModelError
+from ..write_guard import protect_files
 from . import adaptations
 from .aggregation_probe import probe_aggregation
 from .base_grid import BaseGrid
@@ -45,6 +47,8 @@ from .strategies import (
 
 MAX_POLLS: Final = 10
 """The number of consecutive requests for the node ids after which an app counts as waiting for more nodes."""
+
+WRITE_ADVICE: Final = "the dry run may not change your files; if the app tried to, let it write to a new, relative path"
 
 TRACKERS_OFF: Final = {"WANDB_MODE": "disabled", "COMET_MODE": "OFFLINE", "NEPTUNE_MODE": "debug"}
 
@@ -106,14 +110,17 @@ def _run_child(project: Project, wants_masks: bool, is_probed: bool, scratch: Pa
     except Exception as failure:  # The app's code can raise anything.
         traceback.print_exc(file=errors)
         errors.flush()
-        sender.send((f"The app failed in its dry run: {type(failure).__name__}: {failure}", None, Exit.FAILED))
+        is_write_refused = isinstance(failure, PermissionError | CalledProcessError) or "permission denied" in str(failure).lower()
+        advice = WRITE_ADVICE if is_write_refused else None
+        sender.send((f"The app failed in its dry run: {type(failure).__name__}: {failure}", advice, Exit.FAILED))
 
 
 def _run_server(project: Project, wants_masks: bool, is_probed: bool, scratch: Path) -> None:
-    original = Path.cwd()
+    original = Path.cwd().resolve()
     os.chdir(copy_folder(original, scratch / "work"))
-    if project.folder == original:
-        project = replace(project, folder=Path.cwd())
+    if project.folder.is_relative_to(original):
+        project = replace(project, folder=Path.cwd() / project.folder.relative_to(original))
+    protect_files(scratch)
     adaptations.send_rounds_together()
     if wants_masks:
         adaptations.replace_secure_aggregation(lambda message: None)
