@@ -1,6 +1,7 @@
 """Boosted trees against scikit-learn's HistGradientBoosting (HGB).
 
 python -m benchmarks.trees quality [TABLE …]    scores and CPU time on pooled rows, which give the same trees as any partition
+python -m benchmarks.trees bins [TABLE …]       scores with 32 bins and with --bins auto, on at most 9,000 pooled rows
 python -m benchmarks.trees daemons [TABLE …]    score, sums, traffic and time on eight real daemons with Dirichlet(0.1) label skew
 python -m benchmarks.trees private [TABLE …]    scores under differential privacy, with the noise of eight devices
 python -m benchmarks.trees scale                time and memory of eight in-process devices with up to a million rows
@@ -32,7 +33,7 @@ from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.loader import read_rows
 from peer.worker.jobs import fit_local_model
 from protocol.secagg.masking import hash_arrays
-from protocol.task_drafts import draft_task
+from protocol.task_drafts import draft_task, replace_task
 from protocol.tasks import DIFFERENTIAL_PRIVACY, Column, Settings, Target, Task
 from protocol.tree_settings import count_outputs
 from scenarios.datasets import concatenate_rows
@@ -41,9 +42,10 @@ from scenarios.testbed.devices import Device
 from . import real_sites
 from .loopback import start_daemons, train_task, write_table
 from .private_models import fit_privately
-from .tree_tables import TABLES, TreeTable, score_model
+from .tree_tables import EXTRA_TABLES, TABLES, TreeTable, score_model
 
 DEVICES: Final = 8
+MAX_BIN_ROWS: Final = 9000
 EPSILONS: Final = (1.0, 3.0)
 
 Lines = Iterator[Sequence[object]]
@@ -61,6 +63,21 @@ def measure_quality(names: Sequence[str], splits: int) -> Lines:
             (pooled, pooled_cpu_s), (fifth, _) = table.score_sklearn(rows, test), table.score_sklearn(rows[::5], test)
             results.append((score_model(model, table.rows.take(test)), pooled, fifth, cpu_s / pooled_cpu_s))
         yield name, *np.mean(results, axis=0)
+
+
+def measure_bins(names: Sequence[str], splits: int) -> Lines:
+    yield "table", "rows", "32 bins", "auto", "pooled HGB"
+    for name in names or (*EXTRA_TABLES, *TABLES):
+        table = TreeTable(name)
+        automatic = replace_task(table.task, settings=Settings(auto_bins=True))
+        results = []
+        for seed in range(splits):
+            shares, test = table.split(seed, DEVICES)
+            rows = np.random.default_rng(seed).permutation(np.concatenate(shares))[:MAX_BIN_ROWS]
+            models = [fit_local_model(task, table.rows.take(rows)) for task in (table.task, automatic)]
+            scores = [score_model(model, table.rows.take(test)) for model in models]
+            results.append([*scores, table.score_sklearn(rows, test)[0]])
+        yield name, f"{len(rows):,}", *np.mean(results, axis=0)
 
 
 def measure_daemons(names: Sequence[str], splits: int) -> Lines:
@@ -187,8 +204,13 @@ def measure_sites(names: Sequence[str], splits: int) -> Lines:
 
 
 BENCHMARKS: Final = {
-    "quality": measure_quality, "daemons": measure_daemons, "private": measure_private, "scale": measure_scale, "sites": measure_sites,
-}  # fmt: skip
+    "quality": measure_quality,
+    "bins": measure_bins,
+    "daemons": measure_daemons,
+    "private": measure_private,
+    "scale": measure_scale,
+    "sites": measure_sites,
+}
 
 
 def main() -> None:

@@ -23,7 +23,7 @@ from ..fitted_models import Classifier, Model, classes_about
 from ..secagg.multi_step_algorithm import Algorithm, run_locally
 from ..stats.pooled_moments import counts_of, mean_row_count
 from ..stats.sufficient_statistics import MOMENTS, Floats
-from ..trees.binning import choose_bins
+from ..trees.binning import choose_auto_settings
 from ..trees.features import list_features
 from ..trees.forest import (
     FEATURE,
@@ -186,7 +186,7 @@ class BoostedTrees(Kind):
             rows = _repeat_rows(rows)
             settings = settings._replace(min_leaf=task.setting("min_leaf", min(settings.min_leaf, max(len(rows) // 7, 1))))
         if task.setting("auto_bins", False):
-            settings = settings._replace(bins=(yield from choose_bins(len(rows), rows.max_bins)))
+            settings = yield from choose_auto_settings(settings, len(list_features(task)), len(rows), rows.max_bins)
         return pack_ensemble(task, (yield from boost(task, rows, settings)), cohort.size)
 
     def train_privately(self, task: Task, rows: Rows, ranges: Floats, allowance: Allowance) -> Algorithm[TrainedParts]:

@@ -12,6 +12,8 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from protocol.tree_settings import TreeSettings
+
 from ..secagg.multi_step_algorithm import Algorithm, StepFailed, sum_arrays
 from ..stats.sufficient_statistics import Floats
 from .features import Feature
@@ -28,22 +30,46 @@ AUTO_BINS: Final = (32, 64, 128, 255)
 """The numbers of bins from which trees choose automatically."""
 
 MIN_ROWS_PER_AUTO_BIN: Final = 150
-"""Pooled rows per bin that a finer binning needs. With fewer, more bins gain nothing and leave more rows alone in a histogram cell."""
+"""Pooled rows per bin that a finer binning needs in general. This is the only rule of release 0.4.0."""
+
+LONG_TABLE_ROWS: Final = 5000
+LONG_TABLE_BINS: Final = 128
+"""A table with this many pooled rows gets at least this many bins. Smaller tables gain nothing from more than 32."""
+
+NARROW_TABLE_FEATURES: Final = 10
+"""A long table with at most this many features gets the most bins, and offers all features to every split.
+
+Sampling features regularizes small tables and saves traffic on wide ones. Otherwise it mostly hides the few features that matter.
+"""
+
+CURRENT_RULE_MARK: Final = 1 << 24
+"""Added to a device's entry in the vector of limits. Release 0.4.0 only tests whether an entry is positive, and so ignores it."""
 
 
-def choose_bins(n_rows: int, limit: int | None) -> Algorithm[int]:
-    """Agree on the number of bins in one secure sum, given this device's row count and its owner's limit.
+def choose_auto_settings(settings: TreeSettings, n_features: int, n_rows: int, limit: int | None) -> Algorithm[TreeSettings]:
+    """Agree on the number of bins and the sampling of features in one secure sum, given this device's row count and its owner's limit.
 
-    The result grows with the pooled row count and never exceeds the lowest limit. The sum shows which limits occur, but not whose.
+    The bins grow with the pooled row count and never exceed the lowest limit. The sum shows which limits occur, but not whose.
     """
     most = AUTO_BINS[-1]
     own_limit = np.arange(most + 1) == min(limit or most, most)
-    total_rows, limits = yield from sum_arrays([np.array(n_rows, np.int64), own_limit.astype(np.int64)])
-    wanted = max(bins for bins in AUTO_BINS if bins == AUTO_BINS[0] or bins * MIN_ROWS_PER_AUTO_BIN <= int(total_rows))
+    own_entries = own_limit.astype(np.int64) * (1 + CURRENT_RULE_MARK)
+    total_rows, limits = yield from sum_arrays([np.array(n_rows, np.int64), own_entries])
     lowest_limit = int(np.flatnonzero(own_limit | (limits > 0))[0])
     if lowest_limit < 2:
         raise StepFailed("the summed counts are inconsistent")
-    return min(wanted, lowest_limit)
+
+    affordable = [bins for bins in AUTO_BINS if bins * MIN_ROWS_PER_AUTO_BIN <= int(total_rows)]
+    wanted = max(affordable, default=AUTO_BINS[0])
+
+    # Devices that choose differently cannot add their histograms, so the rules for long tables apply only if all devices know them.
+    n_current, n_devices = divmod(int(limits.sum()), CURRENT_RULE_MARK)
+    if n_current == n_devices and int(total_rows) >= LONG_TABLE_ROWS:
+        wanted = max(wanted, LONG_TABLE_BINS)
+        if n_features <= NARROW_TABLE_FEATURES:
+            wanted = most
+            settings = settings._replace(column_fraction=settings.column_fraction or 1.0)
+    return settings._replace(bins=min(wanted, lowest_limit))
 
 
 @dataclass(frozen=True, slots=True, eq=False)
