@@ -46,7 +46,7 @@ DOWNLOAD_CACHES: Final = {
 }
 """The variable and the default of each download cache that compiled code reads and writes. These folders stay writable."""
 
-LIBRARY_FUNCTIONS: Final = {
+LIBRARY_FUNCTIONS: Final[dict[str, list[tuple[str, int, str, str | None]]]] = {
     "torch.serialization": [("save", 1, "f", "w")],
     "torch.jit._script": [("RecursiveScriptModule.save", 1, "f", "w")],
     "safetensors": [("serialize_file", 1, "filename", "w"), ("safe_open", 0, "filename", "r")],
@@ -126,6 +126,7 @@ class _WriteGuard:
             os.scandir: self._replace(os.scandir, lambda path: _Entries(overlay.list_entries(path))),
             shutil.rmtree: self._replace_removal(shutil.rmtree),
         }
+        function: Function
         for function in (os.stat, os.lstat, os.access, os.chdir, os.path.exists, os.path.isfile, os.path.isdir):
             replacements[function] = self._redirect_open(function, 0, "path", "r")
         for function in (os.chmod, os.utime, os.truncate):
@@ -189,7 +190,7 @@ class _WriteGuard:
 
         @functools.wraps(function, updated=())
         def redirected(*arguments: Any, **keywords: Any) -> Any:
-            given = arguments[position] if position < len(arguments) else keywords.get(keyword)
+            given: Any = arguments[position] if position < len(arguments) else keywords.get(keyword)
             if self._is_bypassed or not _is_path(given):
                 return function(*arguments, **keywords)
             path = os.fsdecode(given)
@@ -335,5 +336,5 @@ def _skip_programs() -> None:
             keywords |= {"shell": False, "executable": None}
         start(self, args, *arguments, **keywords)
 
-    subprocess.Popen.__init__ = start_or_skip  # type: ignore[assignment,method-assign]
+    subprocess.Popen.__init__ = start_or_skip  # type: ignore[method-assign]
     _rebind({os.system: lambda command: 0})

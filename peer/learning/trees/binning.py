@@ -30,7 +30,7 @@ AUTO_BINS: Final = (32, 64, 128, 255)
 """The numbers of bins from which trees choose automatically."""
 
 MIN_ROWS_PER_AUTO_BIN: Final = 150
-"""Pooled rows per bin that a finer binning needs in general. This is the only rule of release 0.4.0."""
+"""Pooled rows per bin that a finer binning needs in general. This is the only rule of release 0.4."""
 
 LONG_TABLE_ROWS: Final = 5000
 LONG_TABLE_BINS: Final = 128
@@ -43,7 +43,7 @@ Sampling features regularizes small tables and saves traffic on wide ones. Other
 """
 
 CURRENT_RULE_MARK: Final = 1 << 24
-"""Added to a device's entry in the vector of limits. Release 0.4.0 only tests whether an entry is positive, and so ignores it."""
+"""Added to a device's entry in the vector of limits. Release 0.4 only tests whether an entry is positive, and so ignores it."""
 
 
 def choose_auto_settings(settings: TreeSettings, n_features: int, n_rows: int, limit: int | None) -> Algorithm[TreeSettings]:
