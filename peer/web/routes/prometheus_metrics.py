@@ -14,6 +14,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ..routing import json_route
+from .activities import list_daemon_activities
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -29,6 +30,7 @@ TASK_METRICS: Final = (
     ("rows", "gauge", "Training rows on this device.", "rows"),
     ("epoch", "gauge", "Number of the epoch.", "epoch"),
     ("exchanges_total", "counter", "Exchanges with other devices that were committed.", "exchanges"),
+    ("model_contributors", "gauge", "Devices whose rows the model holds.", "peers"),
 )
 """Per-task metrics as (name, type, help text, task status field)."""
 
@@ -36,29 +38,47 @@ TASK_METRICS: Final = (
 def routes(daemon: Daemon) -> list[Route]:
     async def metrics(request: Request) -> Response:
         """Return metrics in the Prometheus text format."""
-        return Response(render_metrics(daemon.status(), daemon.peers(), daemon.tasks(), len(daemon.guests())), media_type=FORMAT)
+        status = daemon.status()
+        now = daemon.clock.now()
+        requests = Counter(awaited.kind for activity in list_daemon_activities(daemon) for awaited in activity.list_requests())
+        update_times = {task["id"]: daemon.get_model_update_time(task["id"]) for task in status["tasks"]}
+        text = render_metrics(status, daemon.peers(), daemon.tasks(), len(daemon.guests()), requests["approval"], update_times, now)
+        return Response(text, media_type=FORMAT)
 
     return [json_route("GET", "/metrics", metrics, "text/plain", command=None)]
 
 
-def render_metrics(status: Mapping[str, Any], peers: Sequence[Mapping[str, Any]], tasks: Sequence[Mapping[str, Any]], guests: int) -> str:
-    """Render all metrics from the daemon's status, peer list, task list and number of devices awaiting confirmation."""
-    return "".join(_render_lines(status, peers, tasks, guests))
+def render_metrics(
+    status: Mapping[str, Any],
+    peers: Sequence[Mapping[str, Any]],
+    tasks: Sequence[Mapping[str, Any]],
+    guests: int,
+    approvals: int = 0,
+    update_times: Mapping[str, float | None] | None = None,
+    now: float = 0.0,
+) -> str:
+    """Render all metrics from the daemon's status, peer list and task list.
+
+    `guests` and `approvals` count the unconfirmed devices and the approvals that await the owner. `update_times` holds the Unix time
+    of each model's last update, by task id.
+    """
+    lines = [
+        *_render_device_metrics(status, peers),
+        *_render_request_metrics(tasks, guests, approvals),
+        *_render_task_metrics(status["tasks"], update_times or {}, now),
+    ]
+    return "".join(lines)
 
 
-def _render_lines(
-    status: Mapping[str, Any], peers: Sequence[Mapping[str, Any]], tasks: Sequence[Mapping[str, Any]], guests: int
-) -> Iterator[str]:
+def _render_device_metrics(status: Mapping[str, Any], peers: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    """Render the metrics of this device, its membership and its connections."""
     last = status["last_exchange"]
     states = Counter(peer["state"] for peer in peers)
-    offered = [task for task in tasks if task["decision"] == "offered" and not any(map(task.get, ("obstacle", "declined", "is_closed")))]
     yield from _render_metric(
         "info", "gauge", "Device name and version; always 1.", [({"name": status["name"], "version": status["version"]}, 1)]
     )
     yield from _render_metric("start_time_seconds", "gauge", "When the daemon started.", [({}, status["since"])])
     yield from _render_metric("peers", "gauge", "Other devices.", [({"state": s}, states[s]) for s in ("live", "quiet", "lost", "revoked")])
-    waiting = [({"of": "task"}, len(offered)), ({"of": "device"}, guests)]
-    yield from _render_metric("requests_waiting", "gauge", "Requests awaiting the owner's decision.", waiting)
     yield from _render_metric("paused", "gauge", "1 while sharing is paused.", [({}, status["paused_since"] is not None)])
     yield from _render_metric(
         "last_exchange_time_seconds", "gauge", "When an exchange was last committed.", [({}, last["at"] if last else None)]
@@ -68,11 +88,56 @@ def _render_lines(
     if (updates := status.get("updates")) and updates["root"]:
         yield from _render_metric("update_state", "gauge", "State of the newest release; always 1.", [({"state": updates["state"]}, 1)])
         yield from _render_metric("release_expiry_time_seconds", "gauge", "When the newest release expires.", [({}, updates["expires"])])
-    active = [(_labels(task), task) for task in status["tasks"] if task["state"] not in ("offered", "left")]
+
+    membership = status["membership"]
+    expiry: list[Sample] = [({}, status["certificate_until"])]
+    warnings = [({"kind": warning["kind"]}, 1) for warning in membership["warnings"]]
+    yield from _render_metric("certificate_expiry_time_seconds", "gauge", "When this device's membership expires.", expiry)
+    yield from _render_metric("revoked", "gauge", "1 if this device's membership was revoked.", [({}, status["is_revoked"])])
+    yield from _render_metric("inviters", "gauge", "Devices known to be able to invite.", [({}, len(membership["inviters"]))])
+    yield from _render_metric("membership_warning", "gauge", "A warning about the network's membership; always 1.", warnings)
+
+
+def _render_request_metrics(tasks: Sequence[Mapping[str, Any]], guests: int, approvals: int) -> Iterator[str]:
+    """Render the numbers of offered tasks, unconfirmed devices and approvals that await the owner."""
+    offered = [task for task in tasks if task["decision"] == "offered" and not any(map(task.get, ("obstacle", "declined", "is_closed")))]
+    waiting = [({"of": "task"}, len(offered)), ({"of": "device"}, guests), ({"of": "approval"}, approvals)]
+    yield from _render_metric("requests_waiting", "gauge", "Requests awaiting the owner's decision.", waiting)
+
+
+def _render_task_metrics(tasks: Sequence[Mapping[str, Any]], update_times: Mapping[str, float | None], now: float) -> Iterator[str]:
+    """Render the metrics of the tasks that this device takes part in."""
+    active = [(_labels(task), task) for task in tasks if task["state"] not in ("offered", "left")]
     for name, kind, help, field in TASK_METRICS:
         yield from _render_metric(name, kind, help, [(labels, task[field]) for labels, task in active])
     traffic = [({**labels, "direction": way}, task[f"bytes_{way}"]) for labels, task in active for way in ("sent", "received")]
     yield from _render_metric("bytes_total", "counter", "Bytes transferred in exchanges.", traffic)
+
+    states = [({**labels, "state": task["state"]}, 1) for labels, task in active]
+    causes = [({**labels, "cause": task["blocked"]["cause"]}, 1) for labels, task in active if task["blocked"]]
+    approvals = [(labels, task["approval"] is not None) for labels, task in active]
+    yield from _render_metric("task_state", "gauge", "State of the task; always 1.", states)
+    yield from _render_metric("task_blocked", "gauge", "Reason why the model's update waits; always 1.", causes)
+    yield from _render_metric("task_approval_waiting", "gauge", "1 while the task awaits this owner's approval.", approvals)
+
+    ages = [(labels, _compute_age(update_times.get(task["id"]), now)) for labels, task in active]
+    coverages = [(labels, task["coverage"]) for labels, task in active if task["coverage"]]
+    missing = [(labels, len(coverage["missing"])) for labels, coverage in coverages]
+    offline_ages = [(labels, _compute_age(_find_oldest_offline_rows(coverage), now)) for labels, coverage in coverages]
+    yield from _render_metric("model_age_seconds", "gauge", "Time since the model was last updated on this device.", ages)
+    yield from _render_metric("model_missing_devices", "gauge", "Participants whose rows the model lacks.", missing)
+    yield from _render_metric(
+        "model_offline_rows_age_seconds", "gauge", "Age of the oldest contribution of an offline device to the model.", offline_ages
+    )
+
+
+def _find_oldest_offline_rows(coverage: Mapping[str, Any]) -> float | None:
+    times = [device["as_of"] for device in coverage["devices"] if not device["is_online"] and device["as_of"] is not None]
+    return min(times, default=None)
+
+
+def _compute_age(at: float | None, now: float) -> float | None:
+    return None if at is None else max(now - at, 0.0)
 
 
 def _labels(task: Mapping[str, Any]) -> dict[str, str]:

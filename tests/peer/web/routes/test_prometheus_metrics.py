@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+import re
+import subprocess
+from pathlib import Path
 from typing import Any
 
 from peer.web.routes.prometheus_metrics import render_metrics
+
+RULES = Path(__file__).parents[4] / "examples/prometheus"
+NOW = 1_790_100_000.0
 
 STATUS: dict[str, Any] = {
     "name": 'the "pi"\\\n',
@@ -13,10 +19,22 @@ STATUS: dict[str, Any] = {
     "paused_since": None,
     "last_exchange": None,
     "refused": {"banned": 2},
+    "is_revoked": False,
+    "certificate_until": 1_797_000_000,
+    "membership": {"inviters": ["pi"], "warnings": [{"kind": "single-inviter"}]},
     "tasks": [],
 }
 PUMPS = {"id": "ab" * 32, "name": "pumps", "now": float("nan"), "alone": None, "rows": 40, "epoch": 3, "exchanges": 7}
-PUMPS |= {"state": "running", "bytes_sent": 1200, "bytes_received": 900}
+PUMPS |= {"state": "running", "bytes_sent": 1200, "bytes_received": 900, "peers": 3, "blocked": None, "approval": None, "coverage": None}
+COVERAGE = {
+    "missing": ["shed", "roof"],
+    "devices": [{"as_of": NOW - 900, "is_online": True}, {"as_of": NOW - 600, "is_online": False}, {"as_of": None, "is_online": False}],
+}
+BLOCKED = PUMPS | {"state": "blocked", "blocked": {"cause": "approval"}, "approval": {"kind": "correction"}, "coverage": COVERAGE}
+
+
+def render_blocked_task():
+    return render_metrics(STATUS | {"tasks": [BLOCKED]}, [], [], 0, 1, {PUMPS["id"]: NOW - 60}, NOW)
 
 
 def test_metrics_are_declared_once_and_labels_are_escaped() -> None:
@@ -46,3 +64,34 @@ def test_metrics_are_declared_once_and_labels_are_escaped() -> None:
     assert "asked" not in found
     assert "score_alone" not in found  # No task has a local baseline.
     assert len([line for line in lines if line.startswith("# TYPE")]) == len({line for line in lines if line.startswith("# TYPE")})
+
+
+def test_blocked_task_and_membership_are_reported():
+    lines = render_blocked_task().splitlines()
+    task = 'task="pumps",id="abababababab"'
+    assert {
+        f'chinwag_task_state{{{task},state="blocked"}} 1.0',
+        f'chinwag_task_blocked{{{task},cause="approval"}} 1.0',
+        f"chinwag_task_approval_waiting{{{task}}} 1.0",
+        f"chinwag_model_age_seconds{{{task}}} 60.0",
+        f"chinwag_model_contributors{{{task}}} 3.0",
+        f"chinwag_model_missing_devices{{{task}}} 2.0",
+        f"chinwag_model_offline_rows_age_seconds{{{task}}} 600.0",
+        'chinwag_requests_waiting{of="approval"} 1.0',
+        "chinwag_certificate_expiry_time_seconds 1797000000.0",
+        'chinwag_membership_warning{kind="single-inviter"} 1.0',
+    } <= set(lines)
+
+
+def test_promtool_accepts_the_metrics():
+    text = render_blocked_task()
+    result = subprocess.run(["promtool", "check", "metrics"], input=text, text=True, capture_output=True)
+    assert result.returncode == 0, result.stderr
+
+
+def test_alert_rules_use_existing_metrics_and_pass_their_tests():
+    declared = set(re.findall(r"# TYPE (\w+)", render_blocked_task()))
+    assert set(re.findall(r"chinwag_\w+", (RULES / "alerts.yml").read_text("utf-8"))) <= declared
+    for arguments in (["check", "rules", "alerts.yml"], ["test", "rules", "alerts_test.yml"]):
+        result = subprocess.run(["promtool", *arguments], cwd=RULES, text=True, capture_output=True)
+        assert result.returncode == 0, result.stdout + result.stderr
