@@ -23,8 +23,8 @@ updates_option: Final = click.option(
     "--updates",
     type=click.Choice(["per-site", "batched", "immediate"]),
     metavar="POLICY",
-    help="When changed rows enter a secure model. per-site: once enough of a site's rows are new, which hides single edits. batched: "
-    "once three devices have new rows, which hides each device. immediate: at once (default: as chosen at init, or batched).",
+    help="When changed rows enter a secure model. per-site: once enough of a site's rows are new, which mixes edits. batched: "
+    "once three devices have new rows, which mixes devices. immediate: at once (default: as chosen at init, or batched).",
 )
 
 share_rare_columns_option: Final = click.option(
@@ -107,7 +107,8 @@ PRIVACY_OPTIONS: Final = (
         "--privacy",
         type=PrivacyParam(),
         metavar="secure|open",
-        help="secure: secure aggregation reveals only totals. open: others see each device's statistics (default: secure where possible).",
+        help="secure: others see totals, which can still expose a rare row. open: they see each device's statistics "
+        "(default: secure where possible).",
     ),
     updates_option,
     click.option(
