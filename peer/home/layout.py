@@ -52,6 +52,7 @@ ENTRIES: Final = (
     HomeEntry("tensors", "the statistics and weights of tasks", is_moved=True),
     HomeEntry("checkpoints", "the weights and stored steps of custom models", is_moved=True),
     HomeEntry("datasets.json", "named datasets and their column mappings", is_moved=True),
+    HomeEntry("row-hashes", "hashes by which datasets with the same rows share a privacy budget", is_moved=True),
     HomeEntry("splits.json", "the choice of held-out rows", is_moved=True),
     HomeEntry("snapshots", "copies and hashes of released rows", is_moved=True),
     HomeEntry("studies", "the frozen rows of studies", is_moved=True),

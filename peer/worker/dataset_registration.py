@@ -9,18 +9,18 @@ A new dataset takes its file's `source_id` as its id. Releases up to 0.3.0 keyed
 
 from __future__ import annotations
 
-import hashlib
 import re
 import secrets
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+import numpy as np
 
 from protocol.tensors import Arrays
 
@@ -32,15 +32,13 @@ from ..learning.errors import DataError
 from ..tabular.io.file_validation import source_id, source_label
 from ..tabular.io.source_spec import Source
 from ..tabular.io.table import Table, process_table
+from .repeated_rows import RowHashes, hash_rows, load_row_hashes, remember_row_hashes
 
 SKETCH_SIZE: Final = 128
-"""Number of row hashes that a dataset keeps. They estimate the overlap of two tables to within about 10 points."""
+"""Number of row hashes in the registry. They stand in for a file that was never hashed in full and can no longer be read."""
 
 MAX_SKETCHED_CELLS: Final = 1_000_000
-"""Number of cells after which hashing stops, so that registering a large file takes a fraction of a second."""
-
-MIN_SHARED_HASHES: Final = 10
-"""Number of equal row hashes below which an overlap is taken for a coincidence."""
+"""Number of cells after which hashing stops unless a privacy budget is at stake, so that registering takes a fraction of a second."""
 
 MAX_NAME_CHARS: Final = 64
 
@@ -50,12 +48,12 @@ NAME_PATTERN: Final = re.compile(r"\w[\w .()-]*")
 
 @dataclass(frozen=True, slots=True)
 class Inspection:
-    """The facts about a data file that the registry keeps. `rows` is None unless they were counted."""
+    """The facts about a data file that the registry keeps. `rows` is None unless all of them were read and hashed."""
 
     source: str
     origin: str
     columns: list[str]
-    sketch: list[int]
+    hashes: RowHashes
     rows: int | None
 
 
@@ -74,20 +72,24 @@ def register_sources(home: Path, sources: Sequence[str], *, adopt_layout: bool =
             register_source(home, source, adopt_layout=adopt_layout)
 
 
-def register_source(home: Path, source: str, *, adopt_layout: bool = False, update_sketch: bool = True) -> Dataset:
+def register_source(
+    home: Path, source: str, *, adopt_layout: bool = False, update_sketch: bool = True, compare_all_rows: bool = False
+) -> Dataset:
     """Return the dataset that `source` belongs to, registering it if it is new. Raises DataError.
 
     With `adopt_layout`, the path and layout options of `source` become the dataset's own. Without `update_sketch`, only the header of
-    a known file is read.
+    a known file is read. `compare_all_rows` is needed before a privacy budget is spent, because any row may be in another dataset.
     """
     registry = DatasetRegistry(home)
     try:
-        inspection = inspect_file(source, with_sketch=update_sketch or registry.find(source) is None)
+        with_sketch = update_sketch or compare_all_rows or registry.find(source) is None
+        inspection = inspect_file(source, with_sketch=with_sketch, count_rows=compare_all_rows)
+        repeated = _find_repeated(home, inspection)
         with registry.edit() as datasets:
-            dataset = _find_or_create(datasets, inspection)
+            dataset = _find_or_create(datasets, inspection, repeated)
             if adopt_layout:
                 dataset.source = source
-            _update(datasets, dataset, inspection)
+            _update(home, datasets, dataset, inspection, repeated)
     except ControlError as error:
         raise DataError(error.sentence, error.next) from None
     return dataset
@@ -101,7 +103,7 @@ def identify_budget(home: str | None, source: str, *, is_private: bool) -> tuple
     """
     if home is None:
         return source_id(source), []
-    dataset = register_source(Path(home), source, update_sketch=is_private)
+    dataset = register_source(Path(home), source, update_sketch=False, compare_all_rows=is_private)
     notes = describe_shared_budget(DatasetRegistry(Path(home)).load(), dataset) if is_private else []
     return dataset.budget, notes
 
@@ -111,7 +113,10 @@ def predict_budget(home: str | None, source: str) -> str:
     if home is None:
         return source_id(source)
     datasets = DatasetRegistry(Path(home)).load()
-    dataset = find_by_source(datasets, source) or _find_or_create(datasets, inspect_file(source))
+    dataset = find_by_source(datasets, source)
+    if dataset is None:
+        inspection = inspect_file(source)
+        dataset = _find_or_create(datasets, inspection, _find_repeated(Path(home), inspection))
     return dataset.budget
 
 
@@ -146,6 +151,7 @@ def add_dataset(home: Path, source: str, name: str | None, *, replace: bool, map
     inspection = inspect_file(source, count_rows=True)
     notes: list[str] = []
     try:
+        repeated = _find_repeated(home, inspection)
         with DatasetRegistry(home).edit() as datasets:
             named = find_by_reference(datasets, name) if name is not None else None
             if replace:
@@ -154,7 +160,7 @@ def add_dataset(home: Path, source: str, name: str | None, *, replace: bool, map
                 dataset = named
                 notes += _repoint(home, datasets, dataset, inspection)
             else:
-                dataset = _find_or_create(datasets, inspection)
+                dataset = _find_or_create(datasets, inspection, repeated)
                 if named is not None and named is not dataset:
                     command = shlex.join(["chinwag", "data", "add", source, "--name", named.name, "--replace"])
                     raise DataError(f"The dataset {named.name} reads {source_label(named.source)}.", f"{command}   or choose another name")
@@ -162,7 +168,7 @@ def add_dataset(home: Path, source: str, name: str | None, *, replace: bool, map
                     dataset.name = name
             dataset.source = source
             dataset.is_kept = True
-            _update(datasets, dataset, inspection)
+            _update(home, datasets, dataset, inspection, repeated)
             _remember_entries(dataset, mapping)
     except ControlError as error:
         raise DataError(error.sentence, error.next) from None
@@ -170,42 +176,70 @@ def add_dataset(home: Path, source: str, name: str | None, *, replace: bool, map
 
 
 def describe_shared_budget(datasets: Sequence[Dataset], dataset: Dataset) -> list[str]:
-    """Return a note that names the dataset whose rows `dataset` repeats, or no note if it has its own budget."""
-    for other in datasets:
-        if other.id == dataset.budget and other.id != dataset.id:
-            return [f"{source_label(dataset.source)} repeats rows of the dataset {other.name}, so the two share one privacy budget."]
+    """Return a note that names the datasets with which `dataset` shares a budget, or no note if the budget is its own."""
+    if dataset.budget == dataset.id:
+        return []
+    names = [other.name for other in datasets if other.budget == dataset.budget and other.id != dataset.id]
+    label = source_label(dataset.source)
+    if len(names) == 1:
+        return [f"{label} repeats rows of the dataset {names[0]}, so the two share one privacy budget."]
+    if names:
+        return [f"{label} and the datasets {', '.join(names)} repeat rows among them, so they all share one privacy budget."]
     return []
 
 
 def inspect_file(source: str, *, with_sketch: bool = True, count_rows: bool = False) -> Inspection:
-    """Read the column names of a source and, on request, its row sketch and its number of rows. Raises DataError."""
+    """Read the column names of a source and, on request, hash its first rows. `count_rows` hashes all of them. Raises DataError."""
 
     def scan(table: Table) -> Inspection:
-        hashes: list[int] = []
-        max_hashes = max(MAX_SKETCHED_CELLS // len(table.names), SKETCH_SIZE)
-        rows = 0
-        for block in table.blocks() if with_sketch else ():
-            cells = islice(zip(*block.columns, strict=True), max_hashes - len(hashes))
-            hashes.extend(map(_hash_row, cells))
-            rows += len(block.lines)
-            if rows >= max_hashes and not count_rows:
-                break
-        distinct = sorted(set(hashes))
+        max_rows = None if count_rows else max(MAX_SKETCHED_CELLS // len(table.names), SKETCH_SIZE)
+        blocks = table.blocks() if with_sketch else ()
+        rows = chain.from_iterable(zip(*block.columns, strict=True) for block in blocks)
+        values = hash_rows(islice(rows, max_rows))
+        distinct = np.unique(values)
         # If most rows are duplicates, as in a table of a few categories, unrelated files have equal rows too.
-        sketch = distinct[:SKETCH_SIZE] if 2 * len(distinct) > len(hashes) else []
-        return Inspection(source, source_id(source), list(table.names), sketch, rows if count_rows else None)
+        hashes = RowHashes.from_values(distinct if 2 * len(distinct) > len(values) else [])
+        return Inspection(source, source_id(source), list(table.names), hashes, len(values) if count_rows else None)
 
     return process_table(source, scan)
 
 
-def _hash_row(cells: Sequence[str]) -> int:
-    """Hash a row to 48 bits, which JSON tools preserve. Sorting the cells makes the hash independent of the column order."""
-    text = "\0".join(sorted(cells))
-    return int.from_bytes(hashlib.blake2b(text.encode(errors="replace"), digest_size=6).digest(), "big")
+def _find_repeated(home: Path, inspection: Inspection) -> set[str]:
+    """Return the ids of the other datasets whose rows the inspected table repeats, or the reverse. This may read their files."""
+    if not inspection.hashes.values.size:
+        return set()
+    datasets = DatasetRegistry(home).load()
+    own = find_by_source(datasets, inspection.source)
+    repeated = set()
+    for other in datasets:
+        if other is own:
+            continue
+        hashes = load_row_hashes(home, other.id)
+        if hashes is None and inspection.rows is not None and len(other.columns) == len(inspection.columns):
+            hashes = _hash_dataset(home, other)
+        # The sketch also remembers the rows of a file that has changed since it was registered.
+        sketch = RowHashes.from_values(other.sketch, SKETCH_SIZE)
+        if inspection.hashes.repeats(sketch) or (hashes is not None and inspection.hashes.repeats(hashes)):
+            repeated.add(other.id)
+    return repeated
 
 
-def _find_or_create(datasets: list[Dataset], inspection: Inspection) -> Dataset:
-    """Return the dataset that reads the inspected table. A new one is appended to `datasets`."""
+def _hash_dataset(home: Path, dataset: Dataset) -> RowHashes | None:
+    """Hash all rows of a dataset for the first time, and store the result. Return None if its file cannot be read."""
+    try:
+        hashes = inspect_file(dataset.source, count_rows=True).hashes
+    except DataError:
+        return None
+    with suppress(OSError):  # The file can be read again next time.
+        remember_row_hashes(home, dataset.id, hashes)
+    return hashes
+
+
+def _find_or_create(datasets: list[Dataset], inspection: Inspection, repeated: Collection[str]) -> Dataset:
+    """Return the dataset that reads the inspected table. A new one is appended to `datasets`.
+
+    It starts from the settings of the latest dataset whose id is in `repeated`.
+    """
     current = [dataset for dataset in datasets if not dataset.is_removed]
     dataset = (
         find_by_source(current, inspection.source) or _find_by_part(current, inspection) or find_by_source(datasets, inspection.source)
@@ -220,7 +254,7 @@ def _find_or_create(datasets: list[Dataset], inspection: Inspection) -> Dataset:
     key = secrets.token_hex(8) if is_id_taken else inspection.origin
     dataset = Dataset(id=key, name=_choose_name(datasets, inspection.source), source=inspection.source, budget=key)
     for other in reversed(datasets):
-        if inspection.origin in other.origins or _have_common_rows(other.sketch, inspection.sketch):
+        if inspection.origin in other.origins or other.id in repeated:
             dataset.budget = other.budget
             dataset.mapping = msgspec.json.decode(msgspec.json.encode(other.mapping), type=SavedMapping)
             dataset.split_by = other.split_by if other.split_by in inspection.columns else None
@@ -239,21 +273,13 @@ def _find_by_part(datasets: Sequence[Dataset], inspection: Inspection) -> Datase
     return None
 
 
-def _have_common_rows(first: Sequence[int], second: Sequence[int]) -> bool:
-    """Return True if at least half of the smaller table's rows occur in the other, judging by their bottom-k sketches."""
-    # A full sketch says nothing about hashes above its largest one.
-    limit = min((sketch[-1] for sketch in (first, second) if len(sketch) == SKETCH_SIZE), default=2**48)
-    left = {value for value in first if value <= limit}
-    right = {value for value in second if value <= limit}
-    shared = len(left & right)
-    return shared >= MIN_SHARED_HASHES and 2 * shared >= min(len(left), len(right))
-
-
-def _update(datasets: Sequence[Dataset], dataset: Dataset, inspection: Inspection) -> None:
-    """Record the current state of a dataset's file. If another dataset has read that file, their budgets become one."""
+def _update(home: Path, datasets: Sequence[Dataset], dataset: Dataset, inspection: Inspection, repeated: Collection[str]) -> None:
+    """Record the current state of a dataset's file. Its budget becomes one with that of each dataset that has read the file or its rows."""
     for other in datasets:
         if inspection.origin in other.origins:
             merge_budgets(datasets, kept=dataset.budget, merged=other.budget)
+        elif other.id in repeated:
+            merge_budgets(datasets, kept=other.budget, merged=dataset.budget)
     dataset.origins = [origin for origin in dataset.origins if origin != inspection.origin] + [inspection.origin]
     part = split_source(inspection.source)[1]
     if part not in dataset.parts:
@@ -261,7 +287,9 @@ def _update(datasets: Sequence[Dataset], dataset: Dataset, inspection: Inspectio
     if Source.parse(inspection.source).layout != Source.parse(dataset.source).layout:
         return  # One task reshapes the table, which says nothing about the dataset's own columns and rows.
     dataset.columns = inspection.columns
-    dataset.sketch = inspection.sketch or dataset.sketch
+    dataset.sketch = inspection.hashes.values[:SKETCH_SIZE].tolist() or dataset.sketch
+    if inspection.rows is not None:
+        remember_row_hashes(home, dataset.id, inspection.hashes)
 
 
 def _repoint(home: Path, datasets: Sequence[Dataset], dataset: Dataset, inspection: Inspection) -> list[str]:

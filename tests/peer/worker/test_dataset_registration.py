@@ -1,5 +1,6 @@
 """Tests that a dataset keeps its identity, budget and mapping when its file changes."""
 
+import shutil
 import zipfile
 
 import pytest
@@ -11,8 +12,8 @@ from peer.home.config import Home, load_config
 from peer.home.datasets import DatasetRegistry
 from peer.learning.errors import DataError
 from peer.tabular.io.file_validation import source_id
-from peer.worker import studies
-from peer.worker.dataset_registration import add_dataset, register_source
+from peer.worker import dataset_registration, studies
+from peer.worker.dataset_registration import add_dataset, identify_budget, register_source
 from protocol.studies.queries import StudyColumn
 
 
@@ -81,6 +82,44 @@ def test_file_that_repeats_rows_shares_the_budget(home, write, first, count, is_
     result = add_dataset(home, write("april.csv", make_text(first, count)), None, replace=False, mapping={})
     assert (DatasetRegistry(home).get("april").budget == original.budget) == is_shared
     assert result["notes"] == ["april.csv repeats rows of the dataset march, so the two share one privacy budget."] * is_shared
+
+
+@pytest.mark.parametrize("count", [3, 50, 1000])
+@pytest.mark.parametrize("is_extract_first", [False, True])
+def test_small_extract_from_the_end_of_a_large_table_shares_its_budget(home, write, monkeypatch, count, is_extract_first):
+    monkeypatch.setattr(dataset_registration, "MAX_SKETCHED_CELLS", 1000)
+    sources = [write("hospital.csv", make_text(0, 20_000)), write("ward.csv", make_text(20_000 - count, count))]
+    first, second = reversed(sources) if is_extract_first else sources
+    original = register_source(home, first)
+    budget, notes = identify_budget(str(home), second, is_private=True)
+    assert budget == original.budget
+    assert "share one privacy budget" in notes[0]
+
+
+def test_extract_is_recognized_after_the_table_was_overwritten_or_deleted(home, write, tmp_path):
+    budget, _ = identify_budget(str(home), write("log.csv", make_text(0, 5000)), is_private=True)
+    identify_budget(str(home), write("log.csv", make_text(5000, 5000)), is_private=True)
+    (tmp_path / "log.csv").unlink()
+    assert identify_budget(str(home), write("archive.csv", make_text(100, 40)), is_private=True)[0] == budget
+
+
+def test_copy_is_recognized_from_the_sketch_of_an_earlier_release(home, write, tmp_path):
+    budget, _ = identify_budget(str(home), write("march.csv", make_text(0, 2000)), is_private=True)
+    shutil.rmtree(home / "row-hashes")
+    (tmp_path / "march.csv").rename(tmp_path / "moved.csv")
+    assert identify_budget(str(home), str(tmp_path / "moved.csv"), is_private=True)[0] == budget
+
+
+@pytest.mark.parametrize("is_rewritten", [False, True])
+def test_merged_file_joins_the_budgets_of_all_its_parts(home, write, is_rewritten):
+    for name, first in (("first", 0), ("second", 300), ("other", 9000)):
+        register_source(home, write(f"{name}.csv", make_text(first, 300)))
+    if is_rewritten:
+        register_source(home, write("both.csv", make_text(5000, 300)))
+    _, notes = identify_budget(str(home), write("both.csv", make_text(0, 600)), is_private=True)
+    budgets = {dataset.name: dataset.budget for dataset in DatasetRegistry(home).load()}
+    assert budgets["first"] == budgets["second"] == budgets["both"] != budgets["other"]
+    assert notes == ["both.csv and the datasets first, second repeat rows among them, so they all share one privacy budget."]
 
 
 def test_tables_of_few_categories_are_not_taken_for_copies(home, write):
