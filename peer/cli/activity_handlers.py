@@ -15,6 +15,7 @@ from ..api_client import Control, ControlError, Exit, check_task_supported, quot
 from ..core.tasks.activity import Activity, ActivityKind
 from ..core.tasks.references import format_reference
 from .consent.grant_display import format_study_grant
+from .consent.own_columns import fetch_mappings
 from .output import CommandOutput
 from .status_blocks import StatusBlock, format_block, format_commands
 from .studies.display import format_budget
@@ -167,7 +168,8 @@ class StudyHandler(ActivityHandler):
 
     def format_grant(self, *, has_details: bool) -> list[str]:
         form = None if has_details else self._description.get("form")
-        return format_study_grant(self._out, self._description, form)
+        mapping = fetch_mappings(self._control).get(self._activity.id, {})
+        return format_study_grant(self._out, self._description, form, mapping)
 
     def show(self, reference: str) -> None:
         self._refer_to("status")

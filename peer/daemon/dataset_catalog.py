@@ -14,6 +14,7 @@ from protocol.vertical import VERTICAL
 from ..api_client import ControlError, Exit
 from ..core.events import Event, ExtensionCommand, MergeBudgets, TaskId
 from ..core.node import Node
+from ..core.privacy_budgets import PrivacyBudgets
 from ..core.studies.coordinator import Studies
 from ..core.vertical.coordinator import VerticalCoordinator
 from ..home.config import Home, TaskTable
@@ -207,13 +208,7 @@ class DatasetCatalog:
         if unknown:
             await self.register(unknown)
         self._adopt_earlier_settings()
-        datasets = self.registry.load()
-        budgets = self._get_node().budgets
-        aliases = {}
-        for dataset in datasets:
-            for key in (dataset.id, *filter(budgets.has_record, dataset.origins)):
-                if budgets.resolve(key) != budgets.resolve(dataset.budget):
-                    aliases[key] = dataset.budget
+        aliases = find_budget_aliases(self.registry.load(), self._get_node().budgets)
         if aliases:
             await self._submit(MergeBudgets(aliases))
 
@@ -248,6 +243,16 @@ class DatasetCatalog:
                         dataset.origins.insert(0, key)
             for dataset in datasets:
                 dataset.is_migrated = True
+
+
+def find_budget_aliases(datasets: Sequence[Dataset], budgets: PrivacyBudgets) -> dict[str, str]:
+    """Return the merges of budgets that the registry has recorded and the core has not yet made, as {merged id: kept id}."""
+    aliases = {}
+    for dataset in datasets:
+        for key in (dataset.id, *filter(budgets.has_record, dataset.origins)):
+            if budgets.resolve(key) != budgets.resolve(dataset.budget):
+                aliases[key] = dataset.budget
+    return aliases
 
 
 def _remember_for_columns(dataset: Dataset, mapping: Mapping[str, str], columns: Sequence[WantedColumn]) -> None:
@@ -294,6 +299,11 @@ def is_upload(home: Home, source: str) -> bool:
     return Source.parse(source).path.parent == home.path / FOLDER
 
 
+def _describe_use(use: DatasetUse) -> dict[str, Any]:
+    renamed = {name: use.mapping[name] for name in use.columns if use.mapping.get(name)}
+    return {"id": use.id, "name": use.name, "kind": use.kind, "map": renamed}
+
+
 def describe_datasets(home: Home, datasets: Sequence[Dataset], default: str | None, uses: Sequence[DatasetUse]) -> list[dict[str, Any]]:
     """Return the current datasets among `datasets` as JSON values. `default` is the device's default source."""
     current = [dataset for dataset in datasets if not dataset.is_removed]
@@ -316,7 +326,7 @@ def describe_datasets(home: Home, datasets: Sequence[Dataset], default: str | No
                 "split_time": dataset.split_time,
                 "budget": dataset.budget,
                 "shares_budget_with": sharing.name if sharing is not None and sharing is not dataset else None,
-                "used_by": [{"id": use.id, "name": use.name, "kind": use.kind} for read, use in readers if read is dataset],
+                "used_by": [_describe_use(use) for read, use in readers if read is dataset],
             }
         )
     return described

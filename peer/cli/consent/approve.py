@@ -9,6 +9,7 @@ import click
 from ..activity_lists import describe_other_request, list_other_requests, review_other_request
 from ..output import CommandOutput, get_output
 from ..root_command import Command
+from .own_columns import fetch_mappings, name_own_columns
 from .short_form import format_request
 
 KIND_LABELS = {
@@ -20,7 +21,9 @@ KIND_LABELS = {
 
 @click.command(cls=Command, short_help="Approve an update that waits for you.")
 @click.argument("task", required=False)
-@click.option("--per-site", "is_per_site", is_flag=True, help="Instead of a waiver, expose this site's totals but no single edit.")
+@click.option(
+    "--per-site", "is_per_site", is_flag=True, help="Instead of a waiver, expose this site's totals, and keep mixing edits with new rows."
+)
 @click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
 def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
     """Approve the update of TASK that waits for this device. Without TASK, list the requests.
@@ -85,12 +88,15 @@ def _summarize_request(out: CommandOutput, request: dict[str, Any]) -> list[str]
 
 def _format_approval(out: CommandOutput, request: dict[str, Any], is_per_site: bool, is_requested: bool) -> list[str]:
     """Format what the owner is about to approve."""
+    from ...api_client import Control
+
     if "form" not in request:  # The daemon is older than this command.
         return _summarize_request(out, request)
     form = request["per_site_form"] if is_per_site else request["form"]
     # The list of requests gives the full exposure and its cause. An approval that nobody has asked for is not listed there.
     details = out.settings.add_home_option("chinwag approve") if is_requested else None
-    return format_request(out, {"form": form}, dataset=request["dataset"], details=details)
+    mapping = fetch_mappings(Control.of(out.home)).get(request["id"], {})
+    return format_request(out, name_own_columns({"form": form}, mapping), dataset=request["dataset"], details=details)
 
 
 def _describe_context(request: dict[str, Any]) -> list[str]:

@@ -6,11 +6,15 @@ from collections.abc import Mapping
 from typing import Any
 
 from ..output import CommandOutput
+from .own_columns import label_columns
 
 
-def format_study_grant(out: CommandOutput, study: Mapping[str, Any], form: Mapping[str, Any] | None) -> list[str]:
+def format_study_grant(
+    out: CommandOutput, study: Mapping[str, Any], form: Mapping[str, Any] | None, mapping: Mapping[str, str]
+) -> list[str]:
     """Format the owner's consent to a study. Without the short `form`, the disclosures are given in full."""
-    fields = {"for": study["about"] or "(no description)", "reads": ", ".join(column["name"] for column in study["columns"])}
+    columns = label_columns([column["name"] for column in study["columns"]], mapping)
+    fields = {"for": study["about"] or "(no description)", "reads": ", ".join(columns)}
     fields |= describe_disclosure(" ".join(study["disclosure"]), form)
     review = "each after your review" if study["is_reviewed"] else "without review"
     fields["terms"] = f"answers the questions of {study['analyst']}, {review}; {study['asked']:,} of {study['questions']:,} asked"

@@ -18,6 +18,7 @@ from ..root_command import Command
 from ..tasks.resolve import fetch_activities
 from .deadline_option import DeadlineOption
 from .grant_display import describe_disclosure, format_fields
+from .own_columns import fetch_mappings, label_columns
 from .short_form import format_columns
 from .standing_consent import fetch_standing_grants, format_standing_requests
 
@@ -31,7 +32,10 @@ def grants(details: bool) -> None:
     response = control.get("/grants")
     activities = list_sharing(fetch_activities(control))
     forms = {} if details else {activity.id: activity.description.get("form") for activity in activities}
-    lines = [line for grant in response["grants"] for line in _format_grant(out, grant, forms.get(grant["id"]))]
+    mappings = fetch_mappings(control)
+    lines = []
+    for grant in response["grants"]:
+        lines += _format_grant(out, grant, forms.get(grant["id"]), mappings.get(grant["id"]))
     for activity in activities:
         if activity.collection != "tasks":  # The grants of tasks are in the response already.
             response.setdefault(activity.collection, []).append(activity.description)
@@ -62,8 +66,11 @@ def _format_standing_grant(out: CommandOutput, grant: Mapping[str, Any], *, has_
     return lines + format_standing_requests(grant)
 
 
-def _format_grant(out: CommandOutput, grant: dict[str, Any], form: Mapping[str, Any] | None = None) -> list[str]:
-    columns = ", ".join(grant["columns"] if form is None else [*form["targets"], *form["columns"]]) or "your script's data"
+def _format_grant(
+    out: CommandOutput, grant: dict[str, Any], form: Mapping[str, Any] | None = None, mapping: Mapping[str, str] | None = None
+) -> list[str]:
+    names = grant["columns"] if form is None else [*form["targets"], *form["columns"]]
+    columns = ", ".join(label_columns(names, mapping or {})) or "your script's data"
     fields = {
         "for": grant["about"] or "(no description)",
         "reads": columns,

@@ -95,7 +95,10 @@ def allow(
 def disallow(device: str, dataset: str | None, leave: bool) -> None:
     """Revoke the standing consent of DEVICE, so that its requests ask again."""
     out = get_output()
-    revoked = revoke_grants(Control.of(out.home), device, dataset, leave=leave)
+    _print_revocation(out, device, revoke_grants(Control.of(out.home), device, dataset, leave=leave))
+
+
+def _print_revocation(out: CommandOutput, device: str, revoked: list[dict[str, Any]]) -> None:
     lines = [f"Requests from {revoked[0]['terms']['device_name']} ask again."]
     running = [name for grant in revoked for name in grant["running"]]
     if running:
@@ -107,18 +110,40 @@ def disallow(device: str, dataset: str | None, leave: bool) -> None:
 
 def revoke_grants(control: Control, device: str, dataset: str | None, *, leave: bool) -> list[dict[str, Any]]:
     """Revoke the standing grants of a device, given its name or id, and return them. Raises ControlError if it has none."""
-    ids = {peer["id"] for peer in control.get("/peers")["peers"] if device in (peer["name"], peer["short"])}
     revoked = []
-    for grant in fetch_standing_grants(control):
+    for grant in _find_grants(control, device):
         terms = grant["terms"]
-        is_named = device in (terms["device"], terms["device_name"]) or terms["device"] in ids
         has_effect = grant["state"] != "revoked" or bool(grant["running"])
-        if is_named and has_effect and dataset in (None, terms["dataset"], terms["dataset_name"]):
+        if has_effect and dataset in (None, terms["dataset"], terms["dataset_name"]):
             revoked.append(control.post(f"/standing-grants/{grant['id']}/revoke", {"leave": leave}))
     if not revoked:
         scope = f" for {dataset}" if dataset else ""
         raise ControlError(f"{device} has no standing consent{scope}.", "chinwag grants", Exit.USAGE)
     return revoked
+
+
+def _find_grants(control: Control, device: str) -> list[dict[str, Any]]:
+    """Return the standing grants of a device, given its name or id."""
+    grants = fetch_standing_grants(control)
+    if not grants:
+        return []
+    references = {peer["id"] for peer in control.get("/peers")["peers"] if device in (peer["name"], peer["short"])}
+    references.add(device)
+    return [grant for grant in grants if grant["terms"]["device"] in references or grant["terms"]["device_name"] == device]
+
+
+def offer_to_end_standing_consent(out: CommandOutput, author: str, *, is_sure: bool) -> None:
+    """Tell an owner who has left a request that its author still has standing consent, and offer to revoke that at a prompt."""
+    control = Control.of(out.home)
+    active = [grant for grant in _find_grants(control, author) if grant["state"] == "active"]
+    if not active:
+        return
+    datasets = ", ".join(grant["terms"]["dataset_name"] for grant in active)
+    out.print_info(f"{author} still has your standing consent for {datasets}, so its other requests are accepted without asking.")
+    if is_sure or not out.is_terminal or not click.confirm("End that standing consent too?", default=False):
+        out.next(shlex.join(["chinwag", "disallow", author]), "to end it")
+        return
+    _print_revocation(out, author, revoke_grants(control, author, None, leave=False))
 
 
 def offer_standing_consent(out: CommandOutput, request_id: str, *, is_sure: bool) -> None:

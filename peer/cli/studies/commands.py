@@ -10,8 +10,9 @@ from typing import Any
 
 import click
 
+from ..consent.own_columns import name_own_columns
 from ..consent.short_form import format_request
-from ..consent.standing_consent import offer_standing_consent
+from ..consent.standing_consent import offer_standing_consent, offer_to_end_standing_consent
 from ..datasets.options import ColumnValueParam, resolve_storable_source, select_sheet, sheet_option
 from ..output import CommandOutput, align_columns, format_time, get_output, plural
 from ..root_command import Group
@@ -157,7 +158,7 @@ def accept(
         entries |= ask_for_meanings(out, unmatched)
     elif unmatched:
         out.note(f"If one is another spelling, map it before the study starts or is refreshed: {suggest_mapping(out, unmatched)}")
-    out.print_info(*_format_request(out, offer, check["source"]))
+    out.print_info(*_format_request(out, name_own_columns(offer, check.get("map", {}) | entries), check["source"]))
     if optional and offer["optional_warning"]:
         out.print_info(out.strong(offer["optional_warning"]))
     require_consent(out, is_sure, "Contribute your rows to this study?")
@@ -297,7 +298,9 @@ def leave(name: str, is_sure: bool) -> None:
 
     out = get_output()
     require_consent(out, is_sure or not out.is_terminal, f"Leave {name}?")
-    out.print_result(connect(out, name).post("/leave"), f"This device answers no questions of {name}. Earlier answers cannot be recalled.")
+    summary = connect(out, name).post("/leave")
+    out.print_result(summary, f"This device answers no questions of {name}. Earlier answers cannot be recalled.")
+    offer_to_end_standing_consent(out, summary["analyst"], is_sure=is_sure)
 
 
 @study.command(short_help="End a study on all devices.")

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
+from ..consent.own_columns import fetch_task_mapping, name_own_columns
 from ..consent.standing_consent import offer_standing_consent
 from ..datasets.options import accept_task, build_dataset_fields, parse_mapping, resolve_storable_source, select_sheet
 from ..datasets.profile_cache import is_large
@@ -35,7 +36,8 @@ def accept_built_in(out: CommandOutput, control: Control, card: dict[str, Any], 
         out.print_info(*_preview_rows(out, card, proposal, source, mapping))
     out.print_info(*format_proposal(card, proposal), *([describe_at_once(card)] if chosen["at_once"] else []))
     add_local_choices(out, card, fields, chosen)
-    out.print_info(*format_consent_request(out, card, dataset), "")
+    own_mapping = fetch_task_mapping(control, card["id"], fields.get("source"), mapping)
+    out.print_info(*format_consent_request(out, name_own_columns(card, own_mapping), dataset), "")
     require_consent(out, chosen["is_sure"], "Take part in this task?")
     proposed = send_proposal(control, card, proposal)
     answer = accept_task(out, control, card["id"], card["name"], fields, mapping or None, mapping) | proposed

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from ..activity_handlers import create_handler
+from ..consent.standing_consent import offer_to_end_standing_consent
 from ..output import get_output
 from ..root_command import Command
 from .resolve import resolve_activity
@@ -31,3 +32,4 @@ def leave(task: str, erase: bool, at_once: bool, is_sure: bool) -> None:
     control = Control.of(out.home)
     activity = resolve_activity(out, control, task)
     create_handler(out, control, activity).leave(task, erase=erase, at_once=at_once, is_sure=is_sure)
+    offer_to_end_standing_consent(out, activity.author, is_sure=is_sure)

@@ -31,11 +31,12 @@ class NewDataset(RequestModel, frozen=True):
 
 
 class DatasetReader(ResponseModel, frozen=True):
-    """A task or study that reads a dataset."""
+    """A task or study that reads a dataset. `map` gives the local name of each of its columns that has another name here."""
 
     id: str
     name: str
     kind: Literal["task", "study", "vertical"]
+    map: dict[str, str]
 
 
 class DatasetSummary(ResponseModel, frozen=True):

@@ -33,6 +33,12 @@ class FileName(RequestModel, frozen=True):
     name: str = "rows"
 
 
+class ColumnMapping(ResponseModel, frozen=True):
+    """The entries by which a task's columns and values are read from a local file, as in `chinwag data map`."""
+
+    map: dict[str, str]
+
+
 class Aim(RequestModel, frozen=True):
     """A request to choose the data file's target column and override how its cells are parsed.
 
@@ -304,6 +310,13 @@ def _create_preview_routes(daemon: Daemon) -> list[Route]:
         """Preview a task's data with a different file or column mapping."""
         return await build_preview(request, await read_json_body(request, Acceptance))
 
+    async def complete_mapping(request: Request) -> Mapping[str, Any]:
+        """Return the column mapping with which a task would read a file. The file is not read, and nothing is saved."""
+        params = await read_json_body(request, Acceptance)
+        task, summary = resolve_task(daemon, request)
+        table = daemon.table_for(task, summary["name"], params.source, params.map, params.test, params.holdout)
+        return {"map": table.map}
+
     async def build_preview(request: Request, params: Acceptance) -> Mapping[str, Any]:
         task, summary = resolve_task(daemon, request)
         table = daemon.table_for(task, summary["name"], params.source, params.map, params.test, params.holdout)
@@ -319,6 +332,7 @@ def _create_preview_routes(daemon: Daemon) -> list[Route]:
     return [
         json_route("GET", "/tasks/{id}/preview", preview, Preview, command="chinwag task accept"),
         json_route("POST", "/tasks/{id}/preview", preview_with, Preview, takes=Acceptance, command="chinwag data map"),
+        json_route("POST", "/tasks/{id}/mapping", complete_mapping, ColumnMapping, takes=Acceptance, command="chinwag task accept"),
     ]
 
 

@@ -70,6 +70,7 @@ def test_every_route_is_documented_and_matches_its_schema(tmp_path: Path, called
                 await until(pi, lambda f: bool(f["tasks"]), "/tasks")
                 assert (await get(pi, f"/tasks/{task}/preview"))["error"]
                 assert (await post(pi, f"/tasks/{task}/preview", {"source": rows[1]}))["three"]
+                assert (await post(pi, f"/tasks/{task}/mapping", {"map": {"a": "b"}}))["map"] == {"a": "b"}
                 await post(pi, f"/tasks/{task}/decline")
                 assert (await get(pi, "/declined"))["tasks"]
                 await post(pi, f"/declined/{task}/undo")

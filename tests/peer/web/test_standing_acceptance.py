@@ -95,3 +95,31 @@ def test_consent_given_at_the_prompt_does_not_accept_other_spellings(capsys, mon
         create_study("third", ["age"])
         _wait_until(lambda: owner.get("/studies/third")["decision"] == "accepted")
         assert owner.get("/studies/second")["decision"] == "offered"
+
+
+def test_forms_name_own_columns_and_leaving_offers_to_end_standing_consent(capsys, monkeypatch):
+    with start_sites(2, 10) as (network, (analyst, owner), sources):
+        for source, header in zip(sources, ("age,sex", "Alter,sex"), strict=True):
+            source.write_text(f"{header}\n" + "".join(f"{20 + row},{'FM'[row % 2]}\n" for row in range(40)))
+
+        def run(index, *words):
+            assert main(["--home", str(network.peers[index].home), *map(str, words)]) == 0
+            return " ".join(capsys.readouterr().out.split())
+
+        name = analyst.get("/status")["name"]
+        run(0, "task", "new", "sexes", "--data", sources[0], "--target", "sex", "--yes")
+        run(0, "study", "new", "ages", "--data", sources[0], "--updates", "per-site", "--exact-times", "--yes")
+        _wait_until(lambda: owner.get("/studies")["studies"] and owner.get("/tasks")["tasks"])
+        assert "Alter as age, sex." in run(1, "study", "accept", "ages", "--data", sources[1], "--map", "age=Alter", "--yes")
+        form = run(1, "task", "accept", "sexes", "--data", sources[1], "--yes")  # The dataset remembers the mapping.
+        assert "sex (the target), Alter as age." in form
+        assert f"Any device in your network ({name})" in form
+        assert run(1, "grants").count("Alter as age") == 2
+
+        run(1, "allow", name, "--data", sources[1], "--updates", "per-site", "--exact-answers", "--exact-times", "--yes")
+        assert f"{name} still has your standing consent" in run(1, "leave", "sexes")
+        assert owner.get("/standing-grants")["grants"][0]["state"] == "active"
+        monkeypatch.setattr(CommandOutput, "is_terminal", True)
+        monkeypatch.setattr("click.confirm", lambda text, **options: True)
+        assert f"Requests from {name} ask again." in run(1, "study", "leave", "ages")
+        assert owner.get("/standing-grants")["grants"][0]["state"] == "revoked"

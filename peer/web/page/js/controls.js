@@ -56,9 +56,9 @@ export const VARIANTS = [
 	["local", "A model of its own rows only"],
 ];
 
-/** The update policies, each labelled with the most that it lets the others work out. */
+/** The update policies, each labelled with the totals that it shows the others. None of them hides a rare row. */
 export const UPDATE_POLICIES = [
-	["batched", "Only totals over several devices (batched)"],
+	["batched", "Totals over several devices (batched)"],
 	["per-site", "Each site’s totals (per-site)"],
 	["immediate", "Every change to a site’s rows (immediate)"],
 ];

@@ -48,6 +48,20 @@ export function renderStandingExcess(id) {
 	return request && h("p", { class: "soft" }, `Your standing consent does not cover this. ${request.why}`);
 }
 
+/** Say, to an owner who is about to leave a request, that its author keeps any standing consent, and offer to end that. */
+export function renderRemainingConsent(author) {
+	const getName = ({ terms }) => state.peers.find((peer) => peer.id === terms.device)?.name ?? terms.device_name;
+	const grants = state.standing.filter((grant) => grant.state === "active" && getName(grant) === author);
+	if (!grants.length) return null;
+	const revoke = () => Promise.all(grants.map((grant) => post(`/standing-grants/${grant.id}/revoke`, { leave: false })));
+	return h(
+		"div",
+		{ class: "stack" },
+		h("p", {}, `${author} keeps your standing consent, so its other requests are still accepted without asking.`),
+		h("div", {}, actionButton("End the standing consent", "Revoked.", revoke, PLAIN)),
+	);
+}
+
 export function renderStandingConsent() {
 	const grants = state.standing.filter((grant) => grant.state === "active" || grant.running.length);
 	const peers = state.peers.filter((peer) => peer.state !== "revoked" && peer.id !== state.status.peer);

@@ -1,7 +1,7 @@
 // The terms of a study, as its invitation, its proposal and its page show them.
 
 import { h } from "./dom.js";
-import { renderShortForm } from "./request-card.js";
+import { nameOwnColumns, renderShortForm } from "./request-card.js";
 import { state } from "./state.js";
 
 const MAX_LISTED_LEVELS = 8;
@@ -18,7 +18,10 @@ function describeColumn(column) {
 
 export const describeColumns = (columns) => `Columns: ${columns.map(describeColumn).join(", ")}.`;
 
-export const renderTerms = (study, dataset) => renderShortForm(study.form, dataset, h("p", {}, describeColumns(study.columns)));
+/** Render a study's short form. `map` gives the local names of its columns. */
+export function renderTerms(study, dataset, map) {
+	return renderShortForm(nameOwnColumns(study.form, map), dataset, h("p", {}, describeColumns(study.columns)));
+}
 
 /** Return the corrections from the My data page that concern these columns. */
 export function getCellOverrides(columns) {

@@ -10,7 +10,7 @@ import { findBestDataset, renderDatasetChoice } from "./dataset-choice.js";
 import { checkCluster, RARE_COLUMNS_RISK, renderClusterChoice } from "./submodels.js";
 import { renderWeightChoice, takesWeights } from "./boosted-trees.js";
 import { h } from "./dom.js";
-import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
+import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { offerStandingConsent, renderStandingExcess } from "./standing-consent.js";
 import { state } from "./state.js";
 import { formatAgo, formatList, formatDate, pluralize } from "./format.js";
@@ -129,7 +129,8 @@ function renderOfferBody(card, result) {
 		result.isReading ? h("p", {}, "Looking at your rows …") : renderRows(card, result, map),
 		result.forecast && renderForecast(result.forecast),
 	);
-	const terms = h("div", {}, renderShortForm(card.form, label, renderParagraphs(facts.filter(Boolean))), renderStandingExcess(card.id));
+	const form = nameOwnColumns(card.form, result.map);
+	const terms = h("div", {}, renderShortForm(form, label, renderParagraphs(facts.filter(Boolean))), renderStandingExcess(card.id));
 	return [
 		renderRequestTitle(card.form, author),
 		h("div", { class: "halves-wide" }, terms, rows),

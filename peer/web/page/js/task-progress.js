@@ -6,8 +6,8 @@ import { renderFold } from "./controls.js";
 import { h } from "./dom.js";
 import { formatList, formatTitle } from "./format.js";
 import { removeCommands, renderNextStep } from "./next-steps.js";
-import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
-import { declineApproval, state } from "./state.js";
+import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
+import { declineApproval, findMappingOf, state } from "./state.js";
 import { capitalize } from "./task-summary.js";
 
 export const toSentence = (text) => capitalize(text).replace(/[^.!?]$/, "$&.");
@@ -50,7 +50,7 @@ export function renderApproval(approval) {
 	];
 	return renderRequestCard(
 		renderRequestTitle(form),
-		renderShortForm(form, approval.dataset, approval.why && h("p", {}, toSentence(removeCommands(approval.why)))),
+		renderShortForm(nameOwnColumns(form, findMappingOf(id)), approval.dataset, approval.why && h("p", {}, toSentence(removeCommands(approval.why)))),
 		waive && renderFold("More options", ...waive),
 		renderAnswerButtons(approve(Boolean(perSiteForm)), () => declineApproval(approval)),
 	);

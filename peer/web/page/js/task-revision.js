@@ -7,8 +7,8 @@ import { h } from "./dom.js";
 import { formatTitle } from "./format.js";
 import { getFamilies } from "./model-api.js";
 import { removeCommands } from "./next-steps.js";
-import { renderShortForm } from "./request-card.js";
-import { findDatasetOf, refresh, state } from "./state.js";
+import { nameOwnColumns, renderShortForm } from "./request-card.js";
+import { findDatasetOf, findMappingOf, refresh, state } from "./state.js";
 import { capitalize } from "./task-summary.js";
 
 const NUMBER_LABELS = { min_rows: "Minimum rows on a device", min_peers: "Fewest devices in a model", alpha: "Regularization strength" };
@@ -89,7 +89,7 @@ function renderReview(card, changes, { task, keeps_consent: keepsConsent, warnin
 	const consent = keepsConsent ? "It discloses nothing more, so the other owners’ consent carries over." : "The other owners must accept it again.";
 	return [
 		h("h2", {}, "What you and the others agree to"),
-		...renderShortForm(task.form, findDatasetOf(card.id)?.name),
+		...renderShortForm(nameOwnColumns(task.form, findMappingOf(card.id)), findDatasetOf(card.id)?.name),
 		h("p", {}, h("strong", {}, consent)),
 		...renderParagraphs(warnings.map(removeCommands), "trouble"),
 		h("div", {}, actionButton("Replace the task", "The task was revised.", publish)),

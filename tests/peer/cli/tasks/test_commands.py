@@ -119,7 +119,8 @@ def test_non_interactive_consent_requires_yes(chinwag: Run, ready: Any, words: t
     ran = chinwag(*words)
     assert ran.code == 2
     assert ran.err.splitlines()[-1] == "next: chinwag " + " ".join(words) + " --yes"
-    assert not [path for method, path, _ in ready.asked if method == "POST"]
+    # Looking up the column mapping for the form changes nothing.
+    assert not [path for method, path, _ in ready.asked if method == "POST" and not path.endswith("/mapping")]
 
 
 def test_task_from_newer_version_suggests_update(chinwag: Run, ready: Any, sample: Any) -> None:

@@ -9,13 +9,20 @@ import { pluralize } from "../format.js";
 import { renderNewStudyForm } from "../new-study-form.js";
 import { removeCommands } from "../next-steps.js";
 import { renderRequestCard, renderRequestTitle } from "../request-card.js";
-import { renderStandingOffer } from "../standing-consent.js";
-import { getApprovals, needsOwner, state } from "../state.js";
+import { renderRemainingConsent, renderStandingOffer } from "../standing-consent.js";
+import { findMappingOf, getApprovals, needsOwner, state } from "../state.js";
 import { getStudyDataset, renderAcceptanceNotes, renderAcceptForm } from "../study-acceptance.js";
 import { createQuestionLog, renderTable } from "../study-log.js";
 import { mayOmitDevices, renderQuestionForm } from "../study-question-form.js";
 import { renderTerms } from "../study-terms.js";
 import { renderApproval } from "../task-progress.js";
+
+/** Return the local names of a study's columns: those in use, or before acceptance those that its dataset remembers. */
+function findColumnMapping(study) {
+	const dataset = getStudyDataset(study);
+	const remembered = Object.entries(dataset?.map ?? {}).filter(([name]) => !dataset.columns.includes(name));
+	return findMappingOf(study.id) ?? Object.fromEntries(remembered);
+}
 
 function renderReportLinks(path) {
 	const url = buildUrl(`${path}/report`);
@@ -95,7 +102,7 @@ function createStudyPage(path) {
 		const approval = getApprovals().find(({ id }) => id === study.id);
 		const mayAsk = study.is_analyst && study.state === "running";
 		const hasAnswers = questions.some((question) => question.state === "answered");
-		const consentKey = [study.state === "closed", study.decision, study.source, study.is_reviewed, getStudyDataset(study)?.source, state.datasets.length];
+		const consentKey = [study.state === "closed", study.decision, study.source, study.is_reviewed, getStudyDataset(study)?.source, state.datasets.length, state.standing.map((grant) => grant.state), findColumnMapping(study)];
 		head.show([summarize(study), study.why, hasAnswers, approval, renderAcceptanceNotes(study).length], () => [
 			h("h1", {}, study.name),
 			study.about && h("p", {}, study.about),
@@ -106,11 +113,11 @@ function createStudyPage(path) {
 			approval && renderApproval(approval),
 		]);
 		const dataset = getStudyDataset(study)?.name;
-		consent.show(consentKey, () => isInvited && renderRequestCard(renderRequestTitle(study.form), renderTerms(study, dataset), renderAcceptForm(study, path)));
+		consent.show(consentKey, () => isInvited && renderRequestCard(renderRequestTitle(study.form), renderTerms(study, dataset, findColumnMapping(study)), renderAcceptForm(study, path)));
 		offer.show(Boolean(renderStandingOffer()), renderStandingOffer);
 		form.show([mayAsk, study.columns], () => mayAsk && renderSection("Ask a question", renderQuestionForm(study, path, log.reveal)));
 		devices.show([study.devices, study.state], () => !isInvited && renderDevices(study, path));
-		terms.show(consentKey, () => !isInvited && renderSection("Terms", renderTerms(study, dataset), renderChanges(study, path)));
+		terms.show(consentKey, () => !isInvited && renderSection("Terms", renderTerms(study, dataset, findColumnMapping(study)), renderChanges(study, path)));
 		log.update(questions, study);
 	};
 	return { page: h("div", { class: "studies" }, head, consent, offer, form, log.section, devices, terms), load };
@@ -135,12 +142,13 @@ function renderDevices(study, path) {
 
 function renderChanges(study, path) {
 	if (study.state === "closed") return null;
-	const renderExit = (label, text, verb) =>
+	const renderExit = (label, text, verb, ...notes) =>
 		h(
 			"details",
 			{},
 			h("summary", {}, label),
 			h("p", {}, text),
+			notes,
 			actionButton(label, "Done.", () => post(`${path}/${verb}`)),
 		);
 	// The form reads the file, so it is made only when it is opened. It stays open when the choice of a dataset redraws it.
@@ -151,7 +159,7 @@ function renderChanges(study, path) {
 	const isOpen = document.getElementById("study-changes")?.open;
 	return [
 		h("details", { id: "study-changes", open: isOpen, ontoggle }, h("summary", {}, study.source ? "Change the file or the options" : "Contribute rows"), form),
-		study.source && renderExit("Leave the study", "This device answers no further questions. Earlier answers cannot be recalled.", "leave"),
+		study.source && renderExit("Leave the study", "This device answers no further questions. Earlier answers cannot be recalled.", "leave", renderRemainingConsent(study.analyst)),
 		study.is_analyst && renderExit("Close the study", "No further questions can be asked. Every device keeps the log.", "close"),
 	];
 }

@@ -1,0 +1,54 @@
+"""The owner's own column names in a consent form, whose card uses the author's names."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from ...api_client import Control, ControlError
+
+ABSENT: Final = "NA"
+"""The mapping of a column that this device does not have."""
+
+
+def label_columns(names: Sequence[str], mapping: Mapping[str, str]) -> list[str]:
+    """Label each of a card's columns with the local column that is read for it, as in "Alter as age". Absent columns are left out."""
+    labels = []
+    for name in names:
+        local_name = mapping.get(name) or name
+        if local_name == name:
+            labels.append(name)
+        elif local_name != ABSENT:
+            labels.append(f"{local_name} as {name}")
+    return labels
+
+
+def name_own_columns(description: Mapping[str, Any], mapping: Mapping[str, str]) -> dict[str, Any]:
+    """Return a copy of a request's description whose short form names the local columns."""
+    form = description.get("form")
+    if not form:
+        return dict(description)
+    labels = {"columns": label_columns(form["columns"], mapping), "targets": label_columns(form["targets"], mapping)}
+    return {**description, "form": {**form, **labels}}
+
+
+def fetch_task_mapping(control: Control, task_id: str, source: str | None, given: Mapping[str, str]) -> dict[str, str]:
+    """Return the column mapping with which a task would read `source`: the `given` entries, completed with the saved ones."""
+    try:
+        answer = control.post(f"/tasks/{task_id}/mapping", {"source": source, "map": dict(given) or None})
+    except ControlError:
+        return dict(given)  # The daemon is older than this command.
+    return dict(answer["map"])
+
+
+def fetch_mappings(control: Control) -> dict[str, dict[str, str]]:
+    """Return the column mapping of each accepted task and study, by its id."""
+    try:
+        datasets = control.get("/datasets")["datasets"]
+    except ControlError:
+        return {}  # The daemon is older than this command.
+    mappings = {}
+    for dataset in datasets:
+        for use in dataset["used_by"]:
+            mappings[use["id"]] = use.get("map", {})
+    return mappings
