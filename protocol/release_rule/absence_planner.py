@@ -1,32 +1,25 @@
 """Planning of aggregates in a task whose devices come and go (SPEC 20). This module performs no I/O.
 
-The release rule (`planner.py`) plans among the devices that are ready. This module prepares its inputs and reviews its
+`planner.py` plans among the devices that are ready. This module prepares its inputs and reviews its
 decision, so that a device that is switched off stays in the model:
 
-- For a model fitted from one sum, an absent device is presented as ready with the snapshot that stands in the latest total. The rule
+- For a model fitted from one sum, an absent device is presented as ready with the snapshot that stands in the latest total. The planner
   therefore lists it in the version and protects it like any other member. A device that leaves meanwhile subtracts its own snapshot.
 - For any other model, a plan that omits an absent contributor is withheld for a bounded time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
-from typing import Final
 
 from ..identity import PeerId
 from ..secagg.attendance import AbsenceTerms, Attendance, Carry, StandingSnapshot
 from ..secagg.groups import are_in_group, is_in_group
+from .origins import Offers, OffersByScope, holds_snapshot
 from .planner import ReleasePlanner
-from .plans import ACTIVE, Absences, Decision, Terms, find_latest
-from .statements import Offer, Version
+from .plans import ACTIVE, Absences, Cause, Decision, Terms, find_latest
+from .statements import Offer, Status
 from .waivers import WaiverGraph
-
-ABSENT: Final = "absent"
-"""The cause of a decision that waits, for a bounded time, for devices whose rows the update would lose."""
-
-Offers = Mapping[PeerId, Offer]
-OffersByScope = Mapping[bytes, Offers]
 
 
 def plan_aggregate(terms: Terms, offers: OffersByScope, graph: WaiverGraph, absences: Absences, now: float) -> Decision:
@@ -36,17 +29,6 @@ def plan_aggregate(terms: Terms, offers: OffersByScope, graph: WaiverGraph, abse
     if terms.absence.is_surplus:
         return Decision()
     return _AbsencePlanner(terms, terms.absence, offers, graph, absences, now).decide()
-
-
-def find_origins(version: Version, offers: OffersByScope) -> dict[PeerId, int] | None:
-    """Return the origin of each member's snapshot in a version, or None if no known offer lists them."""
-    for offer in offers.get(version.scope, {}).values():
-        if offer.attendance is None:
-            continue
-        for listed in offer.attendance.versions:
-            if listed.version == version.id and len(listed.origins) == len(version.members):
-                return dict(zip(version.members, listed.origins, strict=True))
-    return None
 
 
 def rank_devices(offers: Offers, group: str) -> list[PeerId]:
@@ -84,21 +66,23 @@ class _AbsencePlanner:
     def decide(self) -> Decision:
         if self._local.carries_totals:
             return self._decide_with_carry()
-        decision = self._apply_rule(self._offers)
+        decision = self._plan_among(self._offers)
         if decision.plan is None or self._local.is_wait_over or self._has_departures(self._included):
             return decision
         omitted = [peer for peer in self._included if peer not in decision.plan.roles and self._is_switched_off(peer)]
         if omitted:
-            return Decision(cause=ABSENT, peers=tuple(omitted))
+            return Decision(cause=Cause.ABSENT, peers=tuple(omitted))
         return decision
 
-    def _apply_rule(self, offers: Offers, carried: frozenset[PeerId] = frozenset()) -> Decision:
+    def _plan_among(self, offers: Offers, carried: frozenset[PeerId] = frozenset()) -> Decision:
         decision = ReleasePlanner(self._terms, offers, self._graph, self._absences, carried).decide(self._now)
-        if decision.cause != "start":
+        if decision.cause != Cause.START:
             return decision
         # If the same rows already bind the task to an offline device, `task start` would only swap one wait for another.
         started = ReleasePlanner(replace(self._terms, expected=()), offers, self._graph, self._absences, carried).decide(self._now)
-        return started if started.cause == "offline" and started.earlier else decision
+        if started.cause == Cause.OFFLINE and started.earlier:
+            return started
+        return decision
 
     def _is_switched_off(self, peer: PeerId) -> bool:
         """Return True if a device is offline but meant to contribute when it was last heard."""
@@ -111,14 +95,14 @@ class _AbsencePlanner:
         """Return True if one of the devices has left, was revoked or now belongs to another group. Removing it never waits."""
         if not are_in_group(self._terms.group, peers) or not self._absences.revoked.isdisjoint(peers):
             return True
-        return any(peer in self._offers and self._offers[peer].status == "left" for peer in peers)
+        return any(peer in self._offers and self._offers[peer].status == Status.LEFT for peer in peers)
 
     # Carried totals
 
     def _decide_with_carry(self) -> Decision:
         total, holders = self._choose_total()
         if not total:
-            return self._apply_rule(self._offers)
+            return self._plan_among(self._offers)
         offers = self._relate_offers(total)
         listed = tuple(snapshot.peer for snapshot in total)
         absent = self._find_carried(total)
@@ -126,9 +110,9 @@ class _AbsencePlanner:
         staying = tuple(peer for peer in listed if peer not in leaving)
         if not absent or self._has_departures(staying):
             # With everybody present, starting from zero gives the same total and also renews the scaling.
-            return self._apply_rule(offers)
+            return self._plan_among(offers)
         stand_ins = {snapshot.peer: self._make_stand_in(snapshot, listed) for snapshot in total if snapshot.peer in absent}
-        decision = self._apply_rule({**offers, **stand_ins}, absent)
+        decision = self._plan_among({**offers, **stand_ins}, absent)
         plan = decision.plan
         if plan is None:
             return decision
@@ -138,14 +122,14 @@ class _AbsencePlanner:
 
         cohort = leaving.union(plan.roles).difference(absent)
         if len(cohort) < self._terms.quorum:
-            return Decision(cause="offline", peers=tuple(sorted(absent)))
+            return Decision(cause=Cause.OFFLINE, peers=tuple(sorted(absent)))
         present_holders = cohort.intersection(holders)
         if present_holders and len(cohort) <= self._terms.max_members:
             carry = Carry(total, min(present_holders), absent, leaving)
             return replace(decision, plan=replace(plan, carry=carry))
         if leaving:
-            return self._apply_rule(offers)  # The removal of a device does not wait for the holders.
-        return Decision(cause=ABSENT, peers=tuple(holders))
+            return self._plan_among(offers)  # The removal of a device does not wait for the holders.
+        return Decision(cause=Cause.ABSENT, peers=tuple(holders))
 
     def _decide_without(self, omitted: list[PeerId], offers: Offers, absent: frozenset[PeerId]) -> Decision:
         """Decide on an update that omits listed devices which have not left, and therefore starts from zero.
@@ -153,18 +137,18 @@ class _AbsencePlanner:
         A paused device sends nothing, so its snapshot can be neither replaced nor subtracted. Starting from zero would lose the absent
         devices too, so the update first waits for the pause to end.
         """
-        decision = self._apply_rule(offers)
-        is_paused = any(self._offers[peer].status == "paused" for peer in omitted)
+        decision = self._plan_among(offers)
+        is_paused = any(self._offers[peer].status == Status.PAUSED for peer in omitted)
         if decision.plan is None or not is_paused or self._local.is_wait_over or self._has_departures(self._included):
             return decision
-        return Decision(cause=ABSENT, peers=tuple(sorted(absent)))
+        return Decision(cause=Cause.ABSENT, peers=tuple(sorted(absent)))
 
     def _find_leaving(self, total: tuple[StandingSnapshot, ...]) -> frozenset[PeerId]:
         """Return the listed devices that have left, and are online and able to subtract their snapshots."""
         leaving = set()
         for snapshot in total:
             offer = self._group.get(snapshot.peer)
-            if offer is None or offer.status != "left" or snapshot.peer not in self._graph.online:
+            if offer is None or offer.status != Status.LEFT or snapshot.peer not in self._graph.online:
                 continue
             attendance = _get_attendance(offer)
             if attendance.can_subtract and snapshot.session in attendance.kept:
@@ -195,8 +179,9 @@ class _AbsencePlanner:
         related = dict(self._offers)
         for peer, offer in self._group.items():
             own = _get_attendance(offer).find_snapshot(peer)
-            is_standing = own is not None and own.session == sessions.get(peer)
-            is_current = offer.is_current if is_standing else None
+            is_current = None
+            if own is not None and own.session == sessions.get(peer):
+                is_current = offer.is_current
             related[peer] = replace(offer, number=self._latest, members=tuple(sessions), is_current=is_current)
         return related
 
@@ -212,7 +197,7 @@ class _AbsencePlanner:
             offer = self._offers.get(snapshot.peer)
             if offer is None or self._is_switched_off(snapshot.peer):
                 offline.add(snapshot.peer)
-            elif offer.status == "ready" and snapshot.session not in _get_attendance(offer).kept:
+            elif offer.status == Status.READY and snapshot.session not in _get_attendance(offer).kept:
                 restored.add(snapshot.peer)
         if not offline:
             return frozenset()
@@ -221,19 +206,9 @@ class _AbsencePlanner:
     def _make_stand_in(self, snapshot: StandingSnapshot, listed: tuple[PeerId, ...]) -> Offer:
         """Return the offer that a carried device would make if its rows were still those of its standing snapshot."""
         input_ = self._graph.resolve(snapshot.peer + self._terms.scope)
-        unchanged = [version.id for version in self._graph.get_versions(input_) if self._stands_in(snapshot, version)]
-        return Offer(self._terms.scope, "ready", self._latest, listed, is_current=True, unchanged=tuple(unchanged))
-
-    def _stands_in(self, snapshot: StandingSnapshot, version: Version) -> bool:
-        """Return True if a version holds exactly this snapshot. Repeating it with any other would expose their difference."""
-        if not snapshot.origin or version.number < snapshot.origin:
-            return False
-        origins = find_origins(version, self._all_offers)
-        if origins is not None:
-            return origins[snapshot.peer] == snapshot.origin
-        # A device enters one version per number, but an interrupted version that it never entered can have the same number.
-        account = self._graph.accounts.get(self._graph.resolve(snapshot.peer + version.scope))
-        return version.number == snapshot.origin and account is not None and version in account.versions
+        versions = self._graph.get_versions(input_)
+        unchanged = [version.id for version in versions if holds_snapshot(version, snapshot, self._all_offers, self._graph)]
+        return Offer(self._terms.scope, Status.READY, self._latest, listed, is_current=True, unchanged=tuple(unchanged))
 
 
 def _get_attendance(offer: Offer) -> Attendance:

@@ -1,260 +1,376 @@
-"""Planning of secure aggregations whose results cannot be subtracted from earlier ones to reveal a device's data (SPEC 10.2).
+"""The search for a secure aggregate that the release rule allows (SPEC 10.2.3 and 10.2.4).
 
-A *snapshot* is a dataset's content at one time. It is *fresh* if enough of its rows were never aggregated, and *protected* unless its
-owner has waived this protection. A *version* is a set of snapshots that are always summed together. An aggregate may be released if
-
-1. a quorum of its protected snapshots is fresh, which starts a new version;
-2. its protected snapshots are exactly those of an earlier version, ignoring members that have since waived; or
-3. it has no protected snapshot.
-
-Every device applies the rule to the same signed statements and derives the same plan, so no coordinator is needed.
+Every device plans from the same signed statements and reaches the same plan, so no coordinator is needed. The planner only proposes.
+Each device applies `check.py` before it contributes, so a mistake here can delay a model but cannot expose data.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Set
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from ..identity import PeerId
 from ..secagg.groups import are_in_group, is_in_group
-from .plans import ACTIVE, Absences, Decision, Plan, Terms, find_latest
-from .statements import MAX_LISTED, MAX_NUMBER, Input, Offer, Request, Version, get_owner
+from .plans import ACTIVE, Absences, Cause, Decision, Plan, Role, Terms, find_latest
+from .statements import MAX_LISTED, MAX_NUMBER, Input, Offer, Request, Stage, Status, Version, get_owner
 from .waivers import WaiverGraph
 
 
+@dataclass(frozen=True, slots=True)
+class Missing:
+    """What a plan lacks before it can run."""
+
+    offline: Set[PeerId] = frozenset()
+    """The devices that must come online to begin, acknowledge or approve a waiver."""
+    lost: Set[Input] = frozenset()
+    """The datasets of long-absent devices that the other owners must agree to go on without."""
+    waivers: Set[Input] = frozenset()
+    """The datasets whose owners must approve a waiver."""
+    corrections: Set[Input] = frozenset()
+    """The datasets whose owners must approve a correction."""
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.offline or self.lost or self.waivers or self.corrections)
+
+
+class Rank(NamedTuple):
+    """The sort key of a plan. The best plan lacks the least, and then exposes the least."""
+
+    missing_devices: int
+    missing_lost: int
+    missing_waivers: int
+    missing_corrections: int
+    delays_updates: bool
+    waivers: int
+    corrections: int
+    uses_fresh_rows: bool
+
+
 class ReleasePlanner:
-    """Finds an aggregate for one task or study that exposes no device to a differencing attack without its owner's approval."""
+    """Makes one decision for one task or study. The devices in `carried` count as online, because a carried total holds their rows."""
 
     def __init__(
         self, terms: Terms, offers: Mapping[PeerId, Offer], graph: WaiverGraph, absences: Absences, carried: Set[PeerId] = frozenset()
     ) -> None:
-        self._terms, self._graph, self._absences = terms, graph, absences
+        self._terms = terms
+        self._graph = graph
+        self._absences = absences
         in_group = [peer for peer in offers if is_in_group(terms.group, peer) and peer not in absences.revoked]
         self._offers = {peer: offers[peer] for peer in sorted(in_group)}
         self.latest, self._included = find_latest(self._offers.values())
-        ready = [peer for peer, offer in self._offers.items() if offer.status == "ready" and (peer in graph.online or peer in carried)]
-        ready.sort(key=lambda peer: peer not in self._included)
+
+        available = [peer for peer in self._offers if peer in graph.online or peer in carried]
+        ready = [peer for peer in available if self._offers[peer].status == Status.READY]
+        ready.sort(key=lambda peer: peer not in self._included)  # A full cohort keeps its contributors.
         self._inputs = {peer: graph.resolve(peer + terms.scope) for peer in sorted(ready[: terms.max_members])}
-        self._current = {p for p in self._inputs if self._offers[p].is_current and self._offers[p].number == self.latest}
-        self._left = {peer for peer, offer in offers.items() if offer.status == "left"} | set(absences.revoked)
+        self._current = {peer for peer in self._inputs if self._offers[peer].is_current and self._offers[peer].number == self.latest}
+
+        self._left = {peer for peer, offer in offers.items() if offer.status == Status.LEFT}
+        self._left.update(absences.revoked)
         self._has_departures = not self._left.isdisjoint(self._included) or not are_in_group(terms.group, self._included)
 
     def decide(self, now: float) -> Decision:
-        """Decide which secure aggregation may run now to update the model.
-
-        If a full update must wait, for example for an offline device, the returned decision gives the reason and any permitted partial
-        update.
-        """
+        """Return the aggregate that may run now, or the reason why the full update must wait together with any partial one."""
         if self._terms.is_exempt and self.latest and not self._terms.is_called:
             return Decision()
-        if (wait := self._find_reason_to_wait(now)) is not None:
+        wait = self._find_reason_to_wait(now)
+        if wait is not None:
             return wait
         if self._terms.is_exempt:
-            return Decision(Plan(None, dict.fromkeys(self._inputs, "waived")))
+            return Decision(Plan(None, dict.fromkeys(self._inputs, Role.WAIVED)))
+
         bases = self._list_bases()
-        new = self._plan_subset_sums() if self._terms.sums_subsets else self._plan_new_version()
-        plans = [new, *(self._plan_repeat(version, self._assign_roles(version)) for version in bases)]
-        best = min((plan for plan in plans if plan is not None), key=self._rank)
-        if not any(self._find_missing(best)):
+        best = min(self._list_full_plans(bases), key=self._rank)
+        if self._find_missing(best).is_empty:
             return self._proceed(best, Decision())
-        partial = [plan for version in bases if (plan := self._plan_partial(version)) is not None]
+
         blocked = self._explain(best)
-        return self._proceed(max(partial, key=lambda plan: len(plan.roles)), blocked) if partial else blocked
+        candidates = [self._plan_partial(version) for version in bases]
+        partial = [plan for plan in candidates if plan is not None]
+        if not partial:
+            return blocked
+        largest = max(partial, key=lambda plan: len(plan.roles))
+        return self._proceed(largest, blocked)
 
     def _find_reason_to_wait(self, now: float) -> Decision | None:
-        """Return a decision that postpones the next secure aggregation, or None if there is no reason to wait.
-
-        Aggregation waits if expected devices are absent or still loading, if no input has changed, or if too few devices can contribute.
-        """
-        terms, online = self._terms, self._graph.online
+        """Return the decision if no aggregate is due or the devices are not ready for one, and otherwise None."""
+        terms = self._terms
         active = [peer for peer, offer in self._offers.items() if offer.status in ACTIVE]
+        present = [peer for peer in active if peer in self._graph.online]
+
         if not self.latest and now < terms.start_by:
-            expected = (PeerId(peer) for peer in terms.expected if peer not in self._left)
-            if absent := tuple(p for p in expected if is_in_group(terms.group, p) and not (p in active and p in online)):
-                return Decision(cause="start", peers=absent)
-        if busy := tuple(peer for peer in active if peer in online and self._offers[peer].status != "ready"):
-            return Decision(cause="loading", peers=busy)
-        if self.latest and self._current == self._inputs.keys() and not self._has_departures and not terms.is_called:
+            expected = [PeerId(peer) for peer in terms.expected if peer not in self._left]
+            absent = tuple(peer for peer in expected if is_in_group(terms.group, peer) and peer not in present)
+            if absent:
+                return Decision(cause=Cause.START, peers=absent)
+
+        busy = tuple(peer for peer in present if self._offers[peer].status != Status.READY)
+        if busy:
+            return Decision(cause=Cause.LOADING, peers=busy)
+
+        is_up_to_date = self._current == self._inputs.keys() and not self._has_departures
+        if self.latest and is_up_to_date and not terms.is_called:
             return Decision()
+
         if len(self._inputs) < terms.floor:
             away = tuple(peer for peer in self._offers if peer not in self._inputs and peer not in self._left)
-            if len(self._inputs) + len(set(away) - self._absences.lost) >= terms.floor:
-                return Decision(cause="offline", peers=away)
-            return Decision(cause="quorum", peers=tuple(self._inputs))
-        if awaited := tuple(peer for peer in active if peer in self._absences.awaited):
-            return Decision(cause="offline", peers=awaited)
+            returning = set(away) - self._absences.lost
+            if len(self._inputs) + len(returning) >= terms.floor:
+                return Decision(cause=Cause.OFFLINE, peers=away)
+            return Decision(cause=Cause.QUORUM, peers=tuple(self._inputs))
+
+        awaited = tuple(peer for peer in active if peer in self._absences.awaited)
+        if awaited:
+            return Decision(cause=Cause.OFFLINE, peers=awaited)
         return None
 
     # Candidate plans
 
     def _list_bases(self) -> list[Version | None]:
-        """List the earlier secure aggregations whose input data some device can supply again, newest first.
-
-        Reusing the same inputs avoids a differencing attack. The list ends with None, the option of giving up that protection.
-        """
-        offers = [] if self._terms.sums_subsets else [self._offers[peer] for peer in self._inputs]
-        offered = {key for offer in offers for keys in (offer.unchanged, offer.copies, offer.correctable) for key in keys or ()}
+        """List the versions that some device offers to repeat, newest first. The list ends with None, for a plan in which all waive."""
+        if self._terms.sums_subsets:
+            return [None]
+        offered: set[bytes] = set()
+        for peer in self._inputs:
+            offer = self._offers[peer]
+            offered.update(offer.unchanged or (), offer.copies or (), offer.correctable or ())
         versions = [self._graph.versions[key] for key in offered if key in self._graph.versions]
-        return [*sorted(versions, key=lambda version: (version.number, version.id), reverse=True), None]
+        versions.sort(key=lambda version: (version.number, version.id), reverse=True)
+        return [*versions, None]
+
+    def _list_full_plans(self, bases: list[Version | None]) -> list[Plan]:
+        """List the plans that hold the current rows of all ready devices. The last one, in which all waive, always exists."""
+        plans = []
+        if self._terms.sums_subsets:
+            plans.append(self._plan_subset_sums())
+        else:
+            plans.append(self._plan_new_version())
+        for version in bases:
+            plans.append(self._plan_repeat(version, self._assign_roles(version)))
+        return [plan for plan in plans if plan is not None]
 
     def _plan_new_version(self) -> Plan | None:
-        """Plan a secure aggregation of all ready devices' current data, or return None if too few have new data to prevent a
-        differencing attack.
-        """
+        """Plan a new version of all ready devices' current rows, or return None if too few of them are fresh."""
         graph = self._graph
-        roles = {peer: "waived" if graph.get_stage(input_) == "waived" else "new" for peer, input_ in self._inputs.items()}
-        members = tuple(peer for peer, role in roles.items() if role == "new")
-        fresh = bytes(k for k, peer in enumerate(members) if self._offers[peer].is_fresh and self._inputs[peer] not in graph.begun)
-        highest = max((graph.accounts[input_].highest for input_ in self._inputs.values() if input_ in graph.accounts), default=0)
+        roles = dict.fromkeys(self._inputs, Role.NEW)
+        members: list[PeerId] = []
+        fresh = []
+        for peer, input_ in self._inputs.items():
+            if graph.get_stage(input_) == Stage.WAIVED:
+                roles[peer] = Role.WAIVED
+                continue
+            # Rows whose waiver has begun are about to become public, so they cannot hide others.
+            if self._offers[peer].is_fresh and input_ not in graph.begun:
+                fresh.append(len(members))
+            members.append(peer)
+
+        highest = max(map(graph.get_highest, self._inputs.values()), default=0)
         if len(fresh) < self._terms.quorum or highest >= MAX_NUMBER:
             return None
-        return Plan(Version(self._terms.scope, highest + 1, self._terms.quorum, members, fresh), roles)
+        version = Version(self._terms.scope, highest + 1, self._terms.quorum, tuple(members), bytes(fresh))
+        return Plan(version, roles)
 
     def _plan_subset_sums(self) -> Plan | None:
-        """Plan a secure aggregation that reveals a sum for each cluster of devices, or return None if that could expose a device's data.
-
-        Cluster membership is secret, so every device must have new data, unless the plan exactly repeats an earlier one. The quorum is
-        set to all participants, because revealing one input later could expose the rest of its cluster.
-        """
-        graph, members = self._graph, tuple(self._inputs)
-        if not self._terms.is_batched:
+        """Plan a protected aggregate that is also summed over secret subsets of the devices, or return None (SPEC 10.2.6)."""
+        if not self._terms.policy.hides_device_totals:
             return None
+        members = tuple(self._inputs)
+        # The same snapshots give the same subsets, so the task may retry a version of its own.
         for key in self._offers[members[0]].unchanged or ():
-            if (version := graph.versions.get(key)) is None or (version.scope, version.members) != (self._terms.scope, members):
+            version = self._graph.versions.get(key)
+            if version is None or version.scope != self._terms.scope or version.members != members:
                 continue
             roles = self._assign_roles(version)
-            if set(roles.values()) == {"unchanged"} and len(graph.get_anchors(version)) == len(members):
+            if set(roles.values()) == {Role.UNCHANGED} and len(self._graph.get_anchors(version)) == len(members):
                 return Plan(version, roles)
+
+        # Any device may end up in any subset, so all of them must be fresh.
         plan = self._plan_new_version()
         if plan is None or plan.version is None or len(plan.version.fresh) < len(members):
             return None
+        # A single later waiver could expose the rest of a subset, so the quorum is everybody.
         return replace(plan, version=replace(plan.version, quorum=len(members)))
 
-    def _assign_roles(self, version: Version | None) -> dict[PeerId, str]:
-        """Return how each ready device could take part in repeating the earlier secure aggregation `version`.
-
-        In order of preference, it uses the same data ("unchanged"), uses edited data ("correction") or gives up protection against
-        differencing attacks ("waived").
-        """
-        roles = dict.fromkeys(self._inputs, "waived")
-        if version is not None:
-            members = self._graph.get_members(version) - self._graph.effective
-            for peer in (peer for peer, input_ in self._inputs.items() if input_ in members):
-                if version.id in (self._offers[peer].unchanged or ()):
-                    roles[peer] = "unchanged"
-                elif version.id in (self._offers[peer].correctable or ()):
-                    roles[peer] = "correction"
+    def _assign_roles(self, version: Version | None) -> dict[PeerId, Role]:
+        """Return the least exposing role in which each ready device could contribute its current rows to a repeat of `version`."""
+        roles = dict.fromkeys(self._inputs, Role.WAIVED)
+        if version is None:
+            return roles
+        protected = self._graph.get_members(version) - self._graph.effective
+        for peer, input_ in self._inputs.items():
+            if input_ not in protected:
+                continue
+            offer = self._offers[peer]
+            if version.id in (offer.unchanged or ()):
+                roles[peer] = Role.UNCHANGED
+            elif version.id in (offer.correctable or ()):
+                roles[peer] = Role.CORRECTION
         return roles
 
-    def _plan_repeat(self, version: Version | None, roles: Mapping[PeerId, str]) -> Plan | None:
-        """Plan to repeat the earlier secure aggregation `version`, listing the datasets that comparing the two sums could expose.
-
-        Return None if too few datasets would remain secret to hide one another.
-        """
+    def _plan_repeat(self, version: Version | None, roles: Mapping[PeerId, Role]) -> Plan | None:
+        """Plan a repeat of `version` with the waivers that it needs. Return None if too few anchors would remain."""
         graph = self._graph
         inputs = {self._inputs[peer] for peer in roles}
-        members = graph.get_members(version) if version is not None else frozenset()
-        protected = {self._inputs[peer] for peer, role in roles.items() if role != "waived"}
+        members: Set[Input] = frozenset()
+        if version is not None:
+            members = graph.get_members(version)
+
+        # Comparing the two sums exposes every dataset that is not the same in both, and that in turn may expose others.
+        protected = {self._inputs[peer] for peer, role in roles.items() if role != Role.WAIVED}
         exposed = graph.find_exposed((inputs | members) - protected)
         protected -= exposed
-        if version is not None:
-            is_exact_repeat = version.cohort is not None and protected == members and version.quorum >= self._terms.quorum
-            if not is_exact_repeat and len(graph.get_anchors(version) & protected) < max(version.quorum, self._terms.quorum):
-                return None
-        settled = {m for m in graph.effective if m not in inputs or graph.get_stage(m) == "waived"}
-        return Plan(version, {p: role if self._inputs[p] in protected else "waived" for p, role in roles.items()}, exposed - settled)
+        if version is not None and not self._is_hidden(version, protected):
+            return None
+
+        final_roles = dict(roles)
+        for peer in roles:
+            if self._inputs[peer] not in protected:
+                final_roles[peer] = Role.WAIVED
+        # A device that contributes without protection must also have recorded that its waiver is in effect.
+        settled = {input_ for input_ in graph.effective if input_ not in inputs or graph.get_stage(input_) == Stage.WAIVED}
+        return Plan(version, final_roles, exposed - settled)
+
+    def _is_hidden(self, version: Version, protected: Set[Input]) -> bool:
+        """Return True if the datasets `protected` may repeat a version without its other members."""
+        is_from_legacy_task = version.cohort is not None
+        if is_from_legacy_task and protected == self._graph.get_members(version) and version.quorum >= self._terms.quorum:
+            return True
+        anchors = self._graph.get_anchors(version) & protected
+        return len(anchors) >= max(version.quorum, self._terms.quorum)
 
     def _plan_partial(self, version: Version | None) -> Plan | None:
-        """Plan a partial model update that needs no further consent from data owners, or return None if none is possible or useful.
+        """Plan a repeat of `version` that needs no approval, or return None if none would improve the model.
 
-        A device whose current data would need consent contributes a saved copy of its previously aggregated data, or is left out.
+        A device whose current rows would need an approval contributes a kept copy, or is left out.
         """
-        roles = self._assign_roles(version)
-        for peer, role in list(roles.items()):
-            if not self._is_approved(peer, role):
-                if version is not None and version.id in (self._offers[peer].copies or ()):
-                    roles[peer] = "copy"
-                else:
-                    del roles[peer]
-        plan = self._plan_repeat(version, roles) if len(roles) >= self._terms.floor else None
-        if plan is None or any(self._find_missing(plan)):
+        roles = {}
+        for peer, role in self._assign_roles(version).items():
+            if self._is_approved(peer, role):
+                roles[peer] = role
+            elif version is not None and version.id in (self._offers[peer].copies or ()):
+                roles[peer] = Role.COPY
+        if len(roles) < self._terms.floor:
             return None
-        current = {peer for peer, role in plan.roles.items() if role != "copy"}
+        plan = self._plan_repeat(version, roles)
+        if plan is None or not self._find_missing(plan).is_empty:
+            return None
+
+        current = {peer for peer, role in plan.roles.items() if role != Role.COPY}
         included = self._inputs.keys() & self._included
         if not (current >= self._current and roles.keys() >= included):
-            return None
-        is_useful = current > self._current or roles.keys() > included or self._has_departures or self._terms.is_called
-        return plan if is_useful else None
+            return None  # It would set a connected device back.
+        if current > self._current or roles.keys() > included or self._has_departures or self._terms.is_called:
+            return plan
+        return None
 
-    def _is_approved(self, peer: PeerId, role: str) -> bool:
-        """Return True if a device's planned contribution to a secure aggregation needs no further consent to the risk of a differencing
-        attack.
-
-        `role` says whether its data is the same as before ("unchanged"), edited ("correction") or unprotected ("waived").
-        """
-        graph, input_ = self._graph, self._inputs[peer]
-        if role != "waived":
-            return role == "unchanged" or bool(self._offers[peer].may_correct)
-        if graph.get_stage(input_) == "protected":
+    def _is_approved(self, peer: PeerId, role: Role) -> bool:
+        """Return True if a device can take a role without any further approval."""
+        if role == Role.UNCHANGED:
+            return True
+        if role == Role.CORRECTION:
+            return bool(self._offers[peer].may_correct)
+        input_ = self._inputs[peer]
+        if self._graph.get_stage(input_) == Stage.PROTECTED:
             return False
-        return not any(self._find_missing(Plan(None, {}, graph.find_exposed([input_]) - graph.effective)))
+        waivers = self._graph.find_exposed([input_]) - self._graph.effective
+        return self._find_missing(Plan(None, {}, waivers)).is_empty
 
     # Choosing and explaining
 
-    def _find_missing(self, plan: Plan) -> tuple[set[PeerId], set[Input], set[Input], set[Input]]:
-        """Return the devices and owner approvals that a planned secure aggregation is still waiting for.
-
-        The result is four sets: offline devices, datasets of permanently lost devices, datasets that need approval to risk exposing all
-        their rows, and datasets that need approval to risk exposing their edited rows.
-        """
+    def _find_missing(self, plan: Plan) -> Missing:
+        """Return the devices and approvals that a plan still lacks."""
         graph = self._graph
         pending = set(plan.waivers) - graph.begun
-        away = {m for m in pending if get_owner(m) not in graph.online or self._is_paused(get_owner(m))}
-        for version in {v for m in plan.waivers for v in graph.get_versions(m) if get_owner(m) in v.fresh_members}:
-            witnesses = graph.get_anchors(version) - plan.waivers
-            if sum(get_owner(m) in graph.online for m in witnesses) < version.quorum:
-                away |= {m for m in witnesses if get_owner(m) not in graph.online}
-        lost = {m for m in away if get_owner(m) in self._absences.lost and graph.may_abandon(m)}
-        holdouts = {m for input_ in lost for m in graph.find_missing_approvers(input_) if get_owner(m) not in graph.online}
-        lost |= {m for m in holdouts if get_owner(m) in self._absences.lost and graph.may_abandon(m)}
-        waivers = {m for m in pending - away if graph.get_stage(m) == "protected"}
-        corrections = {self._inputs[p] for p, role in plan.roles.items() if role == "correction" and not self._offers[p].may_correct}
-        return {get_owner(m) for m in (away | holdouts) - lost}, lost, waivers, corrections
 
-    def _is_paused(self, peer: PeerId) -> bool:
-        return peer in self._offers and self._offers[peer].status == "paused"
+        # A waiver needs its own device, and a quorum of witnesses in each version that it weakens.
+        away = {input_ for input_ in pending if not self._can_begin_waiver(get_owner(input_))}
+        away |= self._find_absent_witnesses(plan.waivers)
 
-    def _rank(self, plan: Plan) -> tuple[int, ...]:
-        """Return a sort key for candidate secure aggregations, preferring those that wait for fewer devices and owner consents, then
-        those that expose less data.
-        """
+        # The owners can give up a long-absent device instead. That needs all its partners, of which some may be absent too.
+        lost = set(filter(self._may_give_up, away))
+        approvers = {approver for input_ in lost for approver in graph.find_missing_approvers(input_)}
+        holdouts = {approver for approver in approvers if get_owner(approver) not in graph.online}
+        lost.update(filter(self._may_give_up, holdouts))
+
+        correcting = [peer for peer, role in plan.roles.items() if role == Role.CORRECTION]
+        return Missing(
+            offline=set(map(get_owner, (away | holdouts) - lost)),
+            lost=lost,
+            waivers={input_ for input_ in pending - away if graph.get_stage(input_) == Stage.PROTECTED},
+            corrections={self._inputs[peer] for peer in correcting if not self._offers[peer].may_correct},
+        )
+
+    def _can_begin_waiver(self, peer: PeerId) -> bool:
+        is_paused = peer in self._offers and self._offers[peer].status == Status.PAUSED
+        return peer in self._graph.online and not is_paused
+
+    def _find_absent_witnesses(self, waivers: Set[Input]) -> set[Input]:
+        """Return the offline anchors of each version in which too few online anchors could acknowledge the waivers."""
+        graph = self._graph
+        weakened = {version for input_ in waivers for version in graph.get_versions(input_) if get_owner(input_) in version.fresh_members}
+        absent: set[Input] = set()
+        for version in weakened:
+            witnesses = graph.get_anchors(version) - waivers
+            offline = {witness for witness in witnesses if get_owner(witness) not in graph.online}
+            if len(witnesses) - len(offline) < version.quorum:
+                absent |= offline
+        return absent
+
+    def _may_give_up(self, input_: Input) -> bool:
+        return get_owner(input_) in self._absences.lost and self._graph.may_abandon(input_)
+
+    def _rank(self, plan: Plan) -> Rank:
+        missing = self._find_missing(plan)
         roles = list(plan.roles.values())
-        delays_updates = not self._terms.is_batched and plan.version is not None
-        missing = [len(needed) for needed in self._find_missing(plan)]
-        return *missing, delays_updates, len(plan.waivers), roles.count("correction"), "new" in roles
+        return Rank(
+            missing_devices=len(missing.offline),
+            missing_lost=len(missing.lost),
+            missing_waivers=len(missing.waivers),
+            missing_corrections=len(missing.corrections),
+            # A version would make the later updates of a per-site or immediate scope wait for a quorum.
+            delays_updates=plan.version is not None and not self._terms.policy.hides_device_totals,
+            waivers=len(plan.waivers),
+            corrections=roles.count(Role.CORRECTION),
+            uses_fresh_rows=Role.NEW in roles,
+        )
 
     def _explain(self, plan: Plan) -> Decision:
+        """Return the decision to wait for what a plan lacks."""
         graph = self._graph
-        offline, lost, waivers, corrections = self._find_missing(plan)
-        versions = [plan.version] if plan.version is not None else [v for m in plan.waivers for v in graph.get_versions(m)]
-        earlier = tuple(sorted({version.scope for version in versions} - {self._terms.scope}))
-        if offline:
-            return Decision(cause="offline", peers=tuple(sorted(offline)), earlier=earlier)
-        asked = waivers | corrections | ({m for input_ in lost for m in graph.find_missing_approvers(input_)} - lost)
-        request = Request(_sort_inputs(plan.waivers - lost), _sort_inputs(corrections), _sort_inputs(lost), ())
-        return Decision(None, "approval", tuple(sorted(set(map(get_owner, asked)))), earlier, request)
+        missing = self._find_missing(plan)
+        if plan.version is not None:
+            scopes = {plan.version.scope}
+        else:
+            scopes = {version.scope for input_ in plan.waivers for version in graph.get_versions(input_)}
+        earlier = tuple(sorted(scopes - {self._terms.scope}))
+        if missing.offline:
+            return Decision(cause=Cause.OFFLINE, peers=tuple(sorted(missing.offline)), earlier=earlier)
+
+        approvers = {approver for input_ in missing.lost for approver in graph.find_missing_approvers(input_)}
+        asked = missing.waivers | missing.corrections | (approvers - missing.lost)
+        request = Request(
+            waivers=_sort_inputs(plan.waivers - missing.lost),
+            corrections=_sort_inputs(missing.corrections),
+            lost=_sort_inputs(missing.lost),
+            activate=(),
+        )
+        return Decision(cause=Cause.APPROVAL, peers=_sort_owners(asked), earlier=earlier, request=request)
 
     def _proceed(self, plan: Plan, decision: Decision) -> Decision:
-        """Return a copy of `decision` that schedules the secure aggregation `plan`.
-
-        If some datasets must first give up protection against differencing attacks, the copy asks their devices to do so instead.
-        """
+        """Add a plan to a decision. If approved waivers must first take effect, add the request to begin them instead."""
         if not plan.waivers:
             return replace(decision, plan=plan)
         if decision.cause is None:
-            decision = Decision(cause="waiving", peers=tuple(sorted(set(map(get_owner, plan.waivers)))))
-        return replace(decision, request=replace(decision.request or Request((), (), (), ()), activate=_sort_inputs(plan.waivers)))
+            decision = Decision(cause=Cause.WAIVING, peers=_sort_owners(plan.waivers))
+        request = decision.request or Request((), (), (), ())
+        return replace(decision, request=replace(request, activate=_sort_inputs(plan.waivers)))
 
 
 def _sort_inputs(inputs: Iterable[Input]) -> tuple[Input, ...]:
     return tuple(sorted(inputs)[:MAX_LISTED])
+
+
+def _sort_owners(inputs: Iterable[Input]) -> tuple[PeerId, ...]:
+    return tuple(sorted(set(map(get_owner, inputs))))

@@ -1,53 +1,51 @@
-"""The inputs and results of planning a secure aggregation (SPEC 10.2)."""
+"""The inputs and results of planning a secure aggregation (SPEC 10.2). A *scope* is the id of a task or study."""
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Mapping, Set
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Final, Literal
 
 from ..identity import PeerId
 from ..secagg.attendance import AbsenceTerms, Carry
 from ..secagg.cohort import MAX_COHORT_SIZE
 from ..secagg.groups import ROOT_GROUP
-from .statements import Input, Offer, Request, Version
+from .policies import BATCHED, Policy
+from .statements import Input, Offer, Request, Status, Version
 
 OFFLINE_GRACE_S: Final = 15.0
-"""Seconds for which an aggregate waits for a participant that has gone offline."""
+"""Seconds for which an aggregate waits for a participant that has gone offline. A restart takes less."""
 
 LOST_AFTER_S: Final = 30 * 86_400.0
 """Seconds of absence after which the remaining owners may agree to go on without a device."""
 
-ACTIVE: Final = ("loading", "ready", "running")
+ACTIVE: Final = (Status.LOADING, Status.READY, Status.RUNNING)
 """The statuses of a device that means to contribute to the next aggregate."""
-
-UNPLANNED: Final = "unplanned"
-"""The local status of a task whose card has no update policy. Its releases are recorded, but it follows SPEC 5.9.5."""
 
 
 @dataclass(slots=True)
 class Terms:
-    """The settings that determine when a task or study, identified by `scope`, may run a secure aggregation.
-
-    `floor` is the minimum number of devices. The first aggregation waits for the `expected` devices until the time `start_by`. Only
-    devices whose ids begin with the bits `group` take part. `noun` is the CLI command group to name in messages. `is_exempt` means that
-    the result is differentially private, so it is computed once and needs no check for differencing attacks.
-    """
+    """The settings of a task or study that the release rule needs. They come from its card, and not from the planner."""
 
     scope: bytes
     name: str
     quorum: int
+    """The number of fresh snapshots that hide one another: the tolerated colluders plus two."""
     floor: int
+    """The minimum number of devices in an aggregate."""
     min_rows: int
-    updates: str = "batched"
-    """The update policy: "batched", "per-site" or "immediate"."""
+    policy: Policy = BATCHED
     expected: tuple[bytes, ...] = ()
+    """The devices for which the first aggregate waits, until the time `start_by`."""
     start_by: float = 0.0
-    noun: str = "task"
+    noun: Literal["task", "study"] = "task"
     group: str = ROOT_GROUP
+    """The bits with which the ids of the participating devices begin."""
     max_members: int = MAX_COHORT_SIZE
     is_exempt: bool = False
+    """True if the result is differentially private. It is then computed once, and the privacy budget protects it instead."""
     absence: AbsenceTerms | None = None
     sums_subsets: bool = False
     """True if the scope also sums over subsets of its members. The inputs must then be all fresh or all waived (SPEC 10.2.6)."""
@@ -55,64 +53,130 @@ class Terms:
     """True if a run over several groups needs this group, so that an aggregate is due even if no input has changed (SPEC 5.11)."""
 
     @property
-    def is_batched(self) -> bool:
-        """True if the scope hides each device's totals. Accepting any other policy approves a waiver."""
-        return self.updates == "batched"
+    def is_study(self) -> bool:
+        return self.noun == "study"
+
+
+class Role(StrEnum):
+    """The way in which a device takes part in an aggregate."""
+
+    NEW = "new"  # Its current rows enter a new version.
+    UNCHANGED = "unchanged"  # Its current rows repeat a version, or complete one that was interrupted.
+    COPY = "copy"  # A kept copy of its earlier rows repeats a version.
+    CORRECTION = "correction"  # Its current rows replace those in a version, which exposes the edited rows.
+    WAIVED = "waived"  # Its rows are outside the version, so members can derive its totals.
+    LEAVING = "leaving"  # It has left, and only subtracts its snapshot from a carried total.
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """A candidate aggregate: the devices whose rows it holds, and the version that the protected ones form."""
+
+    version: Version | None
+    roles: Mapping[PeerId, Role]
+    waivers: Set[Input] = frozenset()
+    """The datasets whose waivers must take effect before the plan can run."""
+    carry: Carry | None = None
+
+    @property
+    def protected(self) -> tuple[PeerId, ...]:
+        return tuple(peer for peer, role in self.roles.items() if role != Role.WAIVED)
+
+    @property
+    def members(self) -> tuple[PeerId, ...]:
+        """The devices that send a masked input. Those that leave do, whereas those that are carried do not."""
+        if self.carry is None:
+            return tuple(sorted(self.roles))
+        return tuple(sorted(self.carry.leaving.union(self.roles) - self.carry.absent))
+
+    def digest(self, scope: bytes, previous: int) -> bytes:
+        """Return the hash by which members confirm that they run the same plan. `previous` numbers the scope's last aggregate."""
+        version_id = bytes(16)
+        if self.version is not None:
+            version_id = self.version.id
+        hasher = hashlib.sha256(b"chinwag permit\0" + scope + previous.to_bytes(8, "big") + version_id)
+        for peer, role in sorted(self.roles.items()):
+            hasher.update(peer + bytes([role == Role.WAIVED]))
+        if self.carry is not None:
+            hasher.update(self.carry.digest())
+        return hasher.digest()
+
+
+@dataclass(frozen=True, slots=True)
+class Permit:
+    """The planner's proposal that the device `me` contribute the rows `view` to a plan. It takes effect only if it passes the check."""
+
+    me: PeerId
+    plan: Plan = field(compare=False)
+    previous: int
+    digest: bytes
+    """The result of `plan.digest`. A session starts only if all its members announce the same one."""
+    view: str
+    generation: int
+    """The ledger's generation when the permit was issued. A later generation withdraws the permit."""
+    revision: int | None
+    """The ledger's revision if the permit releases new rows, and otherwise None. A later revision withdraws such a permit."""
+
+    @property
+    def role(self) -> Role:
+        return self.plan.roles.get(self.me, Role.LEAVING)
+
+    @property
+    def version(self) -> Version | None:
+        return self.plan.version
+
+    @property
+    def carry(self) -> Carry | None:
+        return self.plan.carry
+
+    @property
+    def members(self) -> tuple[PeerId, ...]:
+        return self.plan.members
+
+    @property
+    def protected(self) -> tuple[PeerId, ...]:
+        return self.plan.protected
+
+    @property
+    def contributors(self) -> tuple[PeerId, ...]:
+        """The devices whose rows the aggregate holds, including those that it carries."""
+        return tuple(sorted(self.plan.roles))
 
 
 @dataclass(frozen=True, slots=True)
 class Absences:
-    """The devices that are unavailable for secure aggregation: briefly offline (`awaited`), presumed gone for good (`lost`) or expelled
-    (`revoked`).
-    """
+    """The devices that are briefly offline (`awaited`), presumed gone for good (`lost`) or expelled (`revoked`)."""
 
     awaited: Set[PeerId] = frozenset()
     lost: Set[PeerId] = frozenset()
     revoked: Set[PeerId] = frozenset()
 
 
-@dataclass(frozen=True, slots=True)
-class Plan:
-    """A candidate secure aggregation: which devices take part, and with which data.
+class Cause(StrEnum):
+    """The reason why the planner postpones an update."""
 
-    `roles` maps each device to "new" (current data), "unchanged" (the same data as in an earlier sum), "copy" (a saved copy of that
-    data), "correction" (that data with edits) or "waived" (data without protection against differencing attacks). `waivers` lists the
-    datasets that must first give up that protection.
-    """
-
-    version: Version | None
-    roles: Mapping[PeerId, str]
-    waivers: Set[Input] = frozenset()
-    carry: Carry | None = None
-
-    def digest(self, scope: bytes, previous: int) -> bytes:
-        """Return a SHA-256 hash of this secure aggregation plan, which participants compare to confirm that they agree on it.
-
-        `scope` is the task or study id, and `previous` is the sequence number of its last aggregation.
-        """
-        members = b"".join(peer + bytes([role == "waived"]) for peer, role in sorted(self.roles.items()))
-        version = self.version.id if self.version is not None else bytes(16)
-        carry = self.carry.digest() if self.carry is not None else b""
-        return hashlib.sha256(b"chinwag permit\0" + scope + previous.to_bytes(8, "big") + version + members + carry).digest()
+    START = "start"  # The first aggregate waits for the expected devices.
+    LOADING = "loading"  # A device is reading its rows or finishing a session.
+    QUORUM = "quorum"  # Too few devices take part.
+    OFFLINE = "offline"  # The aggregate needs a device that is offline.
+    ABSENT = "absent"  # The aggregate would lose the rows of an offline device, so it waits for a bounded time.
+    APPROVAL = "approval"  # Owners must accept what the aggregate would expose.
+    WAIVING = "waiving"  # Approved waivers have yet to take effect.
 
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """A decision on whether a task's next secure aggregation may run.
-
-    `plan` is the aggregation that may run now, if any. `cause`, such as "offline", says why a full model update must wait, and `peers`
-    lists the devices concerned. `earlier` lists other tasks or studies whose past results could enable a differencing attack.
-    """
+    """The planner's result. With both a `plan` and a `cause`, the plan is a partial update and the full one must wait."""
 
     plan: Plan | None = None
-    cause: str | None = None
+    cause: Cause | None = None
     peers: tuple[PeerId, ...] = ()
+    """The devices that the cause concerns."""
     earlier: tuple[bytes, ...] = ()
+    """The other scopes whose aggregates stand in the way."""
     request: Request | None = None
 
 
 def find_latest(offers: Iterable[Offer]) -> tuple[int, tuple[PeerId, ...]]:
-    """Return the sequence number and participants of the latest completed secure aggregation that any device reports, or (0, ()) if
-    there is none.
-    """
+    """Return the number and the contributors of the latest aggregate that any offer reports, or (0, ()) if there is none."""
     return max(((offer.number, offer.members) for offer in offers), default=(0, ()))

@@ -1,4 +1,4 @@
-"""Signed statements in which devices report the secure aggregations that used their data, to prevent differencing attacks (SPEC 10.1).
+"""The signed statements from which every device applies the release rule (SPEC 10.1).
 
 A newer statement replaces an older one about the same dataset or task, and any member may relay it. A *scope* is the id of a task or
 study. No statement holds a value or hash of any row.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass
+from enum import StrEnum
 from functools import lru_cache
 from itertools import pairwise
 from typing import ClassVar, Final
@@ -35,9 +36,35 @@ INPUTS: Final = Many(Bytes(64, 64), MAX_LISTED)
 VERSION_IDS: Final = Many(Bytes(16, 16), MAX_LISTED)
 
 
+class Stage(StrEnum):
+    """The progress of a dataset's waiver (SPEC 10.3.1)."""
+
+    PROTECTED = "protected"
+    APPROVED = "approved"  # The owner permits a waiver. This is announced but not stored, and it can expire.
+    WAIVING = "waiving"  # The waiver has begun for good, and waits for its witnesses.
+    WAIVED = "waived"
+
+
+class Status(StrEnum):
+    """A device's readiness for the next aggregate of a task or study."""
+
+    LOADING = "loading"
+    READY = "ready"
+    RUNNING = "running"
+    PAUSED = "paused"
+    FROZEN = "frozen"  # The task has ended, or the study is between two refreshes.
+    LEFT = "left"
+    UNPLANNED = "unplanned"  # The task follows the policy of release 0.2.0, so it makes no offer. This status is never sent.
+
+
 def get_owner(input_: Input) -> PeerId:
     """Extract the owning device's peer id from a dataset id."""
     return PeerId(input_[:32])
+
+
+def get_scope(input_: Input) -> bytes:
+    """Extract the scope from a dataset id."""
+    return input_[32:]
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,12 +104,10 @@ def _hash_version(version: Version) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Account(Structure):
-    """A device's report on one dataset: the secure aggregations that included it, and whether its owner has given up protection against
-    differencing attacks (SPEC 10.1).
-    """
+    """A device's report on one dataset: the versions that it has entered, and the state of its waiver."""
 
     scopes: tuple[bytes, ...] = wire(Many(DIGEST, MAX_SCOPES, low=1))
-    stage: str = wire(Choice(("protected", "approved", "waiving", "waived")))
+    stage: Stage = wire(Choice(tuple(Stage)))
     highest: int = wire(UInt(0, MAX_NUMBER))
     versions: tuple[Version, ...] = wire(Many(Nested(Version), MAX_LISTED))
     acknowledged: tuple[Input, ...] | None = optional(INPUTS)
@@ -116,12 +141,10 @@ class Request(Structure):
 
 @dataclass(frozen=True, slots=True)
 class Offer(Structure):
-    """A device's report of its readiness for a task's or study's next secure aggregation, and of the last one that it completed (SPEC
-    10.1).
-    """
+    """A device's report on one scope: its last completed aggregate, and what it can contribute to the next."""
 
     scope: bytes = wire(DIGEST)
-    status: str = wire(Choice(("loading", "ready", "running", "paused", "frozen", "left")))
+    status: Status = wire(Choice(tuple(status for status in Status if status != Status.UNPLANNED)))
     number: int = wire(UInt(0, MAX_NUMBER))
     members: tuple[PeerId, ...] = wire(Many(PEER, MAX_MEMBERS))
     is_current: bool | None = optional(Bool())
@@ -145,9 +168,7 @@ class Offer(Structure):
 
 @dataclass(frozen=True, slots=True)
 class Statement(Structure):
-    """A report that a device signs and gossips: either a dataset's secure aggregation history (`account`) or its readiness for a task
-    (`offer`).
-    """
+    """A signed account or offer."""
 
     sequence: int = wire(UInt(0, MAX_NUMBER))
     account: Account | None = optional(Nested(Account))
@@ -166,7 +187,9 @@ class Statement(Structure):
 
 def get_subject(content: Account | Offer) -> bytes:
     """Return a key for the dataset or task that a device's report describes. Only the device's newest report per key is kept."""
-    return b"a" + content.scopes[0] if isinstance(content, Account) else b"o" + content.scope
+    if isinstance(content, Account):
+        return b"a" + content.scopes[0]
+    return b"o" + content.scope
 
 
 @register_message

@@ -28,9 +28,6 @@ MAX_KEPT_SNAPSHOTS: Final = 6
 MAX_RECENT_VERSIONS: Final = 4
 """Number of versions whose origins an offer lists. The ledger repeats only the latest three."""
 
-LEAVING: Final = "leaving"
-"""The role of a device that has left a task, and joins one more session only to subtract its snapshot from the total."""
-
 SHORT_ID: Final = Bytes(16, 16)
 NUMBER: Final = UInt(0, 2**53)
 

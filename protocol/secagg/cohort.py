@@ -1,23 +1,14 @@
-"""Cohorts of secure aggregation sessions and the rules for releasing a masked input (SPEC 5.9).
-
-Subtracting two aggregates over nearly the same peers reveals the input in which they differ (a differencing attack). A peer therefore
-contributes only if enough members have fresh inputs, if the session repeats an earlier one with the same rows, or if the owners of all
-exposed inputs have waived this protection. These rules apply to task cards without an update policy; `release_rule/` governs
-the others.
-"""
+"""The members of a secure aggregation session, and the state with which a peer joins one (SPEC 5.9)."""
 
 from __future__ import annotations
 
 import hashlib
-from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 from enum import Enum, auto
-from itertools import combinations
 from typing import Final, NamedTuple
 
 from ..identity import PeerId
-from ..messages import Entry
 from .groups import ROOT_GROUP
 
 MAX_COHORT_SIZE: Final = 32
@@ -128,8 +119,8 @@ class ParticipantState:
     waivers
         The waiver history of this task, followed by those of other tasks on the same rows.
     needs_permit, permit
-        Whether the ledger (`release_rule/`) decides on releases instead of this module, and the digest of its permit for
-        `members`, if any.
+        Whether the task has an update policy and therefore needs a permit, and the digest of its permit for `members`, if any.
+        The fields from `last` to `is_second`, and `waivers`, serve the policy of release 0.2.0 instead.
     """
 
     members: tuple[PeerId, ...]
@@ -150,24 +141,8 @@ class ParticipantState:
     permit: bytes | None = None
 
 
-def count_fresh_inputs(entries: Mapping[PeerId, Entry], elsewhere: Collection[bytes] = ()) -> int:
-    """Count the participants of a secure aggregation session whose data has never been part of a completed sum.
-
-    Data counts if it was never contributed, or only to one aborted session of the same members. `elsewhere` identifies sessions to which
-    this peer contributed different data; those are not assumed to have been aborted.
-    """
-    members_digest = member_set_digest(entries)
-    never = sum(entry.last is None for entry in entries.values())
-    again = Counter(
-        entry.last for entry in entries.values() if entry.last is not None and entry.is_again and entry.last[:32] == members_digest
-    )
-    return never + max((count for last, count in again.items() if last[32:] not in elsewhere), default=0)
-
-
 class ReleaseBasis(Enum):
-    """The reason why a peer may contribute to a secure aggregation despite the risk of differencing attacks, such as enough new data or
-    the owners' consent.
-    """
+    """The reason why a peer may contribute to a session. All but the last belong to the policy of release 0.2.0."""
 
     NEW = auto()
     """Enough members have inputs that are not part of any aggregate."""
@@ -177,79 +152,3 @@ class ReleaseBasis(Enum):
     """Every peer exposed to differencing has waived the protection."""
     PERMITTED = auto()
     """All members hold the same permit from their ledgers."""
-
-
-def find_release_basis(
-    members: tuple[PeerId, ...], entries: Mapping[PeerId, Entry], leavers: Collection[PeerId], standing: ParticipantState
-) -> ReleaseBasis | None:
-    """Return the reason why this peer may contribute to a secure aggregation, or None if comparing the sum with earlier ones could
-    expose an input without consent.
-
-    `entries` must hold every participant's join message. `leavers` are former participants that have consented to being exposed.
-    """
-    if standing.needs_permit:
-        is_agreed = standing.permit is not None and all(entry.permit == standing.permit for entry in entries.values())
-        return ReleaseBasis.PERMITTED if is_agreed and members == standing.members else None
-    # If this peer contributed different rows to a session that others completed after all, differencing could expose it.
-    if count_fresh_inputs(entries, standing.elsewhere) >= standing.colluders + 2:
-        return ReleaseBasis.NEW
-    members_digest, lasts = member_set_digest(members), {entry.last for entry in entries.values()}
-    is_single_cohort = len(lasts) == 1 and None not in lasts
-    is_retry = all(last is None or last[:32] == members_digest for last in lasts) and (is_single_cohort or not standing.is_second)
-    if standing.is_owed and members_digest not in standing.elsewhere and is_retry:
-        return ReleaseBasis.AGAIN
-    return ReleaseBasis.AGREED if find_consenting_difference(entries, leavers, standing) is not None else None
-
-
-def find_consenting_difference(
-    entries: Mapping[PeerId, Entry], leavers: Collection[PeerId], standing: ParticipantState
-) -> set[PeerId] | None:
-    """Return the peers that have joined or left since an earlier secure aggregation, whose inputs the difference of the two sums could
-    reveal.
-
-    Return None unless everyone who could be exposed has consented.
-    """
-    waived = {*(member for member, entry in entries.items() if entry.at_once), *leavers}
-    previous = _find_previous_members(entries, waived, standing.waivers[0]) if waived else None
-    if previous is None or not (difference := previous ^ entries.keys()) <= waived:
-        return None
-    return difference if not difference or _protects_others(previous, difference, waived, standing) else None
-
-
-def _find_previous_members(entries: Mapping[PeerId, Entry], waived: set[PeerId], history: WaiverHistory) -> set[PeerId] | None:
-    """Infer who took part in the previous secure aggregation from the current participants' join messages (`entries`).
-
-    Return None unless the two sets of participants differ only in the `waived` peers, who accept that their inputs may be revealed.
-    """
-    protected = entries.keys() - waived
-    if not protected and (history.previous or not history.unlisted):
-        return set(history.previous or entries)
-    lasts = {entries[member].last for member in protected}
-    if len(lasts) > 1 or None in lasts or (protected and len(waived) > MAX_WAIVERS):
-        return None
-    digests = {last[:32] for last in lasts if last is not None} or set(history.unlisted)
-    everybody = protected | waived
-    subsets = (everybody - set(joiners) for count in range(MAX_WAIVERS + 1) for joiners in combinations(sorted(waived), count))
-    found = {digest: subset for subset in subsets if (digest := member_set_digest(subset)) in digests}
-    return found[min(digests)] if found.keys() == digests else None
-
-
-def _protects_others(previous: set[PeerId], difference: set[PeerId], waived: set[PeerId], standing: ParticipantState) -> bool:
-    """Return True if the inputs of the joining or leaving peers (`difference`) can be revealed without exposing anyone else's.
-
-    Each earlier secure aggregate must keep enough secret inputs to hide its members, except those who consent to exposure (`waived`).
-    """
-    quorum, earlier = standing.colluders + 2, {peer for history in standing.waivers for peer in history.exposed}
-    for history in standing.waivers:
-        for members, fresh in history.versions:
-            is_weakened = not difference.isdisjoint(fresh) and len(set(fresh) - difference - earlier) < quorum
-            if is_weakened and not set(members) <= waived | earlier:
-                return False
-        if history.unlisted and not previous <= waived:
-            # Without member lists, each remaining member can vouch only for its own freshness in an unchanged cohort.
-            founders = previous - earlier
-            if history.unlisted != (member_set_digest(founders),):
-                return False
-            if difference & founders and not (history.was_always_fresh and len(founders - difference) >= quorum):
-                return False
-    return True

@@ -11,13 +11,9 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from ..exchange import SendMessage, Subject
 from ..identity import PeerId
 from ..messages import Entry
+from ..release_rule.legacy_policy import LEGACY
 from . import masking
-from .cohort import (
-    Cohort,
-    ReleaseBasis,
-    find_consenting_difference,
-    find_release_basis,
-)
+from .cohort import Cohort, ParticipantState, ReleaseBasis
 from .groups import ROOT_GROUP, are_in_group
 from .input_collection import MaskedInputCollector
 from .session_state import AggregationContext, CohortReady, Effect, JoinedCohort, SessionAborted, TaskState
@@ -216,7 +212,7 @@ class CohortFormation:
         return masking.derive_shared_secret(state.joined.private_key, key)
 
     def start_if_ready(self, task: bytes, state: TaskState, now: float) -> list[Effect]:
-        """Start a secure aggregation session if all participants have sent their keys and the checks against differencing attacks pass.
+        """Start a secure aggregation session if all participants have sent their keys and agree that it may be released.
 
         Derive the pairwise masking secrets and return a CohortReady event, or return [] if the session cannot start yet.
         """
@@ -240,7 +236,9 @@ class CohortFormation:
         is_new = entries[self._me].last is None
         starts_version = basis is ReleaseBasis.NEW or (basis is ReleaseBasis.AGAIN and is_new)
         fresh = tuple(sorted(m for m, entry in entries.items() if entry.last is None or entry.is_again)) if starts_version else ()
-        exposed = find_consenting_difference(entries, leavers, state.participant) if basis is ReleaseBasis.AGREED else None
+        exposed = None
+        if basis is ReleaseBasis.AGREED:
+            exposed = LEGACY.find_consenting_difference(entries, leavers, state.participant)
         return [CohortReady(task, cohort, is_new, basis, fresh, exposed or (), state.participant.permit)]
 
     def end_session(self, task: bytes, state: TaskState, now: float) -> list[Effect]:
@@ -262,6 +260,20 @@ class CohortFormation:
         if state is None or state.collector is None or state.collector.is_over:
             return []
         return [SessionAborted(task, state.collector.roster, reason), *self.end_session(task, state, now)]
+
+
+def find_release_basis(
+    members: tuple[PeerId, ...], entries: Mapping[PeerId, Entry], leavers: Collection[PeerId], standing: ParticipantState
+) -> ReleaseBasis | None:
+    """Return the reason why a session may start, or None. `entries` holds the ENTRY of every member."""
+    if not standing.needs_permit:
+        return LEGACY.find_release_basis(members, entries, leavers, standing)
+    # Each member checks only what a plan says about its own rows, so all of them must run the same plan, and nobody else may take part.
+    if standing.permit is None or members != standing.members:
+        return None
+    if any(entry.permit != standing.permit for entry in entries.values()):
+        return None
+    return ReleaseBasis.PERMITTED
 
 
 def is_duplicate_key(key: bytes, partner: PeerId, entries: Mapping[PeerId, Entry]) -> bool:

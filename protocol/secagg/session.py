@@ -25,10 +25,10 @@ from typing import Final
 from ..exchange import SendMessage, Subject
 from ..identity import PeerId
 from ..messages import Collect, Entry, Message, Refuse, Share
+from ..release_rule.legacy_policy import count_fresh_inputs
 from .cohort import (
     Cohort,
     ParticipantState,
-    count_fresh_inputs,
 )
 from .cohort_formation import CohortFormation
 from .input_collection import MaskedInputCollector

@@ -16,11 +16,13 @@ import numpy as np
 
 from peer.core.events import TaskId
 from peer.core.persisted_records import KeepShown
-from peer.core.release_rule.scope_state import Permit, ScopeState
+from peer.core.release_rule.scope_state import ScopeState
 from peer.core.secagg.statistics import SecureStatistics
 from peer.learning.encoded_dataset import Rows
 from peer.learning.secagg.row_fingerprints import fingerprint_rows
 from protocol.exchange import Epoch
+from protocol.release_rule.plans import Permit, Role
+from protocol.release_rule.policies import PER_SITE
 from protocol.release_rule.statements import get_owner
 from protocol.tasks import DEFAULT_COLLUDERS
 
@@ -95,7 +97,7 @@ class ExposureChecker:
         session.is_protected = bool(permit.protected)
         marks = session.inputs[host.number] = Counter(fingerprint_rows(session.rows[host.number]).tolist())
         self.record_permit(host, permit, marks)
-        if permit.role == "waived" and getattr(ledger.scopes[task].dataset, "policy", None) == "per-site":
+        if permit.role == Role.WAIVED and getattr(ledger.scopes[task].dataset, "policy", None) == PER_SITE:
             self._record_site_total(host.number, ledger.scopes[task], permit, set(marks))
 
     def _record_site_total(self, number: int, state: ScopeState, permit: Permit, rows: set[float]) -> None:
@@ -122,7 +124,7 @@ class ExposureChecker:
         assert host.node is not None
         graph = host.node.ledger.graph
         earlier = self._by_version.setdefault((host.number, permit.version.id if permit.version is not None else b""), [])
-        if permit.role == "correction":
+        if permit.role == Role.CORRECTION:
             self.corrected.add(host.number)
             # A device that slept through a version was carried into it with its previous input, so that is what it corrects.
             corrected = earlier or [self._last_input.get(host.number, marks)]

@@ -10,6 +10,7 @@ from typing import Any, Final
 from peer.learning.encoded_dataset import WEIGHT_KEY
 from protocol.multi_model_tasks import draft_submodels
 from protocol.release_rule.plans import Terms
+from protocol.release_rule.policies import POLICIES
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import StudyCard
 from protocol.task_drafts import draft_task
@@ -53,7 +54,7 @@ class AnalysisGenerator:
 
     def draw(self, number: int) -> Analysis:
         scope = bytes([number + 1]) * 32
-        terms = Terms(scope, scope.hex()[:2], QUORUM, QUORUM, MIN_ROWS, updates=self.policy)
+        terms = Terms(scope, scope.hex()[:2], QUORUM, QUORUM, MIN_ROWS, policy=POLICIES[self.policy])
         names = list(FEATURES)
         if self._use("dropped columns", 0.4):
             names.remove(self.random.choice(FEATURES[1:]))

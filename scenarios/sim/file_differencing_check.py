@@ -150,6 +150,8 @@ class FileSchedule:
         terms = analysis.terms
         if self._policy == "per-site" and not terms.sums_subsets:
             terms = replace(terms, floor=1)  # A site's rule must hold whoever else takes part.
+        for site in self._sites:
+            site.states[terms.scope].terms = terms
         offers = {site.peer: site.states[terms.scope].get_offer(graph) for site in self._sites}
         planner = ReleasePlanner(terms, offers, graph, Absences())
         decision = planner.decide(0.0)
@@ -171,10 +173,10 @@ class FileSchedule:
         values = {}
         for site in self._sites:
             state = site.states[analysis.terms.scope]
-            permit = state.make_permit(plan, latest, graph)
+            permit = state.make_permit(plan, latest)
             if permit is None:
                 continue
-            data[site], values[site] = site.contribute(analysis, permit)
+            data[site], values[site] = site.contribute(analysis, permit, graph)
             self.counts["earlier rows"] += permit.view != state.view
             if analysis.terms.noun == "task":
                 state.record.number = latest + 1

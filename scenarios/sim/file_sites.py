@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from pathlib import Path
 from random import Random
 from typing import Any, Final, NamedTuple
 
 import numpy as np
 
+from peer.core.release_rule.checked_release import check_and_record
 from peer.core.release_rule.ledger import DatasetTable
-from peer.core.release_rule.scope_state import Permit, ScopeState
+from peer.core.release_rule.scope_state import ComparisonKey, ScopeState
 from peer.worker.dataset_snapshots import get_store
 from peer.worker.release_rule.jobs import run_ledger_job
 from peer.worker.studies import run_job
 from peer.worker.task_snapshots import open_split
 from protocol.identity import PeerId
+from protocol.release_rule.comparison import Comparison
+from protocol.release_rule.plans import Permit
+from protocol.release_rule.statements import Stage, Status
+from protocol.release_rule.waivers import WaiverGraph
 from protocol.studies.study_definition import StudyCard
 from protocol.tasks import Task
 
@@ -60,7 +64,7 @@ class FileSite:
         self._datasets = DatasetTable({})
         self.dataset = self._datasets.get(bytes(32))
         if policy == "per-site":
-            self.dataset.record.stage = "waived"
+            self.dataset.record.stage = Stage.WAIVED
             self.dataset.record.is_per_site = True
         self._files: dict[str, list[Row]] = {}
         self._snapshots: dict[str, list[Row]] = {}
@@ -83,7 +87,7 @@ class FileSite:
         if scope not in self.states:
             self._datasets.merge([self.dataset.id, scope])
             self.states[scope] = ScopeState(self.peer, analysis.terms, self._datasets)
-            self.states[scope].status = "ready"
+            self.states[scope].status = Status.READY
         state = self.states[scope]
         state.view = self._open(analysis)
         self._snapshots[self._store.views[state.view].snapshot] = self._files[self.path]
@@ -97,24 +101,26 @@ class FileSite:
             "releases": [release.describe(self.peer) for release in self.dataset.releases],
             "is_per_site": self.dataset.wants_local_rule,
         }
-        state.report = run_ledger_job(self._store, "ledger.compare", job)
-        state.compared = state.view, self.dataset.revision
-        if state.report.get("must_reload"):
+        facts = run_ledger_job(self._store, "ledger.compare", job)
+        state.comparison = Comparison.from_facts(facts)
+        state.compared = ComparisonKey(state.view, self.dataset.revision)
+        if facts.get("must_reload"):
             return self.compare(analysis)
         return state
 
-    def contribute(self, analysis: Analysis, permit: Permit) -> tuple[Any, Summed]:
-        """Record a release. Return the task's split or the study's frame that the permit names, and the values that it sums."""
+    def contribute(self, analysis: Analysis, permit: Permit, graph: WaiverGraph) -> tuple[Any, Summed]:
+        """Check and record a release. Return the task's split or the study's frame that the permit names, and the values that it sums."""
         state = self.states[analysis.terms.scope]
         data = self._store.load(permit.view)
         summed = _list_values(analysis.card, data)
         file = self._snapshots[self._store.views[permit.view].snapshot]
-        is_correction = permit.role == "correction" or (permit.view == state.view and state.is_site_correction)
+        earlier = len(self.dataset.releases)
+        check_and_record(state, permit, permit.members, graph, {})
+        is_correction = any(release.is_correction for release in self.dataset.releases[earlier:])
         if is_correction and state.record.correctable_view == permit.view:
-            self._note_approval(file, summed, permit, state.report)
+            self._note_approval(file, summed, permit, state.comparison)
         if "several targets" in analysis.options:
             self.unlabelled.update(row.u for row in file if row.z == "")
-        self._datasets.add_release(analysis.terms.scope, permit.view, permit.version, is_correction=is_correction)
         self._contributions.append((file, summed))
         return data, summed
 
@@ -130,9 +136,13 @@ class FileSite:
         _, facts = run_job("studies.read", scope, settings, {})
         return str(facts["view"])
 
-    def _note_approval(self, file: list[Row], summed: Summed, permit: Permit, report: Mapping[str, Any]) -> None:
+    def _note_approval(self, file: list[Row], summed: Summed, permit: Permit, comparison: Comparison) -> None:
         """Exempt the rows that the owner was told about: the differences from an earlier contribution, if the request counted them."""
-        counts = report["correctable"][permit.version.id] if permit.version is not None else report["site"]["change"]
+        if permit.version is not None:
+            counts = comparison.correctable[permit.version.id]
+        else:
+            assert comparison.site is not None
+            counts = comparison.site.change or {}
         shown = 2 * counts["changed"] + counts["removed"] + counts["added"] + counts["reselected"] + counts["altered"]
         for earlier_file, earlier in self._contributions or [([], {})]:
             rows = {row.u for row in set(file) ^ set(earlier_file)}

@@ -1,6 +1,7 @@
-"""A simulated month of secure aggregation, with random data edits, membership changes and faults, and its two invariants.
+"""A simulated month of secure aggregation, with random data edits, membership changes and faults, and its invariants.
 
     safety      No device's data can be derived from the aggregates, unless its owner approved it or it was lost.
+    planning    The check of the release rule never refuses what the planner has proposed.
     liveness    Once faults stop, every task has an up-to-date model or correctly reports why it is blocked. The suggested remedy
                 yields the model, provided that enough devices remain.
 
@@ -16,11 +17,11 @@ from typing import Any, ClassVar, Final
 
 from peer.core import events as ev
 from peer.core.events import TaskId
+from peer.core.release_rule.coordinator import REFUSED
 from peer.core.release_rule.exposure_text import CORRECTION_EXPOSURE
 from peer.learning.secagg.row_fingerprints import fingerprint_rows
 from protocol.connection import DEAD_S
-from protocol.release_rule.absence_planner import ABSENT
-from protocol.release_rule.plans import LOST_AFTER_S
+from protocol.release_rule.plans import LOST_AFTER_S, Cause
 from protocol.task_notices import NOTICES
 
 from .inputs_and_results import Latency
@@ -208,6 +209,9 @@ class Month:
             raise InvariantViolation("safety: fewer devices than the quorum were aggregated")
         if leak := exposure.find_leak(waivers if self._is_legacy else ()):
             raise InvariantViolation(f"safety: {leak}")
+        for _, number, _, facts in self.world.events:
+            if REFUSED in str(facts.get("reason")):
+                raise InvariantViolation(f"planning: on device {number}, {facts['reason']}")
 
     def _recover_legacy(self) -> None:
         """Restart all simulated devices with new rows, and raise InvariantViolation unless the model is updated with everyone's data.
@@ -252,8 +256,8 @@ class Month:
             self.counts.update(f"blocked by {cause}" for cause in causes)
             if "approval" in causes:
                 self._approve(None, 1.0)
-            elif ABSENT in causes:
-                self._end_waits([(task, device) for task, device, blocked in blocks if blocked["cause"] == ABSENT])
+            elif Cause.ABSENT in causes:
+                self._end_waits([(task, device) for task, device, blocked in blocks if blocked["cause"] == Cause.ABSENT])
             elif "start" in causes:
                 self._start({task for task, _, blocked in blocks if blocked["cause"] == "start"})
             elif self.world.queue.now < 55 * DAY_S:  # Certificates last for 90 days.
@@ -333,7 +337,7 @@ class Month:
             "start": named and not set(named) & set(members),
             "quorum": len(members) < QUORUM,
             "offline": named and set(named) <= self._lost,
-            ABSENT: named and set(named) <= self._lost,
+            Cause.ABSENT: named and set(named) <= self._lost,
             "approval": named and all(other.is_up and other.get_status(task).get("approval") for other in named),
         }.get(blocked["cause"])
         if not is_true:

@@ -14,10 +14,11 @@ from typing import Any, Final, cast
 import numpy as np
 
 from peer.core.events import TaskId
-from peer.core.release_rule import owner_approvals
+from peer.core.release_rule import accounts as account_steps
+from peer.core.release_rule.checked_release import check_and_record
 from peer.core.release_rule.coordinator import LedgerCoordinator
 from peer.core.release_rule.ledger import DatasetTable
-from peer.core.release_rule.scope_state import Permit, ScopeState
+from peer.core.release_rule.scope_state import ComparisonKey, ScopeState
 from peer.learning.secagg.table_cell_hashes import Cells
 from peer.worker.dataset_snapshots import SnapshotStore
 from peer.worker.release_rule.history_checkpoints import track_history
@@ -26,8 +27,8 @@ from peer.worker.release_rule.row_comparison import RowComparison
 from protocol.exchange import Epoch
 from protocol.identity import PeerId
 from protocol.release_rule.planner import ReleasePlanner
-from protocol.release_rule.plans import Absences, Plan, Terms
-from protocol.release_rule.statements import Account, Input, Request
+from protocol.release_rule.plans import Absences, Permit, Plan, Role, Terms
+from protocol.release_rule.statements import Account, Input, Request, Status
 from protocol.release_rule.waivers import WaiverGraph
 
 from .differencing_attacks import ExposureChecker, ObservedSession
@@ -38,7 +39,11 @@ QUORUM: Final = 3
 MIN_ROWS: Final = 3
 BATCH_ROWS: Final = 6
 
-TERMS: Final = [Terms(bytes([k]) * 32, noun, QUORUM, QUORUM, MIN_ROWS, noun=noun) for k, noun in enumerate(("study", "study", "task"))]
+TERMS: Final = [
+    Terms(bytes([0]) * 32, "study", QUORUM, QUORUM, MIN_ROWS, noun="study"),
+    Terms(bytes([1]) * 32, "study", QUORUM, QUORUM, MIN_ROWS, noun="study"),
+    Terms(bytes([2]) * 32, "task", QUORUM, QUORUM, MIN_ROWS),
+]
 
 
 class Site:
@@ -72,8 +77,8 @@ class Site:
             releases = [Release(*release.describe(self.peer)) for release in self.dataset.releases]
             view = self._store.views[state.view]
             history = track_history(self._store, list(self.states), releases, view, MIN_ROWS).history
-            state.report = RowComparison(self._store, history, view, MIN_ROWS).compare(is_per_site=False)
-            state.compared = state.view, self.dataset.revision
+            state.comparison = RowComparison(self._store, history, view, MIN_ROWS).compare(is_per_site=False)
+            state.compared = ComparisonKey(state.view, self.dataset.revision)
 
     def approve(self, scope: bytes, request: Request) -> None:
         """Simulate the owner approving a request to waive differencing protection or to contribute corrected rows."""
@@ -82,17 +87,17 @@ class Site:
             self.states[scope].record.correctable_view = self.states[scope].view
             self._approved_views.add(self.states[scope].view)
 
-    def contribute(self, scope: bytes, permit: Permit) -> range:
-        """Record that this device has contributed to a secure aggregate, and return the rows that it used.
+    def contribute(self, scope: bytes, permit: Permit, graph: WaiverGraph) -> range:
+        """Check and record this device's contribution to a secure aggregate, and return the rows that it used.
 
         Rows whose correction the owner approved are exempted from the later search for privacy leaks.
         """
-        rows, is_correction = self.get_rows(permit.view), permit.role == "correction"
+        rows, is_correction = self.get_rows(permit.view), permit.role == Role.CORRECTION
         if is_correction and permit.view in self._approved_views:
             for release in self.dataset.releases:
                 if release.version == permit.version:
                     self.corrected_rows |= set(rows) ^ set(self.get_rows(release.view))
-        self._datasets.add_release(scope, permit.view, None if permit.role == "waived" else permit.version, is_correction=is_correction)
+        check_and_record(self.states[scope], permit, permit.members, graph, {})
         return rows
 
 
@@ -109,7 +114,7 @@ class Schedule:
         self.graph, self.counts = WaiverGraph([], set()), Counter[str]()
         for site in self._sites:
             for state in site.states.values():
-                state.status = "ready" if self._random.random() < 0.9 else "left"
+                state.status = Status.READY if self._random.random() < 0.9 else Status.LEFT
 
     def step(self) -> None:
         terms = self._random.choice(TERMS)
@@ -146,7 +151,7 @@ class Schedule:
                 for other in self._random.sample(self._sites, self._random.choice((2, 3, 3, 4))):
                     other.edit(BATCH_ROWS)
             case "membership":
-                site.states[scope].status = "left" if site.states[scope].status == "ready" else "ready"
+                site.states[scope].status = Status.LEFT if site.states[scope].status == Status.READY else Status.READY
             case "optional":
                 site.has_approved_waiver, activate = True, [site.input]
         self._publish_accounts(activate)
@@ -160,21 +165,21 @@ class Schedule:
         for turn in range(4 * len(self._sites)):
             accounts = dict(self._accounts)
             for site in online:
-                acknowledged = owner_approvals.list_acknowledgements(site.dataset, site.input, self.graph)
+                acknowledged = account_steps.list_acknowledgements(site.dataset, site.input, self.graph)
                 accounts[site.peer] = site.dataset.make_account(site.peer, acknowledged, is_approved=site.has_approved_waiver)
             if accounts != self._accounts or self.graph.online != {site.peer for site in online}:
                 self._accounts, self.graph = accounts, WaiverGraph(accounts.items(), {site.peer for site in online})
             elif turn or not activate:
                 return
             for site in online:
-                owner_approvals.advance_waiver(site.dataset, site.input, self.graph, is_needed=site.input in activate)
+                account_steps.advance_waiver(site.dataset, site.input, self.graph, is_needed=site.input in activate)
         raise InvariantViolation("the ledgers do not converge")
 
     def _aggregate(self, terms: Terms) -> None:
         """Simulate one secure aggregation for a task or study, if the privacy rules allow it. Owners grant approvals at random."""
         scope, online = terms.scope, [site for site in self._sites if site.is_online]
         for site in online:
-            if site.states[scope].status == "ready":
+            if site.states[scope].status == Status.READY:
                 site.compare_rows(scope)
         for turn in range(3):  # The turns approve, activate the waivers and aggregate.
             offers = {site.peer: site.states[scope].get_offer(self.graph) for site in self._sites}
@@ -192,12 +197,12 @@ class Schedule:
 
     def _run_plan(self, terms: Terms, plan: Plan, latest: int) -> None:
         scope = terms.scope
-        permits = {site: permit for site in self._sites if (permit := site.states[scope].make_permit(plan, latest, self.graph))}
+        permits = {site: permit for site in self._sites if (permit := site.states[scope].make_permit(plan, latest))}
         senders = self._random.sample(list(permits), len(permits) - self._random.choices((0, 1, 2), (8, 1, 1))[0])
-        inputs = {site: site.contribute(scope, permits[site]) for site in senders}
+        inputs = {site: site.contribute(scope, permits[site], self.graph) for site in senders}
         self._sums.append((permits, inputs))
         self._publish_accounts()
-        self.counts["corrections"] += "correction" in plan.roles.values()
+        self.counts["corrections"] += Role.CORRECTION in plan.roles.values()
         if len(inputs) < len(permits):
             self.counts["interrupted"] += 1
         elif terms.noun == "study":

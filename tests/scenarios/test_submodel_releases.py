@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from peer.core import events as ev
+from peer.core.release_rule import checked_release
 from protocol.release_rule.planner import ReleasePlanner
 from scenarios.sim import secagg_test_network
 
@@ -36,6 +37,7 @@ def test_clusters_wait_for_every_owner_whom_they_could_expose():
 @pytest.mark.parametrize("is_guarded", [True, False])
 def test_protected_rows_are_divided_into_clusters_only_once(monkeypatch, is_guarded):
     if not is_guarded:
+        monkeypatch.setattr(checked_release, "check_release", lambda *_: None)
         plan = ReleasePlanner.__init__
         monkeypatch.setattr(ReleasePlanner, "__init__", lambda self, terms, *rest: plan(self, replace(terms, sums_subsets=False), *rest))
     network, clusters = secagg_test_network.Consortium(6), {}

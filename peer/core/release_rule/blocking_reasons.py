@@ -5,24 +5,47 @@ from __future__ import annotations
 import math
 import shlex
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Final
+from enum import StrEnum
+from typing import Any, Final, NamedTuple
 
 from protocol.identity import PeerId
-from protocol.release_rule.statements import Offer, get_owner
+from protocol.release_rule.plans import Cause
+from protocol.release_rule.statements import Offer, Stage, Status, get_owner
 
 from ..events import TaskId
 from ..tasks.activity import Blocker
 from ..tasks.references import format_reference
 from .exposure_text import PER_SITE_EXPOSURE, WAIVER_EXPOSURE, count_exposed_rows, describe_change, describe_correction
-from .ledger import Dataset
-from .owner_approvals import PendingApproval
+from .ledger import DatasetLedger
+from .ledger_state import LedgerState
+from .owner_approvals import ApprovalKind, PendingApproval
 from .scope_state import ScopeState
-
-if TYPE_CHECKING:
-    from .ledger_state import LedgerState
 
 PATIENCE_S: Final = 10.0
 """Seconds for which loading rows or agreeing on an aggregate may take before the scope is reported as blocked."""
+
+
+class LocalCause(StrEnum):
+    """The reasons for a blocked scope that the planner does not know."""
+
+    STORAGE = "storage"  # The rows could not be compared with the ledger.
+    OWN_APPROVAL = "own-approval"  # Too few devices remain while some wait for their owners under the per-site policy.
+    FAILED = "failed"  # The last session was aborted.
+    UNREACHABLE = "unreachable"  # No session forms.
+
+
+class Block(NamedTuple):
+    """The reason why a scope cannot aggregate, and the devices that it concerns."""
+
+    cause: Cause | LocalCause
+    peers: tuple[PeerId, ...]
+
+
+class Explanation(NamedTuple):
+    """A sentence about a blocked scope, and the command that resolves it, if any."""
+
+    why: str
+    command: str | None = None
 
 
 def join_names(names: Iterable[str]) -> str:
@@ -39,21 +62,29 @@ class LedgerReporter:
     """Explains blocked aggregates and approval requests, as JSON values for `chinwag status`, the web page and notebooks."""
 
     def __init__(self, ledger: LedgerState) -> None:
-        self._ledger, self._context = ledger, ledger.context
+        self._ledger = ledger
+        self._context = ledger.context
 
     def get_name(self, scope: bytes) -> str:
+        if scope in self._ledger.scopes:
+            return self._ledger.scopes[scope].terms.name
         table = self._context.table
         known = table.get(TaskId(scope)) or next((each for each in table.supported.values() if scope in each.other_clusters), None)
-        return self._ledger.scopes[scope].terms.name if scope in self._ledger.scopes else known.task.name if known else scope.hex()[:8]
+        if known is None:
+            return scope.hex()[:8]
+        return known.task.name
 
     def describe(self, scope: bytes, now: float) -> dict[str, Any]:
-        ledger = self._ledger
-        state, dataset, (number, members) = ledger.scopes.get(scope), ledger.datasets.by_scope.get(scope), ledger.get_latest(scope)
+        state = self._ledger.scopes.get(scope)
+        dataset = self._ledger.datasets.by_scope.get(scope)
+        number, members = self._ledger.get_latest(scope)
         approval = self._describe_approval(scope)
         is_included = self._context.me in members
-        is_concerned = state is not None and (state.status == "ready" or (state.status == "left" and is_included))
+        blocked = None
+        if state is not None and (state.status == Status.READY or (state.status == Status.LEFT and is_included)):
+            blocked = self._describe_block(state, approval, now)
         return {
-            "blocked": self._describe_block(state, approval, now) if state is not None and is_concerned else None,
+            "blocked": blocked,
             "approval": approval,
             "contributors": self._list_names(members),
             "is_included": is_included,
@@ -61,14 +92,16 @@ class LedgerReporter:
             "snapshot": self._describe_snapshot(dataset, state) if dataset is not None else None,
         }
 
-    def _describe_snapshot(self, dataset: Dataset, state: ScopeState | None) -> dict[str, Any]:
-        has_copy = dataset.record.has_copy or (state is not None and bool(state.report.get("has_current_copy")))
-        waiting_rows = state.choice.waiting_rows if state is not None and state.status != "left" else 0
-        is_waived = dataset.record.stage == "waived" and dataset.policy == "immediate"
-        return {"has_copy": has_copy, "is_waived": is_waived, "policy": dataset.policy, "waiting_rows": waiting_rows}
+    def _describe_snapshot(self, dataset: DatasetLedger, state: ScopeState | None) -> dict[str, Any]:
+        has_copy = dataset.record.has_copy or (state is not None and state.has_current_copy)
+        waiting_rows = 0
+        if state is not None and state.status != Status.LEFT:
+            waiting_rows = state.choice.waiting_rows
+        is_waived = dataset.record.stage == Stage.WAIVED and dataset.policy.reveals_edits
+        return {"has_copy": has_copy, "is_waived": is_waived, "policy": dataset.policy.name, "waiting_rows": waiting_rows}
 
     def describe_exposure(self, pending: PendingApproval) -> str:
-        """Return a warning that tells the device's owner what data other members could infer if a blocked aggregation is approved."""
+        """Return the warning that tells the owner what other members could work out after an approval."""
         sentences = []
         if pending.waivers:
             sentences.append(WAIVER_EXPOSURE)
@@ -81,57 +114,81 @@ class LedgerReporter:
 
     def _describe_approval(self, scope: bytes) -> dict[str, Any] | None:
         pending = self._ledger.pending.get(self._ledger.find_requester(scope))
-        return None if pending is None or pending.kind is None else self.describe_request(scope, pending)
+        if pending is None or pending.kind is None:
+            return None
+        return self.describe_request(scope, pending)
 
     def describe_request(self, scope: bytes, pending: PendingApproval) -> dict[str, Any]:
         """Describe an approval that the owner can give. `per_site` says what a waiver would expose in its milder form."""
-        devices = {get_owner(lost) for _, lost in pending.lost} if pending.kind == "lost-device" else pending.others
+        assert pending.kind is not None
+        devices = pending.others
+        if pending.kind == ApprovalKind.LOST_DEVICE:
+            devices = {get_owner(lost) for _, lost in pending.lost}
+        rows = None
+        if pending.kind == ApprovalKind.CORRECTION and pending.change is not None:
+            rows = count_exposed_rows(pending.change)
         return {
-            "kind": pending.kind,
+            "kind": pending.kind.value,
             "exposes": self.describe_exposure(pending),
-            "rows": count_exposed_rows(pending.change) if pending.kind == "correction" and pending.change is not None else None,
+            "rows": rows,
             "per_site": PER_SITE_EXPOSURE if pending.waivers else None,
             "devices": self._list_names(devices),
             "next": self._format_command(scope, "approve"),
         }
 
     def _describe_block(self, state: ScopeState, approval: dict[str, Any] | None, now: float) -> dict[str, Any] | None:
-        if (found := self._find_cause(state, now)) is None:
+        block = self._find_block(state, now)
+        if block is None:
             return None
-        cause, peers = found
         earlier = sorted({self.get_name(scope) for scope in state.decision.earlier})
-        why, command = self._explain(state, cause, peers, now)
+        why, command = self._explain(state, block, now)
         if earlier:
             why += f" (the same rows were used in {join_names(earlier)})"
-        command = approval["next"] if approval is not None else command
-        return Blocker(cause, why, command, self._list_names(peers), earlier).to_json()
+        if approval is not None:
+            command = approval["next"]
+        return Blocker(block.cause.value, why, command, self._list_names(block.peers), earlier).to_json()
 
-    def _find_cause(self, state: ScopeState, now: float) -> tuple[str, tuple[PeerId, ...]] | None:
-        """Return why a task cannot aggregate and the devices concerned, or None if its model is current or about to be."""
-        decision, offers = state.decision, self._ledger.offers.get(state.terms.scope, {})
+    def _find_block(self, state: ScopeState, now: float) -> Block | None:
+        """Return why a scope cannot aggregate, or None if its model is current or about to be."""
+        decision = state.decision
+        offers = self._ledger.offers.get(state.terms.scope, {})
         if state.error:
-            return "storage", (self._context.me,)
+            return Block(LocalCause.STORAGE, (self._context.me,))
         if state.asks_owner:
-            return "approval", (self._context.me,)
-        if decision.cause == "approval":
-            is_settled = state.status != "ready" or state.request == state.wanted_request
+            return Block(Cause.APPROVAL, (self._context.me,))
+        if decision.cause == Cause.APPROVAL:
+            is_settled = state.status != Status.READY or state.request == state.wanted_request
             asked = self._list_asked(state)
-            return ("approval", asked) if is_settled and asked else None
-        sitting_out = tuple(peer for peer, offer in offers.items() if offer.status in ("left", "paused") and _asks_itself(peer, offer))
-        if sitting_out and decision.cause in ("quorum", "offline") and set(sitting_out) <= self._ledger.graph.online:
-            return "own-approval", sitting_out
-        if decision.cause is not None and decision.cause not in ("loading", "waiving"):
-            return decision.cause, decision.peers
+            if is_settled and asked:
+                return Block(Cause.APPROVAL, asked)
+            return None
+        inactive = [peer for peer, offer in offers.items() if offer.status in (Status.LEFT, Status.PAUSED)]
+        sitting_out = tuple(peer for peer in inactive if _asks_itself(peer, offers[peer]))
+        if sitting_out and decision.cause in (Cause.QUORUM, Cause.OFFLINE) and set(sitting_out) <= self._ledger.graph.online:
+            return Block(LocalCause.OWN_APPROVAL, sitting_out)
+        if decision.cause is not None and decision.cause not in (Cause.LOADING, Cause.WAIVING):
+            return Block(decision.cause, decision.peers)
         if now < state.decided_at + PATIENCE_S:
             return None
-        if decision.cause == "loading":
-            loading = tuple(peer for peer in decision.peers if offers[peer].status == "loading")
-            return ("loading", loading) if loading else None
-        if decision.cause == "waiving":
-            return "waiving", decision.peers
+        return self._find_slow_step(state)
+
+    def _find_slow_step(self, state: ScopeState) -> Block | None:
+        """Return the step that normally takes a moment, but has not finished."""
+        decision = state.decision
+        if decision.cause == Cause.LOADING:
+            offers = self._ledger.offers[state.terms.scope]
+            loading = tuple(peer for peer in decision.peers if offers[peer].status == Status.LOADING)
+            if not loading:
+                return None
+            return Block(Cause.LOADING, loading)
+        if decision.cause == Cause.WAIVING:
+            return Block(Cause.WAIVING, decision.peers)
         if decision.plan is None:
             return None
-        return "failed" if state.failure else "unreachable", tuple(peer for peer in decision.plan.roles if peer != self._context.me)
+        others = tuple(peer for peer in decision.plan.roles if peer != self._context.me)
+        if state.failure:
+            return Block(LocalCause.FAILED, others)
+        return Block(LocalCause.UNREACHABLE, others)
 
     def _list_asked(self, state: ScopeState) -> tuple[PeerId, ...]:
         """Return the devices whose owners are asked to approve. A device whose added rows wait for more does not ask its owner."""
@@ -142,79 +199,96 @@ class LedgerReporter:
         quiet = {peer for peer in map(get_owner, request.corrections) if not _asks_itself(peer, offers[peer])}
         return tuple(peer for peer in state.decision.peers if peer not in quiet)
 
-    def _explain(self, state: ScopeState, cause: str, peers: tuple[PeerId, ...], now: float) -> tuple[str, str | None]:
-        """Return a sentence that explains why a task is blocked, and the command that resolves it, if any."""
-        scope = state.terms.scope
-        names = join_names([*self._list_names(set(peers) - {self._context.me}), *(["this device"] if self._context.me in peers else [])])
-        match cause:
-            case "start":
+    def _explain(self, state: ScopeState, block: Block, now: float) -> Explanation:
+        listed = self._list_names(set(block.peers) - {self._context.me})
+        if self._context.me in block.peers:
+            listed.append("this device")
+        names = join_names(listed)
+        approve = f"on {names}: {self._format_command(state.terms.scope, 'approve')}"
+        match block.cause:
+            case Cause.START:
                 return self._explain_start(state, now)
-            case "quorum":
-                return self._explain_shortage(state, len(peers))
-            case "approval" if state.asks_owner and state.choice.change is not None:
+            case Cause.QUORUM:
+                return self._explain_shortage(state, len(block.peers))
+            case Cause.APPROVAL if state.asks_owner and state.choice.change is not None:
                 outcome = "sits out" if state.choice.view is None else "contributes its earlier rows"
-                return f"{describe_change(state.choice.change)}, so this device {outcome} until you approve", None
-            case "own-approval":
-                why = f"too few devices can contribute while {names} must approve a small change to its own rows"
-                return why, f"on {names}: {self._format_command(scope, 'approve')}"
-            case "approval":
+                return Explanation(f"{describe_change(state.choice.change)}, so this device {outcome} until you approve")
+            case Cause.APPROVAL:
                 why = f"comparing the next total with earlier ones could reveal data, so it needs approval on {names}"
-                return why + self._describe_alternative(state), f"on {names}: {self._format_command(scope, 'approve')}"
-            case "offline":
-                return self._explain_absence(peers, names)
-            case "loading":
-                return f"the rows are still being read on {names}", None
-            case "waiving":
-                return f"the waiver of {names} is not yet confirmed by the other members of the earlier aggregates", "chinwag peers"
-            case "failed":
-                is_refused = state.failure == "refused: policy"
+                return Explanation(why + self._describe_alternative(state), approve)
+            case LocalCause.OWN_APPROVAL:
+                return Explanation(f"too few devices can contribute while {names} must approve a small change to its own rows", approve)
+            case Cause.OFFLINE:
+                return self._explain_absence(block.peers, names)
+            case Cause.LOADING:
+                return Explanation(f"the rows are still being read on {names}")
+            case Cause.WAIVING:
+                why = f"the waiver of {names} is not yet confirmed by the other members of the earlier aggregates"
+                return Explanation(why, "chinwag peers")
+            case LocalCause.FAILED:
                 why = f"the last attempt to aggregate with {names} failed and will be repeated: {state.failure}"
-                return why, "on each device: chinwag grants" if is_refused else "chinwag doctor"
-            case "storage":
-                return f"the rows cannot be compared with earlier releases: {state.error}", state.report.get("next")
-        return f"the aggregate with {names} does not start: every device must be connected to every other", "chinwag doctor"
+                if state.failure == "refused: policy":
+                    return Explanation(why, "on each device: chinwag grants")
+                return Explanation(why, "chinwag doctor")
+            case LocalCause.STORAGE:
+                return Explanation(f"the rows cannot be compared with earlier releases: {state.error}", state.advice)
+        return Explanation(f"the aggregate with {names} does not start: every device must be connected to every other", "chinwag doctor")
 
-    def _explain_shortage(self, state: ScopeState, count: int) -> tuple[str, str]:
-        terms, known = state.terms, self._context.table.supported.get(TaskId(state.terms.scope))
+    def _explain_shortage(self, state: ScopeState, count: int) -> Explanation:
+        terms = state.terms
+        known = self._context.table.supported.get(TaskId(terms.scope))
         why = f"{count} of the {terms.floor} devices that an aggregate needs can contribute"
         accept = self._format_command(terms.scope, terms.noun, "accept")
         command = f"on another device: {accept}"
-        if known is not None and (cluster := known.task.cluster):
-            why, command = f"{why} in cluster {cluster}", f"{command} --cluster {shlex.quote(cluster)}"
+        if known is not None and known.task.cluster:
+            why += f" in cluster {known.task.cluster}"
+            command += f" --cluster {shlex.quote(known.task.cluster)}"
         elif known is not None and known.other_clusters:
-            why, command = f"{why} outside the declared clusters", f"{accept} --cluster NAME"
-        if terms.noun == "task" and terms.min_rows > 1:
+            why += " outside the declared clusters"
+            command = f"{accept} --cluster NAME"
+        if not terms.is_study and terms.min_rows > 1:
             why += f" (each needs {terms.min_rows} training rows)"
-        stays = "; until there are more, the model stays as it is" if self._ledger.get_latest(terms.scope)[0] else ""
-        return why + stays, command
+        number, _ = self._ledger.get_latest(terms.scope)
+        if number:
+            why += "; until there are more, the model stays as it is"
+        return Explanation(why, command)
 
     def _describe_alternative(self, state: ScopeState) -> str:
-        """Return the end of a status message, saying how many new rows would unblock a task without a privacy approval, or "" if none
-        would.
-        """
-        terms, graph = state.terms, self._ledger.graph
-        ready = graph.resolve_all(peer + terms.scope for peer, offer in self._ledger.offers[terms.scope].items() if offer.status == "ready")
+        """Return the end of a sentence that says how many new rows would make an approval unnecessary, or "" if none would."""
+        terms = state.terms
+        if not terms.policy.hides_device_totals:
+            return ""
         if not terms.sums_subsets:
-            return f", or {terms.min_rows} new rows on each of {terms.quorum} devices" if terms.is_batched else ""
-        return "" if not terms.is_batched or ready & graph.begun else f", or {terms.min_rows} new rows on every device"
+            return f", or {terms.min_rows} new rows on each of {terms.quorum} devices"
+        graph = self._ledger.graph
+        ready = [peer for peer, offer in self._ledger.offers[terms.scope].items() if offer.status == Status.READY]
+        if graph.resolve_all(peer + terms.scope for peer in ready) & graph.begun:
+            return ""
+        return f", or {terms.min_rows} new rows on every device"
 
-    def _explain_absence(self, peers: tuple[PeerId, ...], names: str) -> tuple[str, str | None]:
+    def _explain_absence(self, peers: tuple[PeerId, ...], names: str) -> Explanation:
+        offline = [peer for peer in peers if peer not in self._ledger.graph.online]
+        if not offline:
+            why = f"the next aggregate is waiting for {names} (paused, or unable to read its rows)"
+            return Explanation(why, f"on {names}: chinwag resume")
         later = "after 30 days of absence, the other owners can agree to go on without a device"
-        if offline := [peer for peer in peers if peer not in self._ledger.graph.online]:
-            if set(offline) <= self._ledger.absences.revoked:
-                return f"an aggregate without {names} (revoked) could expose its data and needs new rows; {later}", None
-            if outdated := [peer for peer in offline if self._context.view.is_linked(peer)]:
-                return f"{names} must approve the next aggregate", f"update Chinwag on {join_names(self._list_names(outdated))}"
-            return f"the next aggregate is waiting for {names} (offline); {later}", f"on {names}: chinwag start"
-        return f"the next aggregate is waiting for {names} (paused, or unable to read its rows)", f"on {names}: chinwag resume"
+        if set(offline) <= self._ledger.absences.revoked:
+            return Explanation(f"an aggregate without {names} (revoked) could expose its data and needs new rows; {later}")
+        # A device that is connected but takes no part in the ledger runs a release without it.
+        outdated = [peer for peer in offline if self._context.view.is_linked(peer)]
+        if outdated:
+            return Explanation(f"{names} must approve the next aggregate", f"update Chinwag on {join_names(self._list_names(outdated))}")
+        return Explanation(f"the next aggregate is waiting for {names} (offline); {later}", f"on {names}: chinwag start")
 
-    def _explain_start(self, state: ScopeState, now: float) -> tuple[str, str]:
-        terms, offers = state.terms, self._ledger.offers[state.terms.scope]
+    def _explain_start(self, state: ScopeState, now: float) -> Explanation:
+        terms = state.terms
+        offers = self._ledger.offers[terms.scope]
         accepted = {peer for peer in state.decision.peers if peer in offers}
         paused = accepted & self._ledger.graph.online
         known = self._context.table.supported.get(TaskId(terms.scope))
-        option = " --cluster NAME" if known is not None and known.task.cluster else ""
-        accept = self._format_command(terms.scope, terms.noun, "accept") + option
+        accept = self._format_command(terms.scope, terms.noun, "accept")
+        if known is not None and known.task.cluster:
+            accept += " --cluster NAME"
         steps = [
             (set(state.decision.peers) - accepted, "accept and be online", accept),
             (accepted - paused, "come back online", "chinwag start"),
@@ -222,13 +296,17 @@ class LedgerReporter:
         ]
         needed = [(join_names(self._list_names(peers)), step, command) for peers, step, command in steps if peers]
         why = "the first aggregate is waiting " + " and ".join(f"for {names} to {step}" for names, step, _ in needed)
-        why += f", for up to {math.ceil((terms.start_by - now) / 3600)} h more" if math.isfinite(terms.start_by) else ""
-        if sum(offer.status == "ready" and peer not in accepted for peer, offer in offers.items()) < terms.floor:
-            return why, f"on {needed[0][0]}: {needed[0][2]}"
+        if math.isfinite(terms.start_by):
+            why += f", for up to {math.ceil((terms.start_by - now) / 3600)} h more"
+
+        ready = [peer for peer, offer in offers.items() if offer.status == Status.READY and peer not in accepted]
+        if len(ready) < terms.floor:
+            names, _, command = needed[0]
+            return Explanation(why, f"on {names}: {command}")
         command = self._format_command(terms.scope, terms.noun, "start")
         if known is None or known.task.author == self._context.me:
-            return why, command
-        return why, f"on {self._context.view.name(PeerId(known.task.author))}: {command}"
+            return Explanation(why, command)
+        return Explanation(why, f"on {self._context.view.name(PeerId(known.task.author))}: {command}")
 
     def _format_command(self, scope: bytes, *words: str) -> str:
         return " ".join(["chinwag", *words, format_reference(self.get_name(scope), scope)])

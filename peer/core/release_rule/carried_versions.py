@@ -6,17 +6,13 @@ current rows or renounce it. A carried member must do neither, because the versi
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from protocol.identity import PeerId
-from protocol.release_rule.absence_planner import find_origins
+from protocol.release_rule.origins import find_origins
 from protocol.release_rule.statements import Version
 
 from ..events import TaskId
-
-if TYPE_CHECKING:
-    from .ledger import Dataset
-    from .ledger_state import LedgerState
+from .ledger import DatasetLedger
+from .ledger_state import LedgerState
 
 
 def list_carried(ledger: LedgerState, version: Version) -> set[PeerId]:
@@ -33,7 +29,7 @@ def list_carried(ledger: LedgerState, version: Version) -> set[PeerId]:
     return set(version.members).difference(version.fresh_members)
 
 
-def record_carried_versions(ledger: LedgerState, dataset: Dataset) -> frozenset[bytes]:
+def record_carried_versions(ledger: LedgerState, dataset: DatasetLedger) -> frozenset[bytes]:
     """Record this device's standing snapshot in each version that carried it, so that other tasks can repeat the version.
 
     Return the ids of the versions that carried or may have carried this device and that it could not record.
@@ -52,7 +48,7 @@ def record_carried_versions(ledger: LedgerState, dataset: Dataset) -> frozenset[
     return frozenset(unrecorded)
 
 
-def _find_standing_view(ledger: LedgerState, dataset: Dataset, version: Version) -> str | None:
+def _find_standing_view(ledger: LedgerState, dataset: DatasetLedger, version: Version) -> str | None:
     """Return the id of the rows that a version carried for this device, or None if they are unknown."""
     origins = find_origins(version, ledger.offers)
     if origins is None:

@@ -1,6 +1,6 @@
-"""The ledger extension, which tells tasks and studies when, with whom and with which rows they may aggregate (SPEC 10).
+"""The extension that tells tasks and studies when, with whom and with which rows they may aggregate (SPEC 10).
 
-A client reports its state with `update` and runs a session when `get_permit` returns a permit. It calls `commit` before its first masked
+A client reports its state with `update` and forms a session when `get_permit` returns a permit. It calls `commit` before its first masked
 input leaves, and `complete` or `abort` afterwards. Every change to the ledger is persisted before it is announced.
 """
 
@@ -13,24 +13,27 @@ from typing import Any, Final, Protocol
 
 from protocol.identity import PeerId
 from protocol.release_rule.absence_planner import plan_aggregate
-from protocol.release_rule.plans import ACTIVE, UNPLANNED, Decision, Terms
-from protocol.release_rule.statements import Account, Offer, Statement, Version, get_owner
-from protocol.secagg.attendance import LEAVING
-from protocol.tasks import PER_SITE
+from protocol.release_rule.check import ReleaseRefused, may_omit
+from protocol.release_rule.comparison import Comparison
+from protocol.release_rule.plans import ACTIVE, Cause, Decision, Permit, Terms
+from protocol.release_rule.policies import PER_SITE
+from protocol.release_rule.statements import Account, Offer, Statement, Status, Version, get_scope
 
 from ...consent.audit_log import AuditEntry
 from ..egress import Consent
 from ..events import Action, ExtensionCommand, Notify, Persist, Seconds, TaskId, Train, Trained
 from ..persisted_records import Saved
 from ..protocol_extension import NodeContext
-from . import owner_approvals
+from . import accounts
+from .approval_notices import ApprovalNotices
 from .blocking_reasons import LedgerReporter
-from .carried_versions import list_carried, record_carried_versions
-from .ledger import Dataset
+from .checked_release import check_and_record
+from .interrupted_versions import InterruptedVersions
+from .ledger import DatasetLedger
 from .ledger_state import LedgerState
-from .owner_approvals import PendingApproval
+from .owner_approvals import ApprovalKind, PendingApproval
 from .restored_backups import recover_releases
-from .scope_state import Permit, ScopeState
+from .scope_state import ComparisonKey, ScopeState
 
 RESERVATION_S: Final = 20.0
 """Seconds for which one scope has the sole right to put a new snapshot of a dataset into a version."""
@@ -41,11 +44,8 @@ RETRY_S: Final = 30.0
 GATE_RETRY_S: Final = 1.0
 """Seconds after which an offer that the egress gate denied is checked again."""
 
-RENOUNCE_AFTER_S: Final = 10.0
-"""Seconds for which a version that this device has not entered can be retried before the device may renounce it."""
-
-RENOUNCE_IN_GROUPS_AFTER_S: Final = 45.0
-"""Seconds before a device may renounce a version in a run over groups, which allows its members 40 s to complete key agreement."""
+REFUSED: Final = "the release rule refused the input"
+"""The beginning of the reason with which a session is aborted if the check refuses it."""
 
 
 class HistoryMigration(Protocol):
@@ -60,10 +60,9 @@ class HistoryMigration(Protocol):
 
 
 class LedgerCoordinator(LedgerState):
-    """Prevents differencing attacks by deciding which secure aggregates this device's rows may enter.
+    """Runs the planner for each task and study, issues its permits, and commits them through the check.
 
-    It shares the device's release history with other members and issues a `Permit` for each safe aggregate. A `scope` is the id of a task
-    or study, and a `view` identifies a snapshot of the rows as that task reads them.
+    A `scope` is the id of a task or study, and a `view` identifies the rows that it reads from one snapshot of the data.
     """
 
     def __init__(self, context: NodeContext, saved: Saved) -> None:
@@ -72,10 +71,9 @@ class LedgerCoordinator(LedgerState):
         self._now = Seconds(0.0)
         self._conditions: object = None
         self._wanted: set[PeerId] = set()
-        self._first_seen: dict[bytes, float] = {}
-        self._announced: dict[bytes, tuple[str | None, int]] = {}
-        self._asked_to_correct: set[bytes] = set()
         self._reporter = LedgerReporter(self)
+        self._notices = ApprovalNotices(self)
+        self._interrupted = InterruptedVersions(self)
 
     def attach_migration(self, migration: HistoryMigration) -> None:
         """Set the component that imports the history of release 0.2.0. Call this before the first event."""
@@ -83,67 +81,83 @@ class LedgerCoordinator(LedgerState):
 
     # Interface for tasks and studies
 
-    def update(self, terms: Terms, status: str, view: str | None, consent: Consent | None = None) -> ScopeState:
-        """Store the inputs of a task's or study's differencing attack check, and return the object that tracks that check.
-
-        `terms` holds the aggregation rules, `status` is this device's readiness (such as "ready"), and `view` is the data snapshot's id.
-        """
+    def update(self, terms: Terms, status: Status, view: str | None, consent: Consent | None = None) -> ScopeState:
+        """Store a scope's terms, this device's readiness and its current rows. Return the scope's state."""
         if terms.scope not in self.scopes:
-            self.scopes[terms.scope], self.is_dirty = ScopeState(self.context.me, terms, self.datasets), True
+            self.scopes[terms.scope] = ScopeState(self.context.me, terms, self.datasets)
+            self.is_dirty = True
         state = self.scopes[terms.scope]
         state.consent = consent or state.consent
-        if (state.terms, state.status, state.view) != (terms, status, view or ""):
-            if state.is_reloading and (state.status, state.view) != (status, view or ""):
+        if state.terms != terms:
+            state.terms = terms
+            self.is_dirty = True
+        view = view or ""
+        if state.status != status or state.view != view:
+            if state.is_reloading:
                 state.is_reloading = False
                 state.comparing = None
-            if (state.status, state.view) != (status, view or ""):
-                state.permit, state.issued = None, {}
-            state.terms, state.status, state.view, self.is_dirty = terms, status, view or "", True
+            state.withdraw_permits()
+            state.status = status
+            state.view = view
+            self.is_dirty = True
         return state
 
     def get_permit(self, scope: bytes) -> Permit | None:
-        """Return this device's permission to join the next secure aggregation of the task or study `scope`, or None if it must wait."""
-        return self.scopes[scope].permit if scope in self.scopes else None
+        """Return the permit for a scope's next aggregate, or None if this device must wait."""
+        if scope not in self.scopes:
+            return None
+        return self.scopes[scope].permit
 
-    def commit(self, scope: bytes, digest: bytes) -> list[Action] | None:
-        """Record that local rows are about to enter a secure aggregate, so that later aggregates cannot expose them by differencing.
+    def commit(self, scope: bytes, digest: bytes, session: Collection[bytes]) -> list[Action] | None:
+        """Check and record this device's contribution to a session among the devices `session`, under the permit `digest`.
 
-        `digest` identifies the permission from `get_permit`. Return the actions to run before sending any data, or None if that
-        permission is no longer valid.
+        Return the actions that must finish before any masked input leaves. Return None if nothing may be sent, because the permit was
+        withdrawn or the check refused it.
         """
         state = self.scopes[scope]
-        if (permit := state.find_valid_permit(digest)) is None:
+        state.refusal = None
+        permit = state.find_valid_permit(digest)
+        if permit is None:
             return None
-        version = permit.version if permit.role != "waived" else None
-        if not state.terms.is_exempt and permit.role != LEAVING:
-            is_correction = permit.role == "correction" or (version is None and permit.view == state.view and state.is_site_correction)
-            self.datasets.add_release(scope, permit.view, version, is_correction=is_correction)
-        state.running, state.permit, state.issued = permit, None, {}
+        try:
+            check_and_record(state, permit, session, self.graph, self.offers)
+        except ReleaseRefused as refusal:
+            state.refusal = f"{REFUSED}, because {refusal}"
+            return None
+        state.running = permit
+        state.withdraw_permits()
         return self._refresh(self._now)
 
+    def get_refusal(self, scope: bytes) -> str | None:
+        """Return the reason why the check refused a scope's last permit, or None if it did not."""
+        if scope not in self.scopes:
+            return None
+        return self.scopes[scope].refusal
+
     def complete(self, scope: bytes, number: int) -> None:
-        """Record that a task's or study's running aggregation, with session number `number`, has succeeded."""
+        """Record that a scope's running session has produced the aggregate with this number."""
         state = self.scopes[scope]
-        if (permit := state.running) is not None:
-            state.record.number, state.record.members, state.record.view = number, permit.contributors, permit.view
+        if state.running is not None:
+            state.record.number = number
+            state.record.members = state.running.contributors
+            state.record.view = state.running.view
         self.abort(scope)
 
     def abort(self, scope: bytes, reason: str | None = None) -> None:
-        """Mark a task's or study's secure aggregation as no longer running. Rows already contributed still count as disclosed."""
+        """Mark a scope's session as no longer running. Rows that were committed to it still count as released."""
         state = self.scopes[scope]
-        state.running, state.failure, self.is_dirty = None, reason, True
+        state.running = None
+        state.failure = reason
+        self.is_dirty = True
 
     def record_unplanned(self, scope: bytes, view: str, version: Version, *, is_repeatable: bool) -> list[Action]:
-        """Add a contribution made under the rules of Chinwag 0.2.0 to the dataset's aggregation history.
-
-        `view` is the id of a data snapshot, and `is_repeatable` is true if that snapshot holds exactly the contributed rows.
-        """
+        """Record a contribution under the policy of release 0.2.0. `is_repeatable` is True if `view` holds exactly its rows."""
         self.datasets.add_release(scope, view, version, is_repeatable=is_repeatable)
         return self._refresh(self._now)
 
     def may_omit(self, scope: bytes, peers: Iterable[bytes]) -> bool:
-        """Return True if an aggregate may be repeated without `peers`, because all have waived differencing protection."""
-        return self.graph.resolve_all(peer + scope for peer in peers) <= self.graph.effective
+        """Return True if a study may ask a further question of its frozen rows without `peers`."""
+        return may_omit(scope, peers, self.graph)
 
     def describe(self, scope: bytes, now: Seconds) -> dict[str, Any]:
         """Return why a task or study is blocked, any approval request and its contributors, as JSON values."""
@@ -152,35 +166,39 @@ class LedgerCoordinator(LedgerState):
     # Owner commands
 
     def approve_in_advance(self, scope: bytes, now: Seconds, *, is_eager: bool = False) -> list[Action]:
-        """Record the owner's advance consent to a task's next aggregate, even if it exposes local data to a differencing attack.
+        """Record that the owner accepts whatever a scope's next aggregate exposes.
 
-        The protection is normally dropped only when necessary. With `is_eager`, it is dropped in any case.
+        The waiver normally begins only if that aggregate needs it. With `is_eager`, it begins in any case.
         """
         record = self.datasets.get_record(scope)
-        record.waiver_since, record.is_eager = self.get_latest(scope)[0], is_eager
-        return self._log_approval(scope, "waiver", b"a" + self.datasets.get(scope).id, now)
+        record.waiver_since, _ = self.get_latest(scope)
+        record.is_eager = is_eager
+        return self._log_approval(scope, ApprovalKind.WAIVER.value, b"a" + self.datasets.get(scope).id, now)
 
     def approve(self, scope: bytes, now: Seconds, *, is_per_site: bool = False) -> list[Action]:
-        """Record that the device's owner accepts the differencing risk that is blocking a task's or study's next secure aggregation.
+        """Record that the owner accepts the risks that block a scope's next aggregate.
 
-        With `is_per_site`, a waiver moves the dataset to the per-site rule instead of exposing every edit.
+        With `is_per_site`, a waiver moves the dataset to the per-site policy instead of exposing every edit.
         """
         scope = self.find_requester(scope)
         pending = self.find_approval(scope)
         if pending is None or pending.kind is None:
             return [Notify("command.refused", {"reason": "nothing is waiting for this device's approval"})]
+        # The audit log holds the hash of the statement that announces the approval.
         subject = b"o" + scope
         if pending.is_correction:
             self.datasets.get_record(scope).correctable_view = self.scopes[scope].view
         for own, lost in sorted(pending.lost):
-            self.datasets.get(own[32:]).record.abandoned.append(lost)
-            subject = b"a" + own[32:]
+            self.datasets.get(get_scope(own)).record.abandoned.append(lost)
+            subject = b"a" + get_scope(own)
         for own in sorted(pending.waivers):
-            dataset = self.datasets.get(own[32:])
-            dataset.record.waivers[scope] = self.get_latest(scope)[0]
+            dataset = self.datasets.get(get_scope(own))
+            dataset.record.waivers[scope], _ = self.get_latest(scope)
             dataset.set_local_rule(is_per_site=is_per_site, has_immediate_scope=dataset.has_immediate_scope)
-            subject = b"a" + own[32:]
-        return self._log_approval(scope, PER_SITE if is_per_site and pending.waivers else pending.kind, subject, now)
+            subject = b"a" + get_scope(own)
+        if is_per_site and pending.waivers:
+            return self._log_approval(scope, PER_SITE.name, subject, now)
+        return self._log_approval(scope, pending.kind.value, subject, now)
 
     def find_approval(self, scope: bytes) -> PendingApproval | None:
         """Return what the owner can approve for a scope: a pending request, or else the early release of rows that wait for more."""
@@ -188,22 +206,27 @@ class LedgerCoordinator(LedgerState):
         if pending is not None and pending.kind is not None:
             return pending
         state = self.scopes.get(scope)
-        if state is None or state.status == "left" or not state.choice.waiting_rows or state.choice.change is None:
+        if state is None or state.status == Status.LEFT or not state.choice.waiting_rows or state.choice.change is None:
             return None
         return PendingApproval(is_correction=True, change=state.choice.change)
 
     def delete_copies(self, scope: bytes) -> list[Action]:
-        """Return the job that deletes the stored copies of a task's or study's data file. The hashes of released rows remain."""
-        if (dataset := self.datasets.by_scope.get(scope)) is None:
+        """Return the job that deletes the stored copies of a scope's data file. The hashes of released rows remain."""
+        dataset = self.datasets.by_scope.get(scope)
+        if dataset is None:
             return []
-        dataset.revision, dataset.generation, self.is_dirty = dataset.revision + 1, dataset.generation + 1, True
+        # Comparisons and permits may name the copies.
+        dataset.revision += 1
+        dataset.generation += 1
         dataset.record.has_copy = False
-        for state in (self.scopes[key] for key in dataset.record.scopes if key in self.scopes):
-            state.report = {**state.report, "has_current_copy": False}
+        for state in self.list_scopes(dataset):
+            state.has_current_copy = False
+        self.is_dirty = True
         return [Train(TaskId(scope), "ledger.delete", {}, {"scopes": list(dataset.record.scopes)})]
 
     def _log_approval(self, scope: bytes, kind: str, subject: bytes, now: Seconds) -> list[Action]:
-        actions, name = self._refresh(now), self._reporter.get_name(scope)
+        actions = self._refresh(now)
+        name = self._reporter.get_name(scope)
         card = self.encode_declared(subject)
         entry = AuditEntry(now, scope, name, f"{kind} approval", None, "", len(card), hashlib.sha256(card).digest())
         self.context.gate.log_disclosure(entry)
@@ -212,15 +235,15 @@ class LedgerCoordinator(LedgerState):
     # Extension handlers
 
     def on_command(self, command: ExtensionCommand, now: Seconds) -> list[Action]:
-        """Answer the waiver request of the task or study `scope` by moving its dataset to the per-site rule."""
-        assert command.verb == PER_SITE, command.verb
+        """Answer a scope's request for a waiver by moving its dataset to the per-site policy."""
+        assert command.verb == PER_SITE.name, command.verb
         return self.approve(command.arguments["scope"], now, is_per_site=True)
 
     def on_own_statement(self, statement: Statement, now: Seconds) -> list[Action]:
         offer = statement.offer
-        if offer is not None and offer.status != "left" and offer.scope not in self.scopes:
+        if offer is not None and offer.status != Status.LEFT and offer.scope not in self.scopes:
             # The backup predates the acceptance of this scope. Unless the offer is withdrawn, the others wait for this device for ever.
-            self.is_dirty |= self.declare(Offer(offer.scope, "left", 0, ()))
+            self.is_dirty |= self.declare(Offer(offer.scope, Status.LEFT, 0, ()))
         if not recover_releases(self.datasets, statement):
             return []
         return [*self._refresh(now), Notify("identity.restored", {})]
@@ -230,247 +253,212 @@ class LedgerCoordinator(LedgerState):
             self.is_dirty = True
             return self._migration.import_history(result)
         if result.job == "ledger.compare":
-            state = self.scopes[result.task]
-            if related := result.facts.get("related"):
-                self.datasets.merge([*related, result.task])
-            else:
-                state.report, state.error, state.compared = result.facts, result.error, state.comparing
-                state.dataset.record.has_copy = bool(result.facts.get("has_copy", state.dataset.record.has_copy))
-                self.datasets.forget_releases(state.dataset, result.facts.get("forgettable", ()))
-            state.comparing, state.retry_at, self.is_dirty = None, now + RETRY_S if result.error else math.inf, True
-            if result.facts.get("must_reload"):
-                state.compared = None
-                state.comparing = state.view, state.dataset.revision  # The rows are about to change, so they are not compared again.
-                state.is_reloading = True
-                return [Train(result.task, "open")]
+            self.is_dirty = True
+            return self._store_comparison(self.scopes[result.task], result, now)
         return []
 
     def advance(self, now: Seconds) -> list[Action]:
         self._now = now
         if not (self.datasets.all or self.offers or self.scopes):
             return []
-        conditions = len(self.context.membership.revocations), self.context.gate.paused_since
-        is_due = self.is_dirty or now >= self._due or conditions != self._conditions
-        self._conditions = conditions
-        return (self._refresh(now) if is_due else []) + self.save_if_due(now)
+        actions: list[Action] = []
+        conditions = (len(self.context.membership.revocations), self.context.gate.paused_since)
+        if self.is_dirty or now >= self._due or conditions != self._conditions:
+            self._conditions = conditions
+            actions += self._refresh(now)
+        return actions + self.save_if_due(now)
 
     def next_deadline(self) -> float | None:
-        return self._now if self.is_dirty and self.scopes else self._due
+        if self.is_dirty and self.scopes:
+            return self._now
+        return self._due
 
     @property
     def wanted(self) -> Collection[PeerId]:
         return self._wanted
 
-    # Applying the rule
+    # Planning
 
     def _refresh(self, now: Seconds) -> list[Action]:
-        """Re-evaluate which secure aggregations are safe from differencing attacks, and return the resulting writes, messages and jobs."""
+        """Plan all scopes again, and return the resulting writes, statements, jobs and notices."""
         self.is_dirty = False
         self.absences, self._due = self.get_absences(now)
         before = [state.permit for state in self.scopes.values()]
-        planned = [state for _, state in sorted(self.scopes.items()) if state.status != UNPLANNED]
+        planned = [state for _, state in sorted(self.scopes.items()) if state.status != Status.UNPLANNED]
+
+        # A request can begin a waiver, which changes an account and thereby the decisions.
         has_changed = True
         while has_changed:
-            for dataset in dict.fromkeys([*(state.dataset for state in planned), *(d for d in self.datasets.all if d.is_used)]):
-                self._update_account(dataset, now)
-            has_changed = sum(self._decide(state, now) for state in planned) > 0
+            self._update_accounts(planned, now)
+            has_changed = False
+            for state in planned:
+                has_changed |= self._decide(state, now)
+
         self._issue_permits(planned, now)
         if before != [state.permit for state in self.scopes.values()]:
             self._due = now  # Clients that have already run for this event must see the new permit.
-        self._wanted = {peer for state in planned for peer in self._list_needed(state)} - self.graph.online - self.absences.revoked
+        needed = {peer for state in planned for peer in self._list_needed(state)}
+        self._wanted = needed - self.graph.online - self.absences.revoked
+
+        # The writes come first, so that no statement or masked input is ever ahead of the stored ledger.
+        actions: list[Action] = []
         writes = self.datasets.take_writes()
-        statements = self.publish(now, self._release_account)
-        return [*([Persist(tuple(writes))] if writes else []), *statements, *self._request_comparisons(now), *self._find_approvals()]
+        if writes:
+            actions.append(Persist(tuple(writes)))
+        actions += self.publish(now, self._release_account)
+        actions += self._request_comparisons(now)
+        return actions + self._notices.update()
 
-    def _list_needed(self, state: ScopeState) -> Iterable[PeerId]:
-        """Return the devices to connect to for a task's or study's next aggregate."""
-        terms = state.terms
-        if state.decision.cause != "start" or terms.noun != "task" or len(terms.expected) <= terms.max_members:
-            return state.decision.peers
-        # No device can stay connected to that many, so dialling those that have yet to accept would only evict other connections.
-        accepted = {partner.peer for partner in self.context.view.partners(terms.scope)}
-        return accepted.intersection(state.decision.peers)
+    def _wake_at(self, at: float, now: float) -> None:
+        """Plan again at the time `at`, unless it has passed."""
+        if now < at:
+            self._due = min(self._due, at)
 
-    def _release_account(self, account: Account, now: Seconds) -> bool:
-        """Return True if a dataset's aggregation history may be announced now, and log any new disclosure in the audit log."""
-        dataset, states = self.datasets.get(account.scopes[0]), (self.scopes[key] for key in reversed(account.scopes) if key in self.scopes)
-        consent = next((state.consent for state in states), Consent(dataset.id, self._reporter.get_name(dataset.id), None))
-        has_new_facts = not account.row_facts <= dataset.disclosed
-        if is_allowed := self.context.gate.release_ledger_account(consent, account.encode(), now, has_new_facts=has_new_facts):
-            dataset.disclosed = account.row_facts
-        return is_allowed
-
-    def _update_account(self, dataset: Dataset, now: Seconds) -> None:
-        """Bring a dataset's aggregation history and differencing protection status up to date, and queue their summary for broadcast."""
-        me, record = self.context.me, dataset.record
-        own, states = me + dataset.id, [self.scopes[scope] for scope in record.scopes if scope in self.scopes]
-        # A study is frozen between its refreshes, whereas a frozen task has ended.
-        policies = {s.terms.updates for s in states if s.status != "left" and (s.status != "frozen" or s.terms.noun == "study")}
-        dataset.set_local_rule(is_per_site=record.is_per_site or PER_SITE in policies, has_immediate_scope="immediate" in policies)
-        self._expire_approvals(dataset)
-        self._resolve_interrupted(dataset, now)
-        is_approved = bool(record.waivers) or any(scope.waiver_since is not None for scope in record.scopes.values())
-        is_approved |= any(not state.terms.is_batched and (state.status == "ready" or state.record.number > 0) for state in states)
-        requests = (request for offers in self.offers.values() for request in owner_approvals.list_requests(me, offers, self.graph))
-        is_eager = any(state.record.is_eager and state.is_compared for state in states)
-        is_needed = is_approved and (is_eager or any(own in self.graph.resolve_all(request.activate) for request in requests))
-        while dataset.basis != (basis := (self.graph, dataset.revision, dataset.encode(), is_approved, is_needed)):
-            dataset.basis = basis
-            self.declare(dataset.make_account(me, owner_approvals.list_acknowledgements(dataset, own, self.graph), is_approved=is_approved))
-            owner_approvals.advance_waiver(dataset, own, self.graph, is_needed=is_needed)
-            owner_approvals.reconcile_returns(dataset, own, self.graph)
-
-    def _expire_approvals(self, dataset: Dataset) -> None:
-        """Discard the owner's approvals to expose a dataset to differencing attacks once the aggregations that needed them have run."""
-        for scope, record in dataset.record.scopes.items():
-            if record.waiver_since is not None and not record.is_eager and self._is_settled(scope, record.waiver_since):
-                record.waiver_since = None
-        dataset.record.waivers = {scope: since for scope, since in dataset.record.waivers.items() if not self._is_settled(scope, since)}
-
-    def _is_settled(self, scope: bytes, since: int) -> bool:
-        """Return True if the owner's approval of a privacy risk can expire, because the aggregation that needed it has completed.
-
-        `since` is the sequence number of the task's latest aggregate at the time of the approval.
-        """
-        me, state, (number, members) = self.context.me, self.scopes.get(scope), self.get_latest(scope)
-        if number <= since or any(me in map(get_owner, o.request.waivers) for o in self.offers[scope].values() if o.request is not None):
-            return False
-        return me not in members if state is None or state.status == "left" else state.is_current and state.record.number == number
-
-    def _resolve_interrupted(self, dataset: Dataset, now: Seconds) -> None:
-        """Cancel interrupted secure aggregations, so that the rows sent to them count as undisclosed again.
-
-        A cancellation takes effect once enough members have promised never to send their missing inputs.
-        """
-        graph, record = self.graph, dataset.record
-        dataset.carried = record_carried_versions(self, dataset)
-        for version in graph.get_versions(self.context.me + dataset.id):
-            if version.id in dataset.carried:
-                continue
-            if version.id in dataset.versions or version.id in record.renounced or version.cohort is not None:
-                continue
-            if version.number <= record.forgotten_through:
-                continue  # The device may have entered it, so it cannot promise that it never did.
-            if now < (due := self._first_seen.setdefault(version.id, now) + self._get_renounce_delay(version)):
-                self._due = min(self._due, due)
-                continue
-            carried = list_carried(self, version)
-            accounts = [graph.accounts[m] for m in graph.get_members(version) if m in graph.accounts and get_owner(m) not in carried]
-            if sum(version not in account.versions for account in accounts) >= version.quorum - 1:
-                record.renounced.append(version.id)
-                record.highest, dataset.generation = max(record.highest, version.number), dataset.generation + 1
-        renounced = {key for account in graph.accounts.values() for key in account.renounced or () if key in dataset.versions}
-        if void := [dataset.versions[key] for key in renounced if graph.is_void(dataset.versions[key])]:
-            self.datasets.remove_releases(dataset, [release for release in dataset.releases if release.version in void])
-            dataset.generation += 1
-
-    def _get_renounce_delay(self, version: Version) -> float:
-        """Return the seconds for which this device must remain able to enter a version that other members have entered."""
-        state = self.scopes.get(version.scope)
-        known = self.context.table.supported.get(TaskId(version.scope))
-        if state is not None and state.terms.group and known is not None and known.task.has_group_runs:
-            return RENOUNCE_IN_GROUPS_AFTER_S
-        return RENOUNCE_AFTER_S
+    def _update_accounts(self, planned: list[ScopeState], now: Seconds) -> None:
+        datasets = [state.dataset for state in planned]
+        datasets += [dataset for dataset in self.datasets.all if dataset.is_used]
+        for dataset in dict.fromkeys(datasets):
+            accounts.apply_policies(self, dataset)
+            accounts.expire_approvals(self, dataset)
+            self._wake_at(self._interrupted.resolve(dataset, now), now)
+            accounts.update_account(self, dataset)
 
     def _decide(self, state: ScopeState, now: Seconds) -> bool:
-        """Decide whether a task's next aggregate is safe from differencing attacks, and store the outcome in `state.decision`.
-
-        Return True if this changes the privacy approvals that this device requests from the devices' owners.
-        """
-        terms, request = state.terms, state.request
+        """Run the planner for a scope. Return True if this changes the request in this device's offer."""
+        terms = state.terms
         self._declare_offer(state, now)
-        offers = self.offers[terms.scope]
-        if state.basis != (basis := (self.graph, terms, self.absences, now < terms.start_by, *offers.values())):
-            state.basis, state.latest = basis, self.get_latest(terms.scope)[0]
-            is_planned = state.status != "frozen"
-            state.set_decision(plan_aggregate(terms, self.offers, self.graph, self.absences, now) if is_planned else Decision(), now)
+        basis = (self.graph, terms, self.absences, now < terms.start_by, *self.offers[terms.scope].values())
+        if state.basis != basis:
+            state.basis = basis
+            state.latest, _ = self.get_latest(terms.scope)
+            decision = Decision()
+            if state.status != Status.FROZEN:
+                decision = plan_aggregate(terms, self.offers, self.graph, self.absences, now)
+            state.set_decision(decision, now)
+
+        previous_request = state.request
         if state.status in ACTIVE:
-            self._due = min(self._due, state.update_request(now), terms.start_by if now < terms.start_by else math.inf)
+            self._wake_at(state.update_request(now), now)
+            self._wake_at(terms.start_by, now)
         else:
             state.request = None
-        return state.request != request and self._declare_offer(state, now)
-
-    def _declare_offer(self, state: ScopeState, now: Seconds) -> bool:
-        """Queue an announcement of what this device can contribute to a task's next aggregate. Return True if the announcement changed.
-
-        If the owner's consent terms forbid revealing whether the local rows have changed, the device announces itself as "paused".
-        """
-        offer = state.get_offer(self.graph)
-        is_sitting_out = state.status == "ready" and state.is_compared and state.choice.view is None
-        flags = (*offer.data_change_fields, is_sitting_out)
-        if (offer.status == "ready" or is_sitting_out) and not state.terms.is_exempt and flags != state.disclosed_flags:
-            if self.context.gate.release_ledger_offer(state.consent, offer.encode(), now):
-                state.disclosed_flags = flags
-            else:
-                offer = Offer(offer.scope, "paused", offer.number, offer.members, attendance=offer.attendance)
-                self._due = min(self._due, now + GATE_RETRY_S)
-        return self.declare(offer)
+        return state.request != previous_request and self._declare_offer(state, now)
 
     def _issue_permits(self, states: list[ScopeState], now: Seconds) -> None:
-        """Authorize this device to join each secure aggregation that was found safe from differencing attacks.
-
-        Only one task or study at a time may contribute a dataset's new rows.
-        """
-        reserved: set[Dataset] = set()
+        """Turn each scope's plan into a permit. Only one scope at a time gets a permit for a dataset's new rows."""
+        reserved: set[DatasetLedger] = set()
         for state in states:
-            scope, plan = state.terms.scope, state.decision.plan
-            permit = state.make_permit(plan, state.latest, self.graph) if plan is not None else None
+            permit = None
+            if state.decision.plan is not None:
+                permit = state.make_permit(state.decision.plan, state.latest)
             if permit is not None and permit.revision is not None:
                 if state.dataset in reserved:
                     permit = None
                 elif now < state.decided_at + RESERVATION_S:
                     reserved.add(state.dataset)
-                    self._due = min(self._due, state.decided_at + RESERVATION_S)
-            begun = (state.find_valid_permit(offer.permit) for peer, offer in self.offers[scope].items() if peer in self.graph.online)
-            state.issue(next(filter(None, begun), permit))
+                    self._wake_at(state.decided_at + RESERVATION_S, now)
+            state.issue(self._find_begun_permit(state) or permit)
+
+    def _find_begun_permit(self, state: ScopeState) -> Permit | None:
+        """Return a permit of this device under which another member has already committed its rows."""
+        for peer, offer in self.offers[state.terms.scope].items():
+            permit = state.find_valid_permit(offer.permit)
+            if permit is not None and peer in self.graph.online:
+                return permit
+        return None
+
+    def _list_needed(self, state: ScopeState) -> Iterable[PeerId]:
+        """Return the devices to connect to for a scope's next aggregate."""
+        terms = state.terms
+        if state.decision.cause != Cause.START or terms.is_study or len(terms.expected) <= terms.max_members:
+            return state.decision.peers
+        # No device can stay connected to that many, so dialling those that have yet to accept would only evict other connections.
+        accepted = {partner.peer for partner in self.context.view.partners(terms.scope)}
+        return accepted.intersection(state.decision.peers)
+
+    # Statements, which pass the egress gate because they tell whether rows have changed
+
+    def _release_account(self, account: Account, now: Seconds) -> bool:
+        """Return True if an account may be announced now, and log any new disclosure."""
+        dataset = self.datasets.get(account.scopes[0])
+        consent = Consent(dataset.id, self._reporter.get_name(dataset.id), None)
+        for scope in account.scopes:
+            if scope in self.scopes:
+                consent = self.scopes[scope].consent  # The newest scope's consent applies.
+        has_new_facts = not account.row_facts <= dataset.disclosed
+        if not self.context.gate.release_ledger_account(consent, account.encode(), now, has_new_facts=has_new_facts):
+            return False
+        dataset.disclosed = account.row_facts
+        return True
+
+    def _declare_offer(self, state: ScopeState, now: Seconds) -> bool:
+        """Queue a scope's offer, and return True if it has changed. If the gate denies the offer, the device offers to be paused."""
+        offer = state.get_offer(self.graph)
+        is_sitting_out = state.status == Status.READY and state.is_compared and state.choice.view is None
+        describes_rows = (offer.status == Status.READY or is_sitting_out) and not state.terms.is_exempt
+        flags = (*offer.data_change_fields, is_sitting_out)
+        if describes_rows and flags != state.disclosed_flags:
+            if self.context.gate.release_ledger_offer(state.consent, offer.encode(), now):
+                state.disclosed_flags = flags
+            else:
+                offer = Offer(offer.scope, Status.PAUSED, offer.number, offer.members, attendance=offer.attendance)
+                self._wake_at(now + GATE_RETRY_S, now)
+        return self.declare(offer)
+
+    # Comparisons of rows
 
     def _request_comparisons(self, now: Seconds) -> list[Action]:
-        """Return worker jobs that check how each task's or study's rows differ from those in earlier aggregates, if unknown."""
-        if not self._migration.is_migrated and any(state.status == "ready" for state in self.scopes.values()):
+        """Return a trainer job for each scope whose rows have not been compared with the present ledger."""
+        if not self._migration.is_migrated and any(state.status == Status.READY for state in self.scopes.values()):
             return self._migration.start_migration()
         jobs: list[Action] = []
         for scope, state in self.scopes.items():
-            self._due = min(self._due, state.retry_at if now < state.retry_at else math.inf)
+            self._wake_at(state.retry_at, now)
             is_due = not state.is_compared or now >= state.retry_at
-            if state.view and state.status in ("ready", UNPLANNED) and is_due and state.comparing is None:
-                state.comparing = state.view, state.dataset.revision
-                permits = [p for other in self.scopes.values() for p in (other.running, *other.issued.values()) if p is not None]
-                settings = {
-                    "view": state.view,
-                    "min_rows": state.terms.min_rows,
-                    "scopes": list(state.dataset.record.scopes),
-                    "releases": [release.describe(self.context.me) for release in state.dataset.releases],
-                    "in_use": [*(p.view for p in permits), *(s.view for s in self.scopes.values() if s.status in ("ready", UNPLANNED))],
-                    "idle": {key: s.compared[0] for key, s in self.scopes.items() if s.status in ("left", "frozen") and s.compared},
-                    "retired": [key for key, s in self.scopes.items() if s.status == "left"],
-                    "is_per_site": state.dataset.wants_local_rule,
-                }
-                jobs.append(Train(TaskId(scope), "ledger.compare", {}, settings))
+            if state.view and state.status in (Status.READY, Status.UNPLANNED) and is_due and state.comparing is None:
+                state.comparing = ComparisonKey(state.view, state.dataset.revision)
+                jobs.append(Train(TaskId(scope), "ledger.compare", {}, self._describe_comparison(state)))
         return jobs
 
-    def _find_approvals(self) -> list[Action]:
-        """Recompute which aggregations are waiting for this device's owner to accept a privacy risk, and notify the owner of new ones."""
-        notices: list[Action] = []
-        correcting = set()
-        for scope, offers in self.offers.items():
-            pending = self.pending[scope] = owner_approvals.find_pending_approval(self.context.me, offers, self.graph, self.absences.lost)
-            state = self.scopes.get(scope)
-            if state is not None:
-                pending.is_correction |= state.asks_owner
-                pending.change = state.choice.change
-                if pending.kind == "correction" or (state.status == "ready" and not state.is_compared):
-                    correcting.add(state.dataset.id)
-            if pending.kind == "correction" and state is not None:
-                # One approval serves every task and study on the dataset, so the owner is asked once.
-                is_new = state.dataset.id not in self._asked_to_correct
-                self._asked_to_correct.add(state.dataset.id)
-            else:
-                key = pending.kind, self.get_latest(scope)[0]
-                is_new = pending.kind is not None and self._announced.get(scope) != key
-                if is_new:
-                    self._announced[scope] = key
-            if is_new:
-                facts = {"task": self._reporter.get_name(scope), "kind": pending.kind, "exposes": self._reporter.describe_exposure(pending)}
-                notices.append(Notify("approval.requested", facts))
-        self._asked_to_correct &= correcting
-        return notices
+    def _describe_comparison(self, state: ScopeState) -> dict[str, Any]:
+        """Return the settings of a comparison job. It also deletes unused copies, so it must know the views of all scopes."""
+        in_use = []
+        idle = {}
+        for scope, other in self.scopes.items():
+            in_use += [permit.view for permit in (other.running, *other.issued.values()) if permit is not None]
+            if other.status in (Status.READY, Status.UNPLANNED):
+                in_use.append(other.view)
+            elif other.status in (Status.LEFT, Status.FROZEN) and other.compared is not None:
+                idle[scope] = other.compared.view
+        return {
+            "view": state.view,
+            "min_rows": state.terms.min_rows,
+            "scopes": list(state.dataset.record.scopes),
+            "releases": [release.describe(self.context.me) for release in state.dataset.releases],
+            "in_use": in_use,
+            "idle": idle,
+            "retired": [scope for scope, other in self.scopes.items() if other.status == Status.LEFT],
+            "is_per_site": state.dataset.wants_local_rule,
+        }
+
+    def _store_comparison(self, state: ScopeState, result: Trained, now: Seconds) -> list[Action]:
+        facts = result.facts
+        if facts.get("related"):
+            # Other scopes read the same rows. The comparison is repeated against the merged ledger.
+            self.datasets.merge([*facts["related"], result.task])
+        else:
+            state.comparison = Comparison.from_facts(facts)
+            state.compared = state.comparing
+            state.error = result.error
+            state.advice = facts.get("next")
+            state.has_current_copy = bool(facts.get("has_current_copy"))
+            state.dataset.record.has_copy = bool(facts.get("has_copy", state.dataset.record.has_copy))
+            self.datasets.forget_releases(state.dataset, facts.get("forgettable", ()))
+        state.comparing = None
+        state.retry_at = now + RETRY_S if result.error else math.inf
+        if not facts.get("must_reload"):
+            return []
+        state.compared = None
+        state.comparing = ComparisonKey(state.view, state.dataset.revision)  # The rows are about to change, so no job is requested.
+        state.is_reloading = True
+        return [Train(result.task, "open")]

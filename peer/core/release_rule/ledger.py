@@ -9,7 +9,8 @@ from typing import Final
 import msgspec
 
 from protocol.identity import PeerId
-from protocol.release_rule.statements import MAX_LISTED, MAX_SCOPES, Account, Input, Version
+from protocol.release_rule.policies import BATCHED, IMMEDIATE, PER_SITE, Policy
+from protocol.release_rule.statements import MAX_LISTED, MAX_SCOPES, Account, Input, Stage, Version
 from protocol.wire import decode
 
 from ..persisted_records import StoreValue
@@ -20,13 +21,11 @@ MAX_VERSION_BYTES: Final = 28 * 1024
 """The space for versions in an account. Its other fields take at most 31 KiB, so that the statement always fits its envelope."""
 
 RECENT_VERSIONS: Final = 4
+"""Number of latest versions that an account lists in any case, so that other tasks can repeat them."""
 
 
 class Release(msgspec.Struct, frozen=True):
-    """A record that a snapshot of the local dataset, identified by `view`, was included in a secure aggregate.
-
-    `encoded_version` identifies the other devices' snapshots in that sum. It is empty if the owner gave up differencing protection.
-    """
+    """A record that the rows `view` entered an aggregate. `encoded_version` is empty if they did so without protection."""
 
     index: int
     scope: bytes
@@ -37,13 +36,17 @@ class Release(msgspec.Struct, frozen=True):
 
     @property
     def version(self) -> Version | None:
-        return _decode_version(self.encoded_version) if self.encoded_version else None
+        if not self.encoded_version:
+            return None
+        return _decode_version(self.encoded_version)
 
     def describe(self, me: PeerId) -> tuple[str, bytes, bool, bool, int]:
-        """Return this contribution as (local snapshot id, id of all members' combined data, has new rows, is an approved edit, index)."""
-        if (version := self.version) is None:
+        """Return the fields of the trainer's `Release`: the view, the version's id, is_fresh, is_correction and the index."""
+        version = self.version
+        if version is None:
             return self.view, b"", False, self.is_correction, self.index
-        return self.view, version.id, version.cohort is not None or me in version.fresh_members, self.is_correction, self.index
+        is_fresh = version.cohort is not None or me in version.fresh_members
+        return self.view, version.id, is_fresh, self.is_correction, self.index
 
 
 @lru_cache(4096)
@@ -52,24 +55,33 @@ def _decode_version(encoded: bytes) -> Version:
 
 
 class ScopeRecord(msgspec.Struct):
-    """The persisted state of a task or study: its last completed aggregate, and the privacy risks approved for the next one."""
+    """The stored state of a task or study: its last completed aggregate, and what the owner has approved for the next one."""
 
     number: int = 0
     members: tuple[PeerId, ...] = ()
     view: str = ""
     correctable_view: str = ""
+    """The rows that the owner has approved as a correction. The approval does not extend to their next edit."""
     waiver_since: int | None = None
     """The number of the latest aggregate at the time when the owner approved in advance, or None without an approval."""
     is_eager: bool = False
+    """True if that approval only serves to begin the waiver of a study, whether or not an aggregate needs it."""
     recovered_number: int = 0
     """The number of the last aggregate that was found missing after a restore from a backup."""
 
+    def approves_correction(self, view: str) -> bool:
+        return self.correctable_view == view or self.waiver_since is not None
+
+    def approves_small_edit(self, view: str) -> bool:
+        """Return True if the owner has approved an exception to the per-site policy for the rows `view`."""
+        return self.correctable_view == view or (self.waiver_since is not None and not self.is_eager)
+
 
 class DatasetRecord(msgspec.Struct):
-    """A dataset's persisted privacy state: the tasks that read it, and whether it is still protected against differencing attacks."""
+    """The stored state of a dataset. The fields that it shares with `Account` are described in SPEC 10.1."""
 
     scopes: dict[bytes, ScopeRecord]
-    stage: str = "protected"
+    stage: Stage = Stage.PROTECTED
     highest: int = 0
     exposed_through: int = 0
     abandoned: list[Input] = []
@@ -78,15 +90,15 @@ class DatasetRecord(msgspec.Struct):
     """The scopes whose requests for a waiver the owner has approved, each with the number of its latest aggregate at the time."""
     has_copy: bool = False
     is_per_site: bool = False
-    """True if the per-site rule protects the rows once the dataset's waiver has begun."""
+    """True if the per-site policy protects the rows once the dataset's waiver has begun."""
     forgotten_through: int = 0
     """The highest number of a version that the dataset has entered but no longer lists."""
     is_truncated: bool = False
     """True if releases were forgotten that the account had no room for."""
 
 
-class Dataset:
-    """The history of the aggregates that one local dataset has entered, shared by all tasks and studies that read it."""
+class DatasetLedger:
+    """The releases of one dataset. All tasks and studies that read it share the ledger, because their totals can be compared."""
 
     def __init__(self, record: DatasetRecord) -> None:
         self.record = record
@@ -102,30 +114,66 @@ class Dataset:
         """The `Account.row_facts` that last passed the egress gate."""
         self.carried: frozenset[bytes] = frozenset()
         """The ids of unrecorded versions that may hold a carried snapshot of this dataset. They can be neither entered nor renounced."""
+        self.has_immediate_scope = False
+        """True while a task or study with immediate updates reads the dataset, which makes the per-site policy pointless."""
         self._published: tuple[Version, ...] = ()
         self._is_truncated = False
-        self.has_immediate_scope = False
-        """True while a task or study with immediate updates reads the dataset, which makes the per-site rule pointless."""
+
+    @property
+    def id(self) -> bytes:
+        return next(iter(self.record.scopes))
+
+    @property
+    def is_used(self) -> bool:
+        """True if the ledger holds a release or an approval, and must therefore be stored."""
+        return bool(self.releases) or self.record != DatasetRecord({scope: ScopeRecord() for scope in self.record.scopes})
 
     @property
     def wants_local_rule(self) -> bool:
         return self.record.is_per_site and not self.has_immediate_scope
 
     @property
-    def policy(self) -> str:
-        """The update policy that really protects the dataset, whatever the policies of its tasks and studies."""
-        if self.record.stage == "protected":
-            return "batched"
-        return "per-site" if self.wants_local_rule else "immediate"
+    def policy(self) -> Policy:
+        """The policy that really protects the dataset, whatever the policies of its tasks and studies."""
+        if self.record.stage == Stage.PROTECTED:
+            return BATCHED
+        if self.wants_local_rule:
+            return PER_SITE
+        return IMMEDIATE
+
+    def encode(self) -> bytes:
+        return msgspec.msgpack.encode(self.record)
+
+    def list_unrepeatable(self) -> set[bytes]:
+        """Return the ids of the versions in which this dataset's rows are not known exactly, as after a restore from a backup."""
+        return {release.version.id for release in self.releases if release.version is not None and not release.is_repeatable}
+
+    def list_corrected(self) -> set[bytes]:
+        return {release.version.id for release in self.releases if release.version is not None and release.is_correction}
 
     def set_local_rule(self, *, is_per_site: bool, has_immediate_scope: bool) -> None:
-        """Turn the per-site rule on or off. A change outdates all comparisons of rows and all permits."""
+        """Turn the per-site policy on or off. A change outdates all comparisons of rows and all permits."""
         before = self.wants_local_rule
         self.record.is_per_site = is_per_site
         self.has_immediate_scope = has_immediate_scope
         if self.wants_local_rule != before:
             self.revision += 1
             self.generation += 1
+
+    def set_releases(self, releases: Iterable[Release]) -> None:
+        """Replace the releases, and choose the versions that the account lists."""
+        self.releases = sorted(releases, key=lambda release: release.index)
+        self.revision += 1
+        self.versions = {release.version.id: release.version for release in self.releases if release.version is not None}
+
+        # Whom a waiver exposes depends only on a version's composition, so the oldest version of each one stands for the rest.
+        newest_first = list(reversed(self.versions.values()))
+        by_composition = {(version.scope, version.members, version.fresh, version.quorum): version for version in newest_first}
+        wanted = list(dict.fromkeys([*newest_first[:RECENT_VERSIONS], *by_composition.values()]))
+        largest_bytes = max((160 + 35 * len(version.members) for version in wanted), default=1)
+        limit = min(MAX_LISTED, MAX_VERSION_BYTES // largest_bytes)
+        self._published = tuple(wanted[:limit])
+        self._is_truncated = len(wanted) > limit
 
     def drop_releases(self, indices: Collection[int]) -> list[Release]:
         """Forget releases that the trainer has folded into its history, unless they are still needed here, and return them.
@@ -151,37 +199,19 @@ class Dataset:
             self.revision -= 1  # What was released is unchanged, so comparisons and permits stay valid.
         return forgotten
 
-    @property
-    def id(self) -> bytes:
-        return next(iter(self.record.scopes))
-
-    @property
-    def is_used(self) -> bool:
-        """True if the dataset has state worth persisting, such as a contribution to an aggregate or a privacy approval by its owner."""
-        return bool(self.releases) or self.record != DatasetRecord({scope: ScopeRecord() for scope in self.record.scopes})
-
-    def encode(self) -> bytes:
-        return msgspec.msgpack.encode(self.record)
-
-    def set_releases(self, releases: Iterable[Release]) -> None:
-        """Replace the list of aggregates that this dataset has entered, and select a size-limited subset to announce to other members."""
-        self.releases, self.revision = sorted(releases, key=lambda release: release.index), self.revision + 1
-        self.versions = {version.id: version for release in self.releases if (version := release.version) is not None}
-        newest_first = list(reversed(self.versions.values()))
-        distinct = {(v.scope, v.members, v.fresh, v.quorum): v for v in newest_first}
-        wanted = list(dict.fromkeys([*newest_first[:RECENT_VERSIONS], *distinct.values()]))
-        limit = min(MAX_LISTED, MAX_VERSION_BYTES // max((160 + 35 * len(v.members) for v in wanted), default=1))
-        self._published, self._is_truncated = tuple(wanted[:limit]), len(wanted) > limit
-
     def make_account(self, me: PeerId, acknowledged: Iterable[Input], *, is_approved: bool) -> Account:
-        """Build the announcement that tells other members which aggregates this dataset entered and whether it is still protected."""
-        record, scopes = self.record, list(self.record.scopes)
+        """Build the statement that tells other members which versions this dataset has entered, and the state of its waiver."""
+        record = self.record
+        first_scope, *other_scopes = record.scopes
+        stage = record.stage
+        if stage == Stage.PROTECTED and is_approved:
+            stage = Stage.APPROVED
         # Versions that were released under an earlier device key cannot be linked to this account either.
-        is_truncated = self._is_truncated or len(scopes) > MAX_SCOPES or any(me not in v.members for v in self._published)
-        is_truncated |= record.is_truncated
+        has_earlier_key = any(me not in version.members for version in self._published)
+        is_truncated = self._is_truncated or record.is_truncated or len(record.scopes) > MAX_SCOPES or has_earlier_key
         return Account(
-            scopes=(scopes[0], *scopes[1:][1 - MAX_SCOPES :]),
-            stage="approved" if record.stage == "protected" and is_approved else record.stage,
+            scopes=(first_scope, *other_scopes[1 - MAX_SCOPES :]),
+            stage=stage,
             highest=record.highest,
             versions=self._published,
             acknowledged=tuple(sorted(acknowledged)[:MAX_LISTED]) or None,
@@ -193,14 +223,11 @@ class Dataset:
 
 
 class DatasetTable:
-    """The aggregation histories of all local datasets, indexed by the ids of the tasks and studies that read them.
-
-    Callers must persist the result of `take_writes()` before announcing any change to other peers.
-    """
+    """The ledgers of all local datasets, by scope. Callers persist the result of `take_writes` before they announce a change."""
 
     def __init__(self, stored: Mapping[str, bytes]) -> None:
         self._stored = {key: value for key, value in stored.items() if key.startswith("dataset-")}
-        self.all = [Dataset(msgspec.msgpack.decode(value, type=DatasetRecord)) for _, value in sorted(self._stored.items())]
+        self.all = [DatasetLedger(msgspec.msgpack.decode(value, type=DatasetRecord)) for _, value in sorted(self._stored.items())]
         self.by_scope = {scope: dataset for dataset in self.all for scope in dataset.record.scopes}
         releases = [msgspec.msgpack.decode(value, type=Release) for key, value in stored.items() if key.startswith("release-")]
         for dataset in self.all:
@@ -208,10 +235,10 @@ class DatasetTable:
         self._next_index = 1 + max((release.index for release in releases), default=0)
         self._writes: list[StoreValue] = []
 
-    def get(self, scope: bytes) -> Dataset:
-        """Return the aggregation history of the dataset that the task or study `scope` reads, creating an empty one if necessary."""
+    def get(self, scope: bytes) -> DatasetLedger:
+        """Return the ledger of the dataset that a scope reads, creating an empty one if necessary."""
         if scope not in self.by_scope:
-            self.by_scope[scope] = Dataset(DatasetRecord({scope: ScopeRecord()}))
+            self.by_scope[scope] = DatasetLedger(DatasetRecord({scope: ScopeRecord()}))
             self.all.append(self.by_scope[scope])
         return self.by_scope[scope]
 
@@ -219,17 +246,19 @@ class DatasetTable:
         return self.get(scope).record.scopes[scope]
 
     def merge(self, scopes: Iterable[bytes]) -> None:
-        """Merge the aggregation histories of tasks or studies that turn out to read the same rows.
-
-        The merged dataset stays protected against differencing attacks if any of its earlier contributions was.
-        """
+        """Merge the ledgers of scopes that turn out to read the same rows."""
         parts = list(dict.fromkeys(map(self.get, scopes)))
         first, *others = sorted(parts, key=lambda dataset: (not dataset.releases, self.all.index(dataset)))
-        stages = {dataset.record.stage for dataset in parts if dataset.releases or dataset.record.stage != "protected"}
-        exposed = [d.record.highest for d in parts if d.record.stage != "protected" and "protected" in stages]
         record = first.record
-        record.exposed_through = max([*exposed, *(dataset.record.exposed_through for dataset in parts)])
-        record.stage = next((stage for stage in ("protected", "waiving", "waived") if stage in stages), "protected")
+
+        # Others may rely on a protected part, so the merged dataset stays protected. A waived part's versions then lose an anchor.
+        stages = {dataset.record.stage for dataset in parts if dataset.releases or dataset.record.stage != Stage.PROTECTED}
+        exposed_through = [dataset.record.exposed_through for dataset in parts]
+        if Stage.PROTECTED in stages:
+            exposed_through += [dataset.record.highest for dataset in parts if dataset.record.stage != Stage.PROTECTED]
+        record.exposed_through = max(exposed_through)
+        record.stage = min(stages, key=list(Stage).index, default=Stage.PROTECTED)
+
         for other in others:
             record.scopes |= other.record.scopes
             record.highest = max(record.highest, other.record.highest)
@@ -239,40 +268,49 @@ class DatasetTable:
             record.is_truncated |= other.record.is_truncated
             record.forgotten_through = max(record.forgotten_through, other.record.forgotten_through)
             self.all.remove(other)
-        first.revision, first.generation = max(d.revision for d in parts), 1 + max(d.generation for d in parts)
+        first.revision = max(dataset.revision for dataset in parts)
+        first.generation = 1 + max(dataset.generation for dataset in parts)
         first.set_releases([release for dataset in parts for release in dataset.releases])
         self.by_scope |= dict.fromkeys(record.scopes, first)
 
     def add_release(
         self, scope: bytes, view: str, version: Version | None, *, is_correction: bool = False, is_repeatable: bool = True
     ) -> None:
-        """Record that the data snapshot with id `view` is included in a secure aggregate of the task or study `scope`.
-
-        `version` identifies all members' combined data, or is None if the owner gave up protection against differencing attacks.
-        """
-        dataset, encoded = self.get(scope), version.encode() if version is not None else b""
-        # Without a version, the order tells which rows a scope released last, so only an immediate repetition is redundant.
-        earlier = dataset.releases if version is not None else [release for release in dataset.releases if release.scope == scope][-1:]
-        if not is_correction and any((release.view, release.encoded_version) == (view, encoded) for release in earlier):
+        """Record that the rows `view` enter an aggregate of a scope, within `version` or else without protection."""
+        dataset = self.get(scope)
+        if version is None:
+            # Without a version, the order tells which rows a scope released last, so only an immediate repetition is redundant.
+            encoded = b""
+            earlier = [release for release in dataset.releases if release.scope == scope][-1:]
+        else:
+            encoded = version.encode()
+            earlier = dataset.releases
+        if not is_correction and any(release.view == view and release.encoded_version == encoded for release in earlier):
             return
         if version is not None and (is_correction or version.id not in dataset.versions):
-            dataset.record.highest, dataset.generation = max(dataset.record.highest, version.number), dataset.generation + 1
+            dataset.record.highest = max(dataset.record.highest, version.number)
+            dataset.generation += 1
         release = Release(self._next_index, scope, view, encoded, is_correction, is_repeatable)
         self._next_index += 1
         dataset.set_releases([*dataset.releases, release])
         self._writes.append(StoreValue(NAMESPACE, f"release-{release.index}", msgspec.msgpack.encode(release)))
 
-    def remove_releases(self, dataset: Dataset, releases: list[Release]) -> None:
+    def remove_releases(self, dataset: DatasetLedger, releases: list[Release]) -> None:
+        """Delete the releases to a void version, whose rows are fresh again."""
         dataset.set_releases(release for release in dataset.releases if release not in releases)
         self._writes += [StoreValue(NAMESPACE, f"release-{release.index}", None) for release in releases]
 
-    def forget_releases(self, dataset: Dataset, indices: Collection[int]) -> None:
+    def forget_releases(self, dataset: DatasetLedger, indices: Collection[int]) -> None:
         """Delete releases that the trainer no longer needs, so that the cost of an update does not grow with the history."""
         self._writes += [StoreValue(NAMESPACE, f"release-{release.index}", None) for release in dataset.drop_releases(indices)]
 
     def take_writes(self) -> list[StoreValue]:
-        """Return the database writes for all changes to the datasets' aggregation histories since the last call."""
+        """Return the database writes for all changes since the last call."""
         stored = {f"dataset-{dataset.id.hex()}": dataset.encode() for dataset in self.all if dataset.is_used}
-        changed = [StoreValue(NAMESPACE, key, stored.get(key)) for key in self._stored | stored if stored.get(key) != self._stored.get(key)]
-        writes, self._writes, self._stored = [*self._writes, *changed], [], stored
+        writes = self._writes
+        for key in self._stored | stored:
+            if stored.get(key) != self._stored.get(key):
+                writes.append(StoreValue(NAMESPACE, key, stored.get(key)))
+        self._writes = []
+        self._stored = stored
         return writes

@@ -9,7 +9,7 @@ from protocol.secagg.groups import ROOT_GROUP, is_in_group
 from ..events import TaskId
 from ..persisted_records import Saved
 from ..protocol_extension import NodeContext
-from .ledger import NAMESPACE, DatasetTable
+from .ledger import NAMESPACE, DatasetLedger, DatasetTable
 from .owner_approvals import PendingApproval
 from .replication import StatementGossip
 from .scope_state import ScopeState
@@ -24,6 +24,10 @@ class LedgerState(StatementGossip):
         self.scopes: dict[bytes, ScopeState] = {}
         self.pending: dict[bytes, PendingApproval] = {}
         self.absences = Absences()
+
+    def list_scopes(self, dataset: DatasetLedger) -> list[ScopeState]:
+        """Return the states of the tasks and studies that read a dataset."""
+        return [self.scopes[scope] for scope in dataset.record.scopes if scope in self.scopes]
 
     def get_latest(self, scope: bytes) -> tuple[int, tuple[PeerId, ...]]:
         """Return the number and the contributors of a scope's latest aggregate in this device's group."""

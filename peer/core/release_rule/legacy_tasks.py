@@ -1,4 +1,4 @@
-"""Differencing protection for tasks in the format of Chinwag 0.2.0 (SPEC 5.9.5), and the migration of their history (SPEC 10.5).
+"""The local inputs to the policy of release 0.2.0 (SPEC 5.9.5), and the migration of its history into the ledger (SPEC 10.5).
 
 Old member lists are recovered by hashing subsets of the known members. That needs no message, so it also works while the others are
 offline or run 0.2.0.
@@ -14,8 +14,9 @@ import msgspec
 
 from protocol.identity import PeerId
 from protocol.messages import MAX_MEMBERS
-from protocol.release_rule.plans import UNPLANNED, Terms
-from protocol.release_rule.statements import Version
+from protocol.release_rule.legacy_policy import LEGACY
+from protocol.release_rule.plans import Terms
+from protocol.release_rule.statements import Stage, Status, Version
 from protocol.secagg.cohort import ParticipantState, WaiverHistory, member_set_digest
 from protocol.secagg.masking import hash_arrays
 from protocol.secagg.session import CohortReady
@@ -36,10 +37,12 @@ MAX_SEARCHED_MEMBERS: Final = 14
 
 
 class LegacyTasks:
-    """Protects tasks in the Chinwag 0.2.0 format against differencing attacks, and records their contributions for newer tasks to check."""
+    """Supplies the history that `LegacyPolicy` needs, and records the contributions that it allows in the ledger."""
 
     def __init__(self, ledger: LedgerCoordinator, tasks: Mapping[TaskId, Participation], saved: Saved) -> None:
-        self._ledger, self._tasks, self._me = ledger, tasks, ledger.context.me
+        self._ledger = ledger
+        self._tasks = tasks
+        self._me = ledger.context.me
         self._histories = {
             TaskId(bytes.fromhex(key)): msgspec.msgpack.decode(value, type=WaiverHistory)
             for key, value in saved.values.get(NAMESPACE, {}).items()
@@ -56,9 +59,13 @@ class LegacyTasks:
     def build_state(
         self, participation: Participation, part: SecureStatistics, members: tuple[PeerId, ...], floor: int, highest: int
     ) -> ParticipantState:
-        task, history, leading = participation.task, part.contributions, self._find_leading_task(participation, part)
-        if view := participation.facts.get("view"):
-            self._ledger.update(Terms(participation.task_id, task.name, task.quorum, floor, task.thresholds.min_rows), UNPLANNED, view)
+        task = participation.task
+        history = part.contributions
+        leading = self._find_leading_task(participation, part)
+        view = participation.facts.get("view")
+        if view:
+            terms = Terms(participation.task_id, task.name, task.quorum, floor, task.thresholds.min_rows, LEGACY)
+            self._ledger.update(terms, Status.UNPLANNED, view)
         return ParticipantState(
             members=members,
             least=floor,
@@ -86,13 +93,13 @@ class LegacyTasks:
         state = self._ledger.scopes.get(participation.task_id)
         if last is not None or state is None or all(v.cohort for dataset in self._ledger.datasets.all for v in dataset.versions.values()):
             return last
-        is_fresh = state.is_compared and (state.report.get("is_fresh") or not self.shares_protected_rows(participation))
+        is_fresh = state.is_compared and (state.comparison.is_fresh or not self.shares_protected_rows(participation))
         return None if is_fresh else NEITHER
 
     def shares_protected_rows(self, participation: Participation) -> bool:
         """Return True if a task in the 0.2.0 format reads rows that a newer task or study protects against differencing attacks."""
         dataset = self._ledger.datasets.by_scope.get(participation.task_id)
-        return dataset is not None and dataset.record.stage != "waived" and any(v.cohort is None for v in dataset.versions.values())
+        return dataset is not None and dataset.record.stage != Stage.WAIVED and any(v.cohort is None for v in dataset.versions.values())
 
     def commit(self, participation: Participation, part: SecureStatistics, agreed: CohortReady) -> list[Action] | None:
         """Return the actions that record this device's contribution to a secure aggregation in a task of the 0.2.0 format.
@@ -101,7 +108,9 @@ class LegacyTasks:
         """
         if agreed.is_new != (self.get_last_contribution(participation, part) is None):
             return None
-        task, cohort, leading = participation.task_id, agreed.roster, self._find_leading_task(participation, part)
+        task = participation.task_id
+        cohort = agreed.roster
+        leading = self._find_leading_task(participation, part)
         self._histories[task] = self._get_history(task, part).add(cohort.members, agreed.fresh, agreed.exposed)
         revealed = leading.contributions.mark_aggregated() if leading is not None else ()
         actions: list[Action] = [Persist((*revealed, StoreValue(NAMESPACE, task.hex(), msgspec.msgpack.encode(self._histories[task]))))]
@@ -124,7 +133,8 @@ class LegacyTasks:
 
     def _list_overlapping(self, participation: Participation, part: SecureStatistics) -> list[tuple[TaskId, SecureStatistics]]:
         """Return the given task and all other secure tasks in the 0.2.0 format that read any of the same columns of the same file."""
-        origin, overlapping = participation.facts.get("origin"), [(participation.task_id, part)]
+        origin = participation.facts.get("origin")
+        overlapping = [(participation.task_id, part)]
         for other in self._tasks.values():
             if other is participation or not isinstance(other.statistics, SecureStatistics) or other.task.uses_ledger:
                 continue
@@ -151,18 +161,23 @@ class LegacyTasks:
 
     def start_migration(self) -> list[Action]:
         """Start importing the aggregation history of Chinwag 0.2.0, by returning a job that loads the data of each affected task."""
-        is_started, self._is_migration_started = self._is_migration_started, True
-        return [] if is_started else [Train(task, "ledger.open") for task in self._unmigrated]
+        if self._is_migration_started:
+            return []
+        self._is_migration_started = True
+        return [Train(task, "ledger.open") for task in self._unmigrated]
 
     def import_history(self, opened: Trained) -> list[Action]:
         """Add a task's contributions under Chinwag 0.2.0 to its dataset's aggregation history.
 
         `opened` is the result of loading the task's current rows, which are assumed to be the contributed ones.
         """
-        task, entries = opened.task, self._unmigrated.pop(opened.task)
-        if not (view := opened.facts.get("view")):
+        task = opened.task
+        entries = self._unmigrated.pop(task)
+        view = opened.facts.get("view")
+        if not view:
             return []
-        context, rows = self._ledger.context, hash_arrays({"marks": opened.arrays["marks"]})
+        context = self._ledger.context
+        rows = hash_arrays({"marks": opened.arrays["marks"]})
         known = sorted({*context.view.neighbours, *context.membership.certificates} - {self._me})
         partners = [neighbour.peer for neighbour in context.view.partners(task, with_lost=True)]
         searched = known if len(known) <= MAX_SEARCHED_MEMBERS else []

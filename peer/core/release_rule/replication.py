@@ -1,4 +1,4 @@
-"""Gossip of each member's signed aggregation history and readiness, and tracking of how long members have been absent (SPEC 10.1)."""
+"""Gossip of the members' signed statements, and tracking of how long members have been absent (SPEC 10.1)."""
 
 from __future__ import annotations
 
@@ -65,11 +65,12 @@ class StatementGossip(Extension):
 
     @property
     def graph(self) -> WaiverGraph:
-        """The known record of which datasets were aggregated together and which have waived differencing protection."""
+        """The versions and waivers that the known accounts describe."""
         if self._graph is None:
             me = self.context.me
-            known = sorted(((s, peer) for peer, held in self._statements.items() for s, _ in held.values()), key=lambda x: x[0].sequence)
-            accounts = [(peer, statement.account) for statement, peer in known if statement.account is not None]
+            known = [(peer, statement) for peer, held in self._statements.items() for statement, _ in held.values()]
+            known.sort(key=lambda item: item[1].sequence)
+            accounts = [(peer, statement.account) for peer, statement in known if statement.account is not None]
             accounts += [(me, content) for content in self._own.values() if isinstance(content, Account)]
             self._graph = WaiverGraph(accounts, {me, *(link.peer for link in self.links.values() if link.peer is not None)})
         return self._graph
@@ -81,7 +82,11 @@ class StatementGossip(Extension):
         grace = {peer: max(at, self.context.gate.started_at) + OFFLINE_GRACE_S for peer, at in since.items()}
         lost = {peer: at + LOST_AFTER_S for peer, at in since.items()}
         revoked = {peer for peer in since if self.context.membership.is_barred(peer)}
-        absences = Absences({p for p, at in grace.items() if now < at}, {p for p, at in lost.items() if now >= at}, revoked)
+        absences = Absences(
+            awaited={peer for peer, at in grace.items() if now < at},
+            lost={peer for peer, at in lost.items() if now >= at},
+            revoked=revoked,
+        )
         return absences, min((at for at in (*grace.values(), *lost.values()) if at > now), default=math.inf)
 
     # Own statements
@@ -89,7 +94,8 @@ class StatementGossip(Extension):
     def declare(self, content: Account | Offer) -> bool:
         """Queue an announcement of a dataset's aggregation history or a task's readiness for broadcast. Return False if it is unchanged."""
         subject = get_subject(content)
-        if (held := self._own.get(subject)) is content or held == content:
+        held = self._own.get(subject)
+        if held is content or held == content:
             return False
         self._own[subject] = self._outgoing[subject] = content
         if isinstance(content, Offer):
@@ -125,7 +131,8 @@ class StatementGossip(Extension):
     # Other members' statements
 
     def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
-        self._graph, self.is_dirty = None, True
+        self._graph = None
+        self.is_dirty = True
         self._schedule_save(now)
         absent = [peer for peer in self._statements if peer not in self.graph.online and self._should_relay(peer, link)]
         relayed = [card for peer in absent for _, card in self._statements[peer].values()]
@@ -136,7 +143,8 @@ class StatementGossip(Extension):
         return self._send_cards([link], [*returned, *own, *relayed])
 
     def on_link_down(self, link: Link, now: Seconds) -> list[Action]:
-        self._graph, self.is_dirty = None, True
+        self._graph = None
+        self.is_dirty = True
         if link.peer not in self._statements or link.peer in self.graph.online:
             return []
         self._contacts[link.peer] = now
@@ -159,10 +167,14 @@ class StatementGossip(Extension):
                 self._overtake(statement, card)
                 actions += self.on_own_statement(statement, now)
             elif held is not None and held.sequence >= statement.sequence:
-                newer += [held_card] if signer == link.peer and held_card != card else []
+                # The signer has lost a later statement, and must continue from its sequence number.
+                if signer == link.peer and held_card != card:
+                    newer.append(held_card)
             elif size <= MAX_BYTES_PER_SENDER:
-                self._sizes[link.peer], self._unsaved[(signer + subject).hex()] = size, card
-                relayed += [(signer, card)] if signer != link.peer and signer not in self.graph.online else []
+                self._sizes[link.peer] = size
+                self._unsaved[(signer + subject).hex()] = card
+                if signer != link.peer and signer not in self.graph.online:
+                    relayed.append((signer, card))
                 self._store(signer, statement, card)
                 self._schedule_save(now)
         actions += self._send_cards([link], newer)
@@ -187,7 +199,9 @@ class StatementGossip(Extension):
         """
         published = self._own_cards.get(get_subject(own.content))
         if published is not None and published != card and own.sequence >= open_statement(published)[1].sequence:
-            self._sequence, self._outgoing, self.is_dirty = max(self._sequence, own.sequence), dict(self._own), True
+            self._sequence = max(self._sequence, own.sequence)
+            self._outgoing = dict(self._own)
+            self.is_dirty = True
 
     def _store(self, signer: PeerId, statement: Statement, card: bytes) -> None:
         self._statements.setdefault(signer, {})[get_subject(statement.content)] = statement, card
@@ -208,7 +222,8 @@ class StatementGossip(Extension):
         self._contacts |= {peer: now for peer in self._statements if peer in self.graph.online}
         records = [StoreValue(CARDS_NAMESPACE, key, card) for key, card in self._unsaved.items()]
         records += [StoreValue(CONTACTS_NAMESPACE, peer.hex(), b"%d" % at) for peer, at in self._contacts.items()]
-        self._unsaved, self._save_at = {}, now + CONTACT_INTERVAL_S
+        self._unsaved = {}
+        self._save_at = now + CONTACT_INTERVAL_S
         return [Persist(tuple(records))]
 
     def _send_cards(self, links: Iterable[Link], cards: list[bytes]) -> list[Action]:

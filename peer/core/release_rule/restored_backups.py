@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from protocol.release_rule.statements import Account, Offer, Statement
+from protocol.release_rule.statements import Account, Offer, Stage, Statement
 
-from .ledger import Dataset, DatasetTable
+from .ledger import DatasetLedger, DatasetTable
 
-STAGE_ORDER: Final = {"protected": 0, "approved": 0, "waiving": 1, "waived": 2}
+STAGE_ORDER: Final = {Stage.PROTECTED: 0, Stage.APPROVED: 0, Stage.WAIVING: 1, Stage.WAIVED: 2}
 """The progress of a waiver. An approval alone is not durable."""
 
 
@@ -44,12 +44,12 @@ def _recover_account(datasets: DatasetTable, account: Account, lost_view: str) -
     record.abandoned += [input_ for input_ in account.abandoned or () if input_ not in record.abandoned]
     if STAGE_ORDER[account.stage] > STAGE_ORDER[record.stage]:
         # An account does not say which kind of waiver the owner gave, so assume the one that exposes less.
-        record.is_per_site |= record.stage == "protected"
+        record.is_per_site |= record.stage == Stage.PROTECTED
         record.stage = account.stage
     return True
 
 
-def _is_ahead(account: Account, known: list[Dataset]) -> bool:
+def _is_ahead(account: Account, known: list[DatasetLedger]) -> bool:
     """Return True if an account shows releases, a waiver or merged scopes that the `known` datasets of its scopes lack."""
     if account.highest > max((dataset.record.highest for dataset in known), default=0):
         return True

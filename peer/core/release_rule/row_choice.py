@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
 
+from protocol.release_rule.comparison import ChangeCounts, Comparison
 from protocol.release_rule.plans import Terms
+from protocol.release_rule.statements import Stage
 
-from .ledger import Dataset, ScopeRecord
+from .ledger import DatasetLedger, ScopeRecord
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,39 +22,41 @@ class RowChoice:
     waiting_rows
         The number of added rows that wait for more. Nobody is asked about them.
     change
-        The `RowCounts` that approving the current rows would expose, if they need an approval.
+        What approving the current rows would expose, if they need an approval.
     is_local
-        True if the per-site rule made the choice, rather than the rule for batched updates.
+        True if the per-site policy made the choice.
     """
 
     view: str | None
     waiting_rows: int = 0
-    change: Mapping[str, int] | None = None
+    change: ChangeCounts | None = None
     is_local: bool = False
 
     @property
     def asks_owner(self) -> bool:
-        """True if the per-site rule holds back the current rows until the owner approves them."""
+        """True if the per-site policy holds back the current rows until the owner approves them."""
         return self.is_local and self.change is not None and not self.waiting_rows
 
 
-def choose_rows(terms: Terms, dataset: Dataset, record: ScopeRecord, view: str, report: Mapping[str, Any]) -> RowChoice:
-    """Interpret the `report` of the comparison of the rows `view`."""
-    if dataset.policy == "per-site" and "site" in report:
-        site = report["site"]
-        is_approved = record.correctable_view == view or (record.waiver_since is not None and not record.is_eager)
-        if is_approved or site["view"] == view:
+def choose_rows(terms: Terms, dataset: DatasetLedger, record: ScopeRecord, view: str, comparison: Comparison) -> RowChoice:
+    """Choose the rows to offer, given the comparison of the current rows `view`."""
+    outcome = comparison.site
+    if dataset.policy.has_local_rule and outcome is not None:
+        if record.approves_small_edit(view) or outcome.view == view:
             return RowChoice(view, is_local=True)
-        return RowChoice(site["view"], site["waiting_rows"], site["change"], is_local=True)
-    offered = [key for name in ("unchanged", "copies", "correctable") for key in report.get(name, ()) if key in dataset.versions]
-    if dataset.record.stage == "waived" or not offered:
+        return RowChoice(outcome.view, outcome.waiting_rows, outcome.change, is_local=True)
+
+    offered = [key for key in (*comparison.unchanged, *comparison.copies, *comparison.correctable) if key in dataset.versions]
+    if dataset.record.stage == Stage.WAIVED or not offered:
         return RowChoice(view)
     newest = max(offered, key=lambda key: dataset.versions[key].number)
-    change = report["correctable"].get(newest)
-    added = report["appended"].get(newest, 0)
-    if not added or not terms.is_batched or record.correctable_view == view or record.waiver_since is not None:
+    change = comparison.correctable.get(newest)
+    added = comparison.appended.get(newest, 0)
+    if not added or not terms.policy.hides_device_totals or record.approves_correction(view):
         return RowChoice(view, change=change)
-    if added < terms.min_rows and not report["is_fresh"]:
-        return RowChoice(report["copies"][newest], added, change)
+    if added < terms.min_rows and not comparison.is_fresh:
+        return RowChoice(comparison.copies[newest], added, change)
     # A task lets even a full batch wait for the other devices' batches. An analyst who refreshes a study wants those rows now.
-    return RowChoice(view, added if terms.noun == "task" and not terms.sums_subsets else 0, change)
+    if terms.is_study or terms.sums_subsets:
+        return RowChoice(view, change=change)
+    return RowChoice(view, added, change)

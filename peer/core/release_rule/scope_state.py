@@ -1,130 +1,119 @@
-"""The differencing protection state of one task or study: the data that this device can contribute, and its permission to do so."""
+"""The state of one task or study under the release rule: the rows that this device offers, and the permits that it holds."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
-from dataclasses import dataclass, replace
-from typing import Any, Final
+from dataclasses import replace
+from typing import Final, NamedTuple
 
 from msgspec.structs import astuple
 
 from protocol.identity import PeerId
-from protocol.release_rule.plans import Decision, Plan, Terms
-from protocol.release_rule.statements import MAX_LISTED, Offer, Request, Version, get_owner
+from protocol.release_rule.comparison import Comparison
+from protocol.release_rule.plans import Cause, Decision, Permit, Plan, Role, Terms
+from protocol.release_rule.statements import MAX_LISTED, Offer, Request, Stage, Status, Version, get_owner
 from protocol.release_rule.waivers import WaiverGraph
-from protocol.secagg.attendance import LEAVING, Carry
 
 from ..egress import Consent
-from .ledger import Dataset, DatasetTable, ScopeRecord
+from .ledger import DatasetLedger, DatasetTable, ScopeRecord
 from .row_choice import RowChoice, choose_rows
 
 SETTLE_S: Final = 0.5
 """Seconds for which a request must be stable before it is sent, so that a statement in flight causes no needless waiver."""
 
 REMEMBERED_PERMITS: Final = 4
+"""Number of recent permits that stay usable. Another member may have started on one just as this device withdrew it."""
 
 
-@dataclass(frozen=True, slots=True)
-class Permit:
-    """Permission to contribute a data snapshot (`view`) to one secure aggregation that has passed the differencing attack check.
+class ComparisonKey(NamedTuple):
+    """The rows and the revision of the ledger for which a comparison holds."""
 
-    `digest` identifies the planned aggregation and must be the same on all `members`.
-    """
-
-    digest: bytes
-    members: tuple[PeerId, ...]
     view: str
-    version: Version | None
-    protected: tuple[PeerId, ...]
-    anchors: tuple[PeerId, ...]
-    role: str
-    generation: int
-    revision: int | None
-    """The dataset's revision if the permit puts a new snapshot into a version, and otherwise None."""
-    carry: Carry | None = None
-
-    @property
-    def contributors(self) -> tuple[PeerId, ...]:
-        """The devices whose rows the aggregate holds: the members of the session that stay, and the absent devices that it carries."""
-        if self.carry is None:
-            return self.members
-        return tuple(sorted(self.carry.absent.union(self.members) - self.carry.leaving))
+    revision: int
 
 
 class ScopeState:
-    """Tracks, for one task or study, how the local rows differ from those already aggregated and whether it may aggregate again."""
+    """Turns the comparison of a scope's rows into this device's offer, and the planner's decision into a permit."""
 
     def __init__(self, me: PeerId, terms: Terms, datasets: DatasetTable) -> None:
-        self._me, self.terms, self._datasets = me, terms, datasets
-        self.status, self.view = "loading", ""
+        self._me = me
+        self.terms = terms
+        self.datasets = datasets
+        self.status = Status.LOADING
+        self.view = ""
         self.consent = Consent(terms.scope, terms.name, None)
         self.disclosed_flags: tuple[object, ...] | None = None
         """The `Offer.data_change_fields` that last passed the egress gate."""
-        self.report: Mapping[str, Any] = {}
-        """The result of the last `ledger.compare` job."""
+        self.comparison = Comparison()
+        self.compared: ComparisonKey | None = None
+        self.comparing: ComparisonKey | None = None
+        self.has_current_copy = False
         self.error: str | None = None
+        """The reason why the last comparison failed, if it did."""
+        self.advice: str | None = None
+        self.retry_at = math.inf
         self.failure: str | None = None
         """The reason why the last session was aborted, if it was."""
-        self.retry_at = math.inf
-        self.compared: tuple[str, int] | None = None
-        self.comparing: tuple[str, int] | None = None
+        self.refusal: str | None = None
+        """The reason why the check refused the last permit, if it did."""
         self.is_reloading = False
         """True while a task reads its rows again in order to train on all of them."""
         self.latest = 0
         """The number of the latest aggregate that any member has completed."""
         self.decision = Decision()
         self.decided_at = 0.0
+        self.basis: object = None
+        """The inputs of `decision`, which is recomputed only if they change."""
         self.request: Request | None = None
         self.permit: Permit | None = None
         self.running: Permit | None = None
         self.issued: dict[bytes, Permit] = {}
-        """Recent permits by digest. Another member may have started on one just as this device withdrew it."""
+        """The recent permits, by digest."""
         self._offer: tuple[object, Offer] | None = None
-        self.basis: object = None
-        """The inputs of `decision`, which is recomputed only if they change."""
 
     @property
-    def dataset(self) -> Dataset:
-        return self._datasets.get(self.terms.scope)
+    def dataset(self) -> DatasetLedger:
+        return self.datasets.get(self.terms.scope)
 
     @property
     def record(self) -> ScopeRecord:
-        return self._datasets.get_record(self.terms.scope)
+        return self.datasets.get_record(self.terms.scope)
 
     @property
     def is_compared(self) -> bool:
         return self.terms.is_exempt or self.compared == (self.view, self.dataset.revision)
 
     @property
+    def has_compared_view(self) -> bool:
+        """True if the last comparison was of the current rows, although the ledger may have changed since."""
+        return self.compared is not None and self.compared.view == self.view
+
+    @property
     def is_current(self) -> bool:
         """True if this device's last completed aggregate holds its current rows."""
         if self.terms.is_exempt:
             return self.record.number > 0
-        is_same_view = self.compared is not None and self.compared[0] == self.view
-        return bool(self.view) and (self.record.view == self.view or (is_same_view and self.record.view in self.report.get("equal", ())))
+        if not self.view:
+            return False
+        return self.record.view == self.view or (self.has_compared_view and self.record.view in self.comparison.equal)
 
     @property
     def choice(self) -> RowChoice:
         """The rows that this device offers, according to the last comparison of its current rows."""
-        if self.terms.is_exempt or self.compared is None or self.compared[0] != self.view:
+        if self.terms.is_exempt or not self.has_compared_view:
             return RowChoice(self.view)
-        return choose_rows(self.terms, self.dataset, self.record, self.view, self.report)
+        return choose_rows(self.terms, self.dataset, self.record, self.view, self.comparison)
 
     @property
     def asks_owner(self) -> bool:
-        """True if the per-site rule needs the owner's approval. The request of a study outlasts the refresh that raised it."""
-        is_active = self.status == "ready" or (self.status == "frozen" and self.terms.noun == "study" and self.is_compared)
-        return is_active and self.choice.asks_owner
+        """True if the per-site policy needs the owner's approval. The request of a study outlasts the refresh that raised it."""
+        is_between_refreshes = self.status == Status.FROZEN and self.terms.is_study and self.is_compared
+        return (self.status == Status.READY or is_between_refreshes) and self.choice.asks_owner
 
-    @property
-    def is_site_correction(self) -> bool:
-        """True if the current rows may be released only because the owner has approved an exception to the per-site rule."""
-        choice = self.choice
-        return choice.is_local and choice.view == self.view and self.report["site"]["view"] != self.view
+    # Offers
 
     def get_offer(self, graph: WaiverGraph) -> Offer:
-        """Return the statement of what this device can contribute to the task's next aggregate. The result is cached."""
+        """Return the statement of what this device can contribute to the next aggregate. The result is cached."""
         basis = (
             graph,
             self.status,
@@ -140,60 +129,77 @@ class ScopeState:
             self.dataset.carried,
         )
         if self._offer is None or self._offer[0] != basis:
-            attendance = self.terms.absence.attendance if self.terms.absence is not None else None
-            self._offer = basis, replace(self._make_offer(graph), attendance=attendance)
+            offer = self._make_offer(graph)
+            if self.terms.absence is not None:
+                offer = replace(offer, attendance=self.terms.absence.attendance)
+            self._offer = (basis, offer)
         return self._offer[1]
 
     def _make_offer(self, graph: WaiverGraph) -> Offer:
-        record, report = self.record, self.report
-        head = self.terms.scope, self._get_offer_status(), record.number, record.members
-        if head[1] != "ready" or self.terms.is_exempt:
-            return Offer(*head, permit=self.running.digest if self.running else None, request=self.request)
-        choice = self.choice
-        if choice.view is None:
-            # Others do not wait for a device that has left, and do not rebuild their model for one that is paused.
-            status = "paused" if self._me in record.members else "left"
-            request = Request((), (self._me + self.dataset.id,), (), ())
-            return Offer(self.terms.scope, status, record.number, record.members, request=request)
-        # After a correction, a retry could put this device in another subset than before.
-        altered = (r for r in self.dataset.releases if not r.is_repeatable or (r.is_correction and self.terms.sums_subsets))
-        inexact = {release.version.id for release in altered if release.version is not None}
-        unchanged, copies, correctable = ([v for v in report[key] if v not in inexact] for key in ("unchanged", "copies", "correctable"))
+        record = self.record
+        offer = Offer(self.terms.scope, self._get_offer_status(), record.number, record.members, request=self.request)
+        if self.running is not None:
+            return replace(offer, permit=self.running.digest)
+        if offer.status != Status.READY or self.terms.is_exempt:
+            return offer
+        view = self.choice.view
+        if view is not None:
+            return self._describe_rows(offer, view, graph)
+        # Others do not wait for a device that has left, and do not rebuild their model for one that is paused.
+        status = Status.PAUSED if self._me in record.members else Status.LEFT
+        return replace(offer, status=status, request=Request((), (self._me + self.dataset.id,), (), ()))
+
+    def _get_offer_status(self) -> Status:
+        if self.status != Status.READY:
+            return self.status
+        if self.running is not None:
+            return Status.RUNNING
+        if not self.is_compared:
+            return Status.LOADING
+        if self.error:
+            return Status.PAUSED
+        return Status.READY
+
+    def _describe_rows(self, offer: Offer, view: str, graph: WaiverGraph) -> Offer:
+        """Add to a ready offer how the chosen rows `view` relate to the dataset's versions."""
+        comparison = self.comparison
+        inexact = self.dataset.list_unrepeatable()
+        if self.terms.sums_subsets:
+            inexact |= self.dataset.list_corrected()  # A retry could put this device in another subset than before.
+        unchanged = [key for key in comparison.unchanged if key not in inexact]
+        copies = [key for key in comparison.copies if key not in inexact]
+        correctable = [key for key in comparison.correctable if key not in inexact]
         is_current = self.is_current
-        if choice.view != self.view:  # The device stands by its earlier rows, so the others have nothing to wait for.
-            is_current = record.view == choice.view
-            unchanged += [key for key in copies if report["copies"][key] == choice.view]
+        if view != self.view:  # The device stands by its earlier rows, so the others have nothing to wait for.
+            is_current = self.record.view == view
+            unchanged += [key for key in copies if comparison.copies[key] == view]
             copies = [key for key in copies if key not in unchanged]
             correctable = []
-        unchanged += sorted(v.id for v in graph.get_versions(self._me + self.dataset.id) if self._may_adopt(v))
-        is_approved = record.waiver_since is not None or record.correctable_view == self.view
-        return Offer(
-            *head,
+        unchanged += sorted(version.id for version in graph.get_versions(self._me + self.dataset.id) if self._may_adopt(version))
+        return replace(
+            offer,
             is_current=is_current or None,
-            is_fresh=report["is_fresh"] or None,
+            is_fresh=comparison.is_fresh or None,
             unchanged=tuple(unchanged[:MAX_LISTED]) or None,
             copies=tuple(copies) or None,
             correctable=tuple(correctable) or None,
-            may_correct=self.terms.updates == "immediate" or is_approved or None,
-            request=self.request,
+            may_correct=self.terms.policy.reveals_edits or self.record.approves_correction(self.view) or None,
         )
 
-    def _get_offer_status(self) -> str:
-        if self.status != "ready":
-            return self.status
-        return "running" if self.running else "loading" if not self.is_compared else "paused" if self.error else "ready"
-
     def _may_adopt(self, version: Version) -> bool:
-        """Return True if this device can still add its rows to a secure aggregation that was interrupted before it contributed."""
-        if version.id in self.dataset.carried:
-            return False
+        """Return True if this device can still enter a version that was interrupted before it contributed (SPEC 10.2.5)."""
         record = self.dataset.record
-        can_be_fresh = self.report["is_fresh"] and record.stage == "protected"
-        return version.cohort is None and version.number > record.highest and (can_be_fresh or self._me not in version.fresh_members)
+        if version.id in self.dataset.carried or version.cohort is not None or version.number <= record.highest:
+            return False
+        can_be_fresh = self.comparison.is_fresh and record.stage == Stage.PROTECTED
+        return can_be_fresh or self._me not in version.fresh_members
+
+    # Decisions and requests
 
     def set_decision(self, decision: Decision, now: float) -> None:
         if decision != self.decision:
-            self.decision, self.decided_at = decision, now
+            self.decision = decision
+            self.decided_at = now
 
     @property
     def wanted_request(self) -> Request | None:
@@ -204,58 +210,66 @@ class ScopeState:
         return replace(request, corrections=tuple(input_ for input_ in request.corrections if get_owner(input_) != self._me))
 
     def update_request(self, now: float) -> float:
-        """Update the privacy approvals that this device requests from device owners, debouncing changes by `SETTLE_S` seconds.
-
-        Return the time at which to call again, or infinity if no change is pending.
-        """
-        wanted, is_urgent = self.wanted_request, not self.terms.is_batched and self.decision.cause == "waiving"
-        if self.decision.cause == "loading":
-            wanted = replace(self.request, activate=()) if self.request is not None and self.request.activate else self.request
-        elif wanted not in (None, self.request) and now < self.decided_at + SETTLE_S and not is_urgent:
-            return self.decided_at + SETTLE_S
+        """Publish the wanted request once it has been stable for `SETTLE_S`. Return the time at which to call again."""
+        if self.decision.cause == Cause.LOADING:
+            # The request stays visible while a device reloads its rows, but no waiver may begin for a plan that is outdated.
+            if self.request is not None and self.request.activate:
+                self.request = replace(self.request, activate=())
+            return math.inf
+        wanted = self.wanted_request
+        # The owners of a per-site or immediate scope have approved their waivers by accepting it.
+        is_urgent = self.decision.cause == Cause.WAIVING and not self.terms.policy.hides_device_totals
+        settled_at = self.decided_at + SETTLE_S
+        if wanted not in (None, self.request) and now < settled_at and not is_urgent:
+            return settled_at
         self.request = wanted
         return math.inf
 
-    def make_permit(self, plan: Plan, previous: int, graph: WaiverGraph) -> Permit | None:
-        """Build this device's permission to contribute to the secure aggregation in `plan`, or return None if it takes no part.
+    # Permits
 
-        `previous` is the sequence number of the latest completed aggregate.
-        """
-        role, version, dataset = plan.roles.get(self._me), plan.version, self.dataset
-        absent = plan.carry.absent if plan.carry is not None else frozenset()
-        leaving = plan.carry.leaving if plan.carry is not None else frozenset()
-        members = tuple(sorted(leaving.union(plan.roles) - absent))
-        if self._me in leaving:
-            return Permit(plan.digest(self.terms.scope, previous), members, "", None, (), (), LEAVING, dataset.generation, None, plan.carry)
-        if role is None or self._me in absent or any(get_owner(input_) in plan.roles for input_ in dataset.record.abandoned):
+    def make_permit(self, plan: Plan, previous: int) -> Permit | None:
+        """Choose this device's rows for a plan, or return None if it takes no part. `previous` numbers the latest aggregate."""
+        dataset = self.dataset
+        if self._me not in plan.members:
             return None
-        view, is_binding = self.view, False
-        if version is not None and role != "waived":
-            if role != "correction":
-                view = self.report["unchanged"].get(version.id) or self.report["copies"].get(version.id, view)
-            is_binding = role == "correction" or version.id not in dataset.versions
+        digest = plan.digest(self.terms.scope, previous)
+        role = plan.roles.get(self._me)
+        if role is None:
+            return Permit(self._me, plan, previous, digest, "", dataset.generation, None)
+        if any(get_owner(input_) in plan.roles for input_ in dataset.record.abandoned):
+            return None  # A device that was given up must first record that its earlier rows are exposed.
+
+        view = self.view
+        releases_new_rows = False
+        if plan.version is not None and role != Role.WAIVED:
+            key = plan.version.id
+            if role != Role.CORRECTION:
+                view = self.comparison.unchanged.get(key) or self.comparison.copies.get(key, view)
+            releases_new_rows = role == Role.CORRECTION or key not in dataset.versions
         elif self.choice.is_local:
             if self.choice.view is None:
                 return None
-            # Two scopes must not both count the same rows as new.
             view = self.choice.view
-            is_binding = all(release.view != view for release in dataset.releases)
-        protected = tuple(peer for peer, other in plan.roles.items() if other != "waived")
-        anchors = tuple(sorted(set(map(get_owner, graph.get_anchors(version))) & set(protected))) if version is not None else ()
-        digest, revision = plan.digest(self.terms.scope, previous), dataset.revision if is_binding else None
-
-        return Permit(digest, members, view, version, protected, anchors, role, dataset.generation, revision, plan.carry)
+            releases_new_rows = all(release.view != view for release in dataset.releases)
+        # Two scopes must not both count the same rows as new, so any other release withdraws such a permit.
+        revision = dataset.revision if releases_new_rows else None
+        return Permit(self._me, plan, previous, digest, view, dataset.generation, revision)
 
     def issue(self, permit: Permit | None) -> None:
         self.permit = permit
         if permit is not None:
-            self.issued = dict(list(self.issued.items())[1 - REMEMBERED_PERMITS :]) | {permit.digest: permit}
+            recent = list(self.issued.items())[1 - REMEMBERED_PERMITS :]
+            self.issued = dict(recent) | {permit.digest: permit}
+
+    def withdraw_permits(self) -> None:
+        self.permit = None
+        self.issued = {}
 
     def find_valid_permit(self, digest: bytes | None) -> Permit | None:
-        """Look up a permission to join a secure aggregation by its digest.
-
-        Return None if it is unknown, or if the dataset's aggregation history has since changed in a way that invalidates it.
-        """
-        permit, dataset = self.issued.get(digest or b""), self.dataset
-        is_valid = permit is not None and permit.generation == dataset.generation and permit.revision in (None, dataset.revision)
-        return permit if is_valid else None
+        """Return the permit with this digest, or None if it is unknown or a change to the ledger has withdrawn it."""
+        permit = self.issued.get(digest or b"")
+        if permit is None or permit.generation != self.dataset.generation:
+            return None
+        if permit.revision not in (None, self.dataset.revision):
+            return None
+        return permit

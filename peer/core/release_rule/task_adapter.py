@@ -1,4 +1,4 @@
-"""The adapter that subjects training tasks to the check against differencing attacks (the ledger)."""
+"""The adapter that subjects training tasks to the release rule."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from protocol.identity import PeerId
 from protocol.release_rule.plans import ACTIVE, Terms
+from protocol.release_rule.policies import BATCHED, POLICIES
+from protocol.release_rule.statements import Status
 from protocol.secagg.attendance import AbsenceTerms
 from protocol.secagg.cohort import ParticipantState
 
@@ -30,7 +32,7 @@ NO_LEDGER_STATUS: Final[Mapping[str, None]] = dict.fromkeys(
 
 
 class LedgerTasks:
-    """Connects training tasks to the ledger, the component that allows a secure aggregation only if it is safe from differencing."""
+    """Reports the state of training tasks to the ledger, and turns its permits into the inputs of their sessions."""
 
     def __init__(self, ledger: LedgerCoordinator, tasks: Mapping[TaskId, Participation]) -> None:
         self._ledger, self._tasks = ledger, tasks
@@ -57,17 +59,18 @@ class LedgerTasks:
         part: SecureStatistics,
         floor: int,
         max_members: int,
-        status: str,
+        status: Status,
         absence: AbsenceTerms,
         *,
         is_called: bool = False,
     ) -> None:
-        """Pass a task's thresholds, status and consent to the differencing attack check, and schedule a download of any newer model.
+        """Pass a task's thresholds, status and consent to the ledger, and schedule a download of any newer model.
 
         `floor` and `max_members` are the minimum and maximum number of devices in an aggregate. `is_called` is True if a run over
         groups needs this group's rows. Its starter has already waited for the expected devices.
         """
-        task, scope = participation.task, participation.task_id
+        task = participation.task
+        scope = participation.task_id
         expected = () if participation.is_started or is_called else self._list_expected(participation)
         terms = Terms(
             scope,
@@ -75,7 +78,7 @@ class LedgerTasks:
             task.quorum,
             floor,
             task.thresholds.min_rows,
-            updates=task.updates or "batched",
+            policy=POLICIES[task.updates or BATCHED.name],
             expected=expected,
             start_by=task.start_deadline if expected else 0.0,
             group=part.group,
@@ -105,17 +108,23 @@ class LedgerTasks:
 
         Return None if the device is not ready. `highest` is the largest session number to accept from peers.
         """
-        scope, task = participation.task_id, participation.task
+        task = participation.task
+        scope = participation.task_id
         state = self._ledger.scopes[scope]
-        if state.status != "ready" and not self.get_tracker(participation).can_subtract:
+        if state.status != Status.READY and not self.get_tracker(participation).can_subtract:
             return None
-        permit, previous = state.running or state.permit, self._states.get(scope)
+        permit = state.running or state.permit
+        previous = self._states.get(scope)
         if previous is None:
             previous = ParticipantState((self._ledger.context.me,), task.quorum, task.colluders, 0, 0, None, False, needs_permit=True)
         heard = max([min(state.latest, highest - 1), *(epoch.number for epoch in part.group_totals.epochs.values())])
         if permit is None and previous.permit is None and previous.known == part.number and previous.highest > highest - STALE_BOUND_S:
             return previous
-        members, digest = (permit.members, permit.digest) if permit is not None else (previous.members, None)
+        members = previous.members
+        digest = None
+        if permit is not None:
+            members = permit.members
+            digest = permit.digest
         self._states[scope] = replace(
             previous,
             members=members,
@@ -131,7 +140,8 @@ class LedgerTasks:
     def describe(self, participation: Participation, status: Mapping[str, Any], now: Seconds) -> dict[str, Any]:
         """Return the status fields that list a task's contributors and explain why its secure aggregation is blocked, if it is."""
         report = self._ledger.describe(participation.task_id, now)
-        blocked, approval = report["blocked"], report["approval"]
+        blocked = report["blocked"]
+        approval = report["approval"]
         if blocked is not None:
             state = status["state"] if participation.decision != "accepted" or not participation.has_rows else "blocked"
             prefix = "" if state == "blocked" else "this device no longer contributes, but its rows are still in the model: "
@@ -148,7 +158,8 @@ class LedgerTasks:
 
     def _describe_large_task(self, participation: Participation, report: Mapping[str, Any]) -> str | None:
         """Return a message if local rows are missing from the model because the task has too many devices for one aggregation, or None."""
-        state, part = self._ledger.scopes.get(participation.task_id), participation.statistics
+        state = self._ledger.scopes.get(participation.task_id)
+        part = participation.statistics
         if state is not None and not report["is_included"] and len(report["contributors"]) >= state.terms.max_members:
             return f"the task has reached its limit of {state.terms.max_members} contributing devices: this device only uses their model"
         if isinstance(part, SecureStatistics) and part.is_aggregated and not part.is_counted:
@@ -159,7 +170,8 @@ class LedgerTasks:
         """Delete the stored snapshots of a dataset when the device's owner leaves the last task that reads it."""
         task = participation.task_id
         if participation.decision != "left" or task not in self._accepted:
-            self._accepted.update([task] if participation.decision == "accepted" else ())
+            if participation.decision == "accepted":
+                self._accepted.add(task)
             return []
         self._accepted.remove(task)
         dataset = self._ledger.datasets.by_scope.get(task)
@@ -184,14 +196,16 @@ class LedgerTasks:
         )
 
 
-def get_scope_status(participation: Participation, now: Seconds) -> str:
-    """Return this device's readiness to aggregate for a task: "loading", "ready", "paused", "left" or, once it has ended, "frozen"."""
+def get_scope_status(participation: Participation, now: Seconds) -> Status:
+    """Return this device's readiness to aggregate for a task."""
     if participation.has_ended(now):
-        return "frozen"
+        return Status.FROZEN
     if participation.decision != "accepted":
-        return "left"
+        return Status.LEFT
     if participation.denial is not None or participation.problem:
-        return "paused"
+        return Status.PAUSED
     if participation.facts and not participation.has_rows:
-        return "left"
-    return "ready" if participation.facts and participation.statistics.is_taking_part else "loading"
+        return Status.LEFT
+    if participation.facts and participation.statistics.is_taking_part:
+        return Status.READY
+    return Status.LOADING

@@ -7,8 +7,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from protocol.identity import PeerId
-from protocol.release_rule.absence_planner import ABSENT, rank_devices
-from protocol.release_rule.plans import ACTIVE, Decision
+from protocol.release_rule.absence_planner import rank_devices
+from protocol.release_rule.plans import ACTIVE, Cause, Decision
+from protocol.release_rule.statements import Status
 from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S, AbsenceTerms, Attendance, Carry, Wait
 from protocol.secagg.session import Effect, SecureAggregation
 
@@ -128,14 +129,14 @@ class AbsenceTracker:
         """Begin the wait when an update first lacks absent devices, and adopt the earliest beginning that any member reports."""
         state = self._ledger.scopes[self._scope]
         wait = self.get_wait()
-        if state.decision.cause == ABSENT:
+        if state.decision.cause == Cause.ABSENT:
             beginnings = [wait.since if wait is not None else int(now)]
             for offer in self._ledger.offers[self._scope].values():
                 reported = offer.attendance.wait if offer.attendance is not None else None
                 if reported is not None and reported.after == state.latest:
                     beginnings.append(reported.since)
             return self._part.attendance.set_wait(Wait(state.latest, min(beginnings)))
-        if wait is not None and state.decision == Decision() and state.status == "ready":
+        if wait is not None and state.decision == Decision() and state.status == Status.READY:
             return self._part.attendance.set_wait(None)  # No update is due any more, so the next one gets its full wait.
         return []
 

@@ -6,7 +6,8 @@ import math
 from typing import Final
 
 from protocol.identity import PeerId
-from protocol.release_rule.plans import OFFLINE_GRACE_S
+from protocol.release_rule.plans import OFFLINE_GRACE_S, Cause
+from protocol.release_rule.statements import Status
 from protocol.secagg.group_run_messages import READY, UNABLE, URGENT
 from protocol.secagg.groups import is_in_group
 
@@ -22,7 +23,7 @@ SETTLE_S: Final = 2.0
 The first sums bind their members to each other, and a device that misses them must wait for others to join with it.
 """
 
-TRANSIENT_CAUSES: Final = ("loading", "waiving")
+TRANSIENT_CAUSES: Final = (Cause.LOADING, Cause.WAIVING)
 """The reasons for which a group waits that end by themselves within seconds."""
 
 
@@ -56,13 +57,15 @@ class GroupReadiness:
     def is_leader(self) -> bool:
         """Return True if this device speaks for its group: it has the lowest id in the planned cohort, or else among those online."""
         state = self._ledger.scopes.get(self._task)
-        if state is None or state.status != "ready":
+        if state is None or state.status != Status.READY:
             return False
         if state.decision.plan is not None:
             return min(state.decision.plan.roles) == self._context.me
         online = self._ledger.graph.online
         lower = (
-            peer for peer, offer in self._ledger.offers.get(self._task, {}).items() if peer < self._context.me and offer.status == "ready"
+            peer
+            for peer, offer in self._ledger.offers.get(self._task, {}).items()
+            if peer < self._context.me and offer.status == Status.READY
         )
         return not any(peer in online and is_in_group(self._part.group, peer) for peer in lower)
 
@@ -74,7 +77,7 @@ class GroupReadiness:
         if state.permit is not None:
             return URGENT if self._has_departure() else READY
         decision = state.decision
-        is_in_grace = decision.cause == "offline" and not self._ledger.absences.awaited.isdisjoint(decision.peers)
+        is_in_grace = decision.cause == Cause.OFFLINE and not self._ledger.absences.awaited.isdisjoint(decision.peers)
         if decision.plan is not None or decision.cause in TRANSIENT_CAUSES or is_in_grace:
             return None
         return UNABLE
@@ -101,5 +104,5 @@ class GroupReadiness:
         """Return True if a device in the group's latest aggregate has left the task or was revoked."""
         offers = self._ledger.offers.get(self._task, {})
         _, members = self._ledger.get_latest(self._task)
-        left = {peer for peer, offer in offers.items() if offer.status == "left"}
+        left = {peer for peer, offer in offers.items() if offer.status == Status.LEFT}
         return not left.isdisjoint(members) or not self._ledger.absences.revoked.isdisjoint(members)

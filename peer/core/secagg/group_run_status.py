@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from protocol.identity import PeerId
-from protocol.release_rule.absence_planner import ABSENT
+from protocol.release_rule.plans import Cause
 from protocol.secagg.group_run_messages import CALLING, FORMING, RUNNING, shorten_id
 
 from ..release_rule.blocking_reasons import join_names
@@ -89,7 +89,7 @@ def _describe_wait(ledger: LedgerCoordinator, schedule: RunSchedule, status: Map
     why = "the next update would lose the rows of devices that are offline, and possibly of their whole groups, so it waits for them"
     online = {shorten_id(peer) for peer in (context.me, *schedule.readiness.list_participants())}
     offline = [peer for peer in context.view.neighbours if shorten_id(peer) in schedule.contributors - online]
-    return _block(ABSENT, _list_names(context, offline), why, command)
+    return _block(Cause.ABSENT, _list_names(context, offline), why, command)
 
 
 def _explain(why: str | None) -> dict[str, Any]:

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from protocol.identity import PeerId
-from protocol.release_rule.absence_planner import ABSENT
-from protocol.release_rule.plans import ACTIVE
+from protocol.release_rule.plans import ACTIVE, Cause
+from protocol.release_rule.statements import Status
 from protocol.secagg.groups import is_in_group
 
 from ..release_rule.blocking_reasons import join_names
@@ -131,7 +131,7 @@ class CoverageReporter:
     def _list_paused(self) -> list[PeerId]:
         """Return the devices in the latest aggregate that have paused since."""
         _, members = self._ledger.get_latest(self._participation.task_id)
-        return [peer for peer in members if peer in self._offers and self._offers[peer].status == "paused"]
+        return [peer for peer in members if peer in self._offers and self._offers[peer].status == Status.PAUSED]
 
     def _describe_wait(self, status: Mapping[str, Any]) -> dict[str, Any]:
         """Return the explanation of a blocked task if absent devices are the cause, or else {}."""
@@ -140,7 +140,7 @@ class CoverageReporter:
             return {}
         task = self._participation.task
         peers = self._ledger.scopes[self._participation.task_id].decision.peers
-        if blocked["cause"] == ABSENT:
+        if blocked["cause"] == Cause.ABSENT:
             names = self._name_some(peers)
             paused = self._list_paused()
             if task.carries_totals and paused:
@@ -167,7 +167,7 @@ class CoverageReporter:
         task = self._participation.task
         command = f"chinwag task start {format_reference(task.name, self._participation.task_id)}"
         why += f", so it waits for up to {format_duration(remaining_s)} more"
-        return _replace_block(status, Blocker(ABSENT, why, command, devices).to_json())
+        return _replace_block(status, Blocker(Cause.ABSENT, why, command, devices).to_json())
 
     def _list_names(self, peers: Iterable[PeerId]) -> list[str]:
         return sorted(self._ledger.context.view.name(peer) for peer in peers)

@@ -16,7 +16,8 @@ from protocol.exchange import Refusal, SendMessage, SendPayload, Subject
 from protocol.identity import PeerId
 from protocol.messages import Message
 from protocol.model_registry import KINDS
-from protocol.secagg.attendance import LEAVING
+from protocol.release_rule.plans import Role
+from protocol.release_rule.statements import Status
 from protocol.secagg.cohort import Cohort, ParticipantState
 from protocol.secagg.groups import ROOT_GROUP
 from protocol.secagg.masking import FixedPointVector, hash_arrays
@@ -67,7 +68,7 @@ class SecAggCoordinator:
         """Cache of unconnected cohort members, keyed by the link change counter and the joined cohorts."""
 
     def attach_ledger(self, ledger: LedgerCoordinator, saved: Saved) -> None:
-        """Set the ledger, the component that checks each aggregation for differencing attacks. Call this before the first event."""
+        """Set the ledger, which applies the release rule. Call this before the first event."""
         self.ledger, self._ledger_tasks = ledger, LedgerTasks(ledger, self._tasks)
         self.legacy = LegacyTasks(ledger, self._tasks, saved)
         ledger.attach_migration(self.legacy)
@@ -271,17 +272,17 @@ class SecAggCoordinator:
     # Internals
 
     def _advance_with_ledger(self, participation: Participation, part: SecureStatistics, now: Seconds) -> list[Action]:
-        """Start or join a task's secure aggregation if the differencing attack check permits it, or abort it on withdrawal."""
+        """Start or join a task's secure aggregation if the release rule permits it, or abort it on withdrawal."""
         if participation.decision == "offered" and participation.task_id not in self.ledger.scopes:
             return []
         task = participation.task_id
         status = self._report(participation, part, now)
-        may_continue = status == "ready" or self._ledger_tasks.get_tracker(participation).subtraction is not None
+        may_continue = status == Status.READY or self._ledger_tasks.get_tracker(participation).subtraction is not None
         actions = [] if may_continue else self._apply_effects(self._sums.abort(task, "this device withdrew", now), now)
         actions += self.ledger.advance(now)
         if records := self._ledger_tasks.get_tracker(participation).update_wait(now):
             actions.append(Persist(tuple(records)))
-        if status == "ready":
+        if status == Status.READY:
             actions += self._request_unfinished(participation, part, now)
         state = self._ledger_tasks.build_state(participation, part, _get_highest_number(participation, now))
         if state is not None and state.permit is not None and not self._may_form_session(participation, now):
@@ -305,16 +306,18 @@ class SecAggCoordinator:
             return now >= schedule.readiness.settled_at and not schedule.is_final
         return schedule.may_form_session(now)
 
-    def _report(self, participation: Participation, part: SecureStatistics, now: Seconds) -> str:
-        """Pass a task's current state to the ledger, and return this device's readiness, such as "ready"."""
+    def _report(self, participation: Participation, part: SecureStatistics, now: Seconds) -> Status:
+        """Pass a task's current state to the ledger, and return this device's readiness."""
         task = participation.task
-        status = "left" if self._ledger_tasks.has_changed_cluster(participation) else get_scope_status(participation, now)
-        if status == "ready" and self._noisy_tasks.find_block(participation) is not None:
-            status = "paused"
-        if status == "ready" and (task.may_have_groups or task.has_group_runs):
+        status = get_scope_status(participation, now)
+        if self._ledger_tasks.has_changed_cluster(participation):
+            status = Status.LEFT
+        if status == Status.READY and self._noisy_tasks.find_block(participation) is not None:
+            status = Status.PAUSED
+        if status == Status.READY and (task.may_have_groups or task.has_group_runs):
             self.grouping.members(participation, part, now)  # This assigns the group.
         max_members = self.grouping.max_cohort_size
-        absence = self._ledger_tasks.get_tracker(participation).build_terms(max_members, now, is_ready=status == "ready")
+        absence = self._ledger_tasks.get_tracker(participation).build_terms(max_members, now, is_ready=status == Status.READY)
         is_called = False
         schedule = self._get_schedule(participation)
         if schedule is not None:
@@ -392,16 +395,17 @@ class SecAggCoordinator:
         part, cohort = participation.statistics, agreed.roster
         assert isinstance(part, SecureStatistics)
         if agreed.permit is not None:
-            actions = self.ledger.commit(agreed.task, agreed.permit)
+            actions = self.ledger.commit(agreed.task, agreed.permit, cohort.members)
             permit = self.ledger.scopes[agreed.task].running
         else:
             actions, permit = self.legacy.commit(participation, part, agreed), None
-        if actions is not None and permit is not None and permit.role == LEAVING and permit.carry is not None:
+        if actions is not None and permit is not None and permit.role == Role.LEAVING and permit.carry is not None:
             effects = self._ledger_tasks.get_tracker(participation).start_subtraction(self._sums, permit.carry, now)
             return [*actions, *self._apply_effects(effects, now)]
         if actions is None or part.contributions.own is None:
-            return self._apply_effects(self._sums.abort(agreed.task, "its rows changed", now), now)
-        is_new = agreed.is_new if permit is None else permit.role == "new"
+            reason = self.ledger.get_refusal(agreed.task) or "its rows changed"
+            return self._apply_effects(self._sums.abort(agreed.task, reason, now), now)
+        is_new = agreed.is_new if permit is None else permit.role == Role.NEW
         facts = {"task": participation.task.name, "number": cohort.number, "devices": len(cohort.members), "is_new": is_new}
         run = self._runs[participation.task_id] = TaskRun(
             self._me, participation, cohort, permit, self._gate.budgets.get_spent(agreed.task)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
 from protocol.exchange import Epoch
 from protocol.identity import PeerId
-from protocol.release_rule.absence_planner import find_origins
+from protocol.release_rule.origins import OffersByScope, find_origins
+from protocol.release_rule.plans import Permit, Role
 from protocol.release_rule.statements import Offer
 from protocol.secagg.attendance import StandingSnapshot, VersionOrigins
 from protocol.secagg.cohort import Cohort, ReleaseBasis
@@ -29,13 +30,9 @@ from .model_weights import SecureWeights
 from .statistics import SecureEvaluation, SecureStatistics
 from .trainer_jobs import Failed, Finished, StepJobs
 
-if TYPE_CHECKING:
-    from ..release_rule.scope_state import Permit
-
 AGGREGATE_JOB: Final = "aggregate"
 
 SecurePart = SecureStatistics | SecureWeights | SecureEvaluation
-OffersByScope = Mapping[bytes, Mapping[PeerId, Offer]]
 
 
 class Roster(NamedTuple):
@@ -71,7 +68,7 @@ class TaskRun:
         self._group_total: AggregateReady | None = None
         self._starts = 0
         """The number of times that the algorithm has started in this session. A run over groups restarts it after some dropouts."""
-        self._may_cluster = permit is not None and permit.role == "new"
+        self._may_cluster = permit is not None and permit.role == Role.NEW
         """False if these rows may already have been summed by clusters, whose difference from new clusters could expose a device."""
         self.cohort = cohort
         self.is_grouped = participation.task.has_group_runs and cohort.group != ROOT_GROUP
@@ -132,7 +129,7 @@ class TaskRun:
         origins = dict.fromkeys(version.members, version.number)
         if permit.carry is not None:
             origins |= {s.peer: s.origin for s in permit.carry.total if s.peer in permit.carry.absent and s.peer in origins}
-        is_new = permit.role == "new"
+        is_new = permit.role == Role.NEW
         published = None if is_new else find_origins(version, offers)
         self._origins = published or origins
         if version.scope != self._participation.task_id or (published is None and not is_new):

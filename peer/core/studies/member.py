@@ -7,7 +7,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from protocol.identity import PeerId
-from protocol.release_rule.plans import Terms
+from protocol.release_rule.plans import Permit, Role, Terms
+from protocol.release_rule.policies import POLICIES
+from protocol.release_rule.statements import Status
 from protocol.studies.messages import Attempt, Readiness, StudyReport, StudyState
 from protocol.tasks import DEFAULT_MIN_ROWS
 
@@ -24,7 +26,6 @@ from .stored_state import TAKING_PART, Checkpoint, StudyLog
 
 if TYPE_CHECKING:
     from ..release_rule.coordinator import LedgerCoordinator
-    from ..release_rule.scope_state import Permit
 
 
 READ_RETRY_S: Final = 10.0
@@ -54,7 +55,8 @@ class Member:
         self._failed_at = 0.0
         self._view: str | None = None
         card = log.card
-        self._terms = Terms(log.id, card.name, card.colluders + 2, card.quorum, DEFAULT_MIN_ROWS, updates=card.update_policy, noun="study")
+        policy = POLICIES[card.update_policy]
+        self._terms = Terms(log.id, card.name, card.colluders + 2, card.quorum, DEFAULT_MIN_ROWS, policy, noun="study")
         self.partners: list[PeerId] = []
         """The other devices of this one's release group while a discovery is being formed. Connections to them must stay open."""
         if card.is_large and card.is_per_site:
@@ -156,7 +158,7 @@ class Member:
         return self.session.on_job_done(result, now) if self.session is not None else []
 
     def advance(self, now: Seconds) -> list[Action]:
-        """Return any job that is due to load the study's local data, and report the data's readiness to the differencing attack check."""
+        """Return any job that is due to load the study's local data, and report the data's readiness to the ledger."""
         number = self.discovery
         readiness = None
         if number is not None and self.has_data:
@@ -187,14 +189,14 @@ class Member:
         self._reads += 1
         return Train(self.log.id, "studies.read", {}, self.describe_dataset())
 
-    def _get_ledger_status(self, readiness: str | None, is_forming: bool) -> str:
+    def _get_ledger_status(self, readiness: str | None, is_forming: bool) -> Status:
         if not self.has_data:
-            return "left"
+            return Status.LEFT
         if readiness != "ready":
-            return "frozen"
+            return Status.FROZEN
         if is_forming and not self._reads:
-            return "ready"
-        return "loading"
+            return Status.READY
+        return Status.LOADING
 
     def _approve_few_rows(self, now: Seconds) -> list[Action]:
         """Approve a dataset's first release of very few rows, if the owner accepted the study in the knowledge of their number."""
@@ -279,7 +281,7 @@ class Member:
         Return the data snapshot's id and the actions to run before sending, or None if the permit for `attempt` is no longer valid.
         """
         permit = self.permit = self._find_permit(attempt)
-        if permit is None or (actions := self.ledger.commit(self.log.id, permit.digest)) is None:
+        if permit is None or (actions := self.ledger.commit(self.log.id, permit.digest, attempt.members)) is None:
             return None
         self.ledger.abort(self.log.id)  # The ledger then offers a repeat of this version to every retry.
         return permit.view, actions
@@ -300,10 +302,10 @@ class Member:
     def _find_substitute_rows(self) -> str | None:
         """Return "earlier" or "none" if the per-site rule keeps the current rows out of the queued discovery, and otherwise None."""
         scope = self.ledger.scopes.get(self.log.id)
-        if scope is None or not self.log.card.is_per_site or scope.status != "ready" or not scope.is_compared:
+        if scope is None or not self.log.card.is_per_site or scope.status != Status.READY or not scope.is_compared:
             return None
         offer = self.ledger.offers.get(self.log.id, {}).get(self.context.me)
-        if offer is None or offer.status == "paused":
+        if offer is None or offer.status == Status.PAUSED:
             return None  # The egress gate has not allowed the device to say whether its rows have changed.
         if scope.choice.view is None:
             return "none"
@@ -313,7 +315,7 @@ class Member:
 
     def _suits_policy(self, permit: Permit) -> bool:
         """Return False if a per-site study would take in rows that are still protected, since its answers reveal each site's totals."""
-        return not self.log.card.is_per_site or permit.role == "waived"
+        return not self.log.card.is_per_site or permit.role == Role.WAIVED
 
     def _may_join(self, attempt: Attempt) -> bool:
         log, members = self.log, set(attempt.members)

@@ -17,6 +17,7 @@ from ..egress import Consent
 from ..events import Action, Notify, Persist, Seconds, Trained, merge_persists
 from ..privacy_budgets import BudgetExceeded
 from ..protocol_extension import NodeContext
+from ..release_rule.coordinator import LedgerCoordinator
 from ..secagg.sum_runner import SumRunner
 from ..secagg.trainer_jobs import Failed, Finished, StepJobs
 from .star_sum_runner import StarSumRunner
@@ -27,6 +28,7 @@ class SessionOwner(Protocol):
     """The services that a session needs from this device's side of the study, `member.Member`."""
 
     context: NodeContext
+    ledger: LedgerCoordinator
     log: StudyLog
     sums: SumRunner | StarSumRunner
     is_dirty: bool
@@ -76,7 +78,8 @@ class QuerySession:
         if version == self.id:
             if self._enrolment is not None and not log.card.epsilon:
                 if (committed := self._member.commit_permit(self.attempt)) is None:
-                    return self.on_abort("the release rule no longer permits this cohort", now)
+                    refusal = self._member.ledger.get_refusal(log.id)
+                    return self.on_abort(refusal or "the release rule no longer permits this cohort", now)
                 settings["view"], actions = committed
                 actions.append(Persist(self._context.gate.budgets.mark_exact(self._enrolment.origin, self._enrolment.label)))
             log.record.versions = {key: cohort for key, cohort in log.record.versions.items() if key == log.record.version}

@@ -1,7 +1,7 @@
-"""Worker jobs that compare a dataset with its previously aggregated rows, to prevent differencing attacks.
+"""The trainer's jobs for the release rule, which compare a dataset with the rows that it has released.
 
 job              input                                         output
-ledger.compare   view, releases, scopes, min_rows, in_use,     related, or else the report of `RowComparison.compare` with has_copy,
+ledger.compare   view, releases, scopes, min_rows, in_use,     related, or else the fields of a `Comparison` with has_copy,
                  idle, retired, is_per_site                    has_current_copy and forgettable
 ledger.delete    scopes
 """
@@ -9,6 +9,7 @@ ledger.delete    scopes
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -28,7 +29,7 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
 
 
 def run_ledger_job(store: SnapshotStore, job: str, settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Run a worker job for the defence against differencing attacks.
+    """Run one of the jobs.
 
     "ledger.compare" reports how a dataset differs from its previously aggregated rows, and raises DataError if its snapshot is missing.
     "ledger.delete" deletes the dataset's stored copies.
@@ -45,8 +46,9 @@ def run_ledger_job(store: SnapshotStore, job: str, settings: Mapping[str, Any]) 
     if related := find_related_scopes(store, current, scopes, min_rows, is_new=not releases):
         return {"related": related}
     tracker = track_history(store, scopes, releases, current, min_rows)
-    report = RowComparison(store, tracker.history, current, min_rows).compare(is_per_site=settings["is_per_site"])
-    if report.get("site", {}).get("needs_all") and not store.is_unsplit(current.scope):
+    comparison = RowComparison(store, tracker.history, current, min_rows).compare(is_per_site=settings["is_per_site"])
+    report = asdict(comparison)
+    if comparison.site is not None and comparison.site.needs_all and not store.is_unsplit(current.scope):
         store.mark_unsplit(current.scope)
         report["must_reload"] = True
     kept = _select_copies(tracker, settings)

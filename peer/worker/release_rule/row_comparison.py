@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import asdict, replace
-from typing import Any
 
 import numpy as np
+
+from protocol.release_rule.comparison import Comparison, LocalRuleOutcome
 
 from ..dataset_snapshots import SnapshotStore, View
 from .release_history import Candidate, ReleaseHistory, Remembered
@@ -23,23 +24,13 @@ class RowComparison:
         self._restore_sources()
         self._current = history.resolve(current)
 
-    def compare(self, *, is_per_site: bool) -> dict[str, Any]:
-        """Return a report for the release rule. Its values are JSON, except that versions are identified by bytes.
-
-        key          value
-        is_fresh     whether the rows would hide at least `min_rows` rows in any combination of aggregates
-        equal        the scope's released views that hold the same input
-        unchanged    for each version that the rows repeat, the view to contribute
-        copies       for each other version that a kept copy repeats, the view of that copy
-        appended     for each of those from which the rows differ only by additions, their number
-        correctable  for each version in which the rows would be a correction, the `RowCounts`
-        site         with `is_per_site`, the outcome of `_apply_local_rule`
-        """
+    def compare(self, *, is_per_site: bool) -> Comparison:
+        """Return the comparison. With `is_per_site`, it includes the outcome under that policy."""
         view = self._view
         own = [release.view for release in self._history.remembered if release.view.scope == view.scope]
         equal = [other.id for other in own if other.id == view.id or other.cells.equals(view.cells)]
         is_fresh = not equal and self._count_hidden() >= self._min_rows
-        report: dict[str, Any] = {"is_fresh": is_fresh, "equal": equal, "unchanged": {}, "copies": {}, "appended": {}, "correctable": {}}
+        report = Comparison(is_fresh, equal)
         by_version: dict[bytes, list[Remembered]] = {}
         for release in self._history.remembered:
             if release.release.version:
@@ -47,7 +38,7 @@ class RowComparison:
         for version, releases in by_version.items():
             self._compare_version(version, releases, report)
         if is_per_site:
-            report["site"] = self._apply_local_rule(is_fresh)
+            report.site = self._apply_local_rule(is_fresh)
         return report
 
     def _count_hidden(self) -> int:
@@ -75,44 +66,39 @@ class RowComparison:
 
     # Versions, for a dataset whose totals are hidden
 
-    def _compare_version(self, version: bytes, releases: Sequence[Remembered], report: dict[str, Any]) -> None:
+    def _compare_version(self, version: bytes, releases: Sequence[Remembered], report: Comparison) -> None:
         history = self._history
         previous = self._find_previous(releases, hides_totals=True)
         if history.repeats(self._current, releases, self._min_rows, hides_totals=True):
             # Prefer the released snapshot, since its test rows are unchanged too.
-            is_same = previous is not None and previous.cells.equals(self._view.cells)
-            report["unchanged"][version] = previous.id if previous is not None and is_same else self._view.id
+            if previous is not None and previous.cells.equals(self._view.cells):
+                report.unchanged[version] = previous.id
+            else:
+                report.unchanged[version] = self._view.id
             return
         if previous is not None:
-            report["copies"][version] = previous.id
+            report.copies[version] = previous.id
             if self._only_adds_to(previous):
-                report["appended"][version] = len(self._view.cells) - len(previous.cells)
+                report.appended[version] = len(self._view.cells) - len(previous.cells)
         change = history.find_change(self._current, history.find_closest(self._current, releases), self._min_rows)
         if change.is_mostly_kept and history.blocks.may_expose(change.exposed, self._min_rows):
-            report["correctable"][version] = asdict(change.counts)
+            report.correctable[version] = asdict(change.counts)
 
     # The local rule, for a dataset whose totals may be known
 
-    def _apply_local_rule(self, is_fresh: bool) -> dict[str, Any]:
-        """Decide which rows may be released without the owner's approval.
-
-        key           value
-        view          the current view, an earlier one, or None if there is none to contribute
-        waiting_rows  the number of added rows that the earlier view lacks, if the rows differ from it in no other way
-        change        otherwise, the `RowCounts` that the owner must approve before the current view may be released
-        needs_all     whether the task should train on its test rows too, because they are too few to be left out
-        """
+    def _apply_local_rule(self, is_fresh: bool) -> LocalRuleOutcome:
+        """Decide which rows may be released without the owner's approval: those that are fresh or repeat a release."""
         history = self._history
-        outcome: dict[str, Any] = {"view": self._view.id, "waiting_rows": 0, "change": None, "needs_all": False}
+        outcome = LocalRuleOutcome(self._view.id)
         if is_fresh or history.repeats(self._current, history.remembered, self._min_rows, hides_totals=False):
             return outcome
         previous = self._find_previous(history.remembered, hides_totals=False)
-        outcome["view"] = previous.id if previous is not None else None
+        outcome.view = previous.id if previous is not None else None
         if previous is not None and self._only_adds_to(previous):
-            outcome["waiting_rows"] = len(self._view.cells) - len(previous.cells)
+            outcome.waiting_rows = len(self._view.cells) - len(previous.cells)
         base = history.find_closest(self._current, history.remembered)
-        outcome["change"] = asdict(history.find_change(self._current, base, self._min_rows).counts)
-        outcome["needs_all"] = previous is None and base is not None and self._leaves_out_few(base)
+        outcome.change = asdict(history.find_change(self._current, base, self._min_rows).counts)
+        outcome.needs_all = previous is None and base is not None and self._leaves_out_few(base)
         return outcome
 
     def _leaves_out_few(self, base: Remembered) -> bool:

@@ -7,6 +7,7 @@ from .mutant import Mutant
 MASKS, ROSTERS, SUMS, TASKS = "protocol/secagg/masking.py", "protocol/secagg/cohort.py", "protocol/secagg/session.py", "protocol/tasks.py"
 SUMMING, SHOWN, SUMMED = "peer/core/secagg/sessions.py", "peer/core/secagg/contribution_history.py", "peer/core/secagg/statistics.py"
 FORMATION, REQUESTS = "protocol/secagg/cohort_formation.py", "protocol/secagg/input_requests.py"
+LEGACY = "protocol/release_rule/legacy_policy.py"
 LEARNED = "peer/learning/stats/sufficient_statistics.py"
 TRAINING = "peer/learning/secagg/training.py"
 
@@ -101,7 +102,7 @@ ENTERED = (
 )
 
 ALLOWED = (
-    Mutant("accepts-two-fresh-inputs", ROSTERS, ">= standing.colluders + 2:", ">= standing.colluders + 1:", ("5.9.5",)),
+    Mutant("accepts-two-fresh-inputs", LEGACY, ">= standing.colluders + 2:", ">= standing.colluders + 1:", ("5.9.5",)),
     Mutant(
         "ignores-collusion-threshold",
         TASKS,
@@ -123,17 +124,17 @@ ALLOWED = (
         "if False:",
         ("5.9.5",),
     ),
-    Mutant("repeats-completed-sum", ROSTERS, "if standing.is_owed and members_digest", "if members_digest", ("5.9.5",)),
+    Mutant("repeats-completed-sum", LEGACY, "if standing.is_owed and members_digest", "if members_digest", ("5.9.5",)),
     Mutant(
-        "repeats-with-changed-members", ROSTERS, "all(last is None or last[:32] == members_digest for last in lasts)", "True", ("5.9.5",)
+        "repeats-with-changed-members", LEGACY, "all(last is None or last[:32] == members_digest for last in lasts)", "True", ("5.9.5",)
     ),
-    Mutant("ignores-other-cohort-releases", ROSTERS, " if last[32:] not in elsewhere)", ")", ("5.9.5",)),
-    Mutant("repeats-with-changed-rows", ROSTERS, "members_digest not in standing.elsewhere and ", "", ("5.9.5",)),
+    Mutant("ignores-other-cohort-releases", LEGACY, " if last[32:] not in elsewhere)", ")", ("5.9.5",)),
+    Mutant("repeats-with-changed-rows", LEGACY, "members_digest not in standing.elsewhere and ", "", ("5.9.5",)),
     Mutant(
         "assumes-new-member-waiver",
-        ROSTERS,
-        "in entries.items() if entry.at_once)",
-        "in entries.items() if entry.at_once or not entry.last)",
+        LEGACY,
+        "in entries.items() if entry.at_once}",
+        "in entries.items() if entry.at_once or not entry.last}",
         ("5.9.5",),
     ),
 )
@@ -260,8 +261,8 @@ LEDGER = (
     ),
     Mutant(
         "acknowledges-no-waiver",
-        "peer/core/release_rule/owner_approvals.py",
-        'if dataset.record.stage != "protected":',
+        "peer/core/release_rule/accounts.py",
+        "if dataset.record.stage != Stage.PROTECTED:",
         "if True:",
         ("10.3.2",),
     ),

@@ -8,7 +8,8 @@ import pytest
 
 from protocol.identity import PeerId
 from protocol.messages import Entry
-from protocol.secagg.cohort import Cohort, ParticipantState, find_release_basis, member_set_digest
+from protocol.secagg.cohort import Cohort, ParticipantState, member_set_digest
+from protocol.secagg.cohort_formation import find_release_basis
 
 A, B, C, D, E = (PeerId(bytes([k]) * 32) for k in range(1, 6))
 TASK = bytes(32)

@@ -5,8 +5,9 @@ import math
 import pytest
 
 from peer.worker.release_rule.row_comparison import RowComparison
+from protocol.release_rule import legacy_policy
 from protocol.release_rule.waivers import WaiverGraph
-from protocol.secagg import cohort, cohort_formation
+from protocol.secagg import cohort_formation
 from scenarios.sim.lifecycle_soak import ClusteredMonth, InvariantViolation, Month
 
 pytestmark = pytest.mark.slow
@@ -20,7 +21,7 @@ def skip_waiver_check(patch):
 
 def skip_waiver_check_on_older_cards(patch):
     """Restore the leak of version 0.2.0."""
-    patch.setattr(cohort, "_protects_others", lambda *_: True)
+    patch.setattr(legacy_policy, "_protects_others", lambda *_: True)
 
 
 def drop_early_entries(patch):

@@ -11,8 +11,8 @@ import numpy as np
 
 from protocol.identity import PeerId
 from protocol.messages import Entry
-from protocol.release_rule.plans import Plan
-from protocol.release_rule.statements import Account, Offer, Statements, Version, open_statement
+from protocol.release_rule.plans import Plan, Role
+from protocol.release_rule.statements import Account, Offer, Stage, Statements, Status, Version, open_statement
 from protocol.secagg import masking
 from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S, Attendance, Carry, StandingSnapshot, VersionOrigins, Wait
 from protocol.secagg.cohort import Cohort
@@ -61,7 +61,7 @@ class ScriptedFleet:
         self.scope = self.fixture.id
         self.latest = 0
         """The number of the aggregate that `enter_total` has completed."""
-        self.account = Account((self.scope,), "protected", 0, ())
+        self.account = Account((self.scope,), Stage.PROTECTED, 0, ())
         self.expect_offer(lambda offer: offer.status == "ready", "a ready offer")
 
     def declare(self, member: CohortMember, *contents: Account | Offer) -> None:
@@ -71,12 +71,12 @@ class ScriptedFleet:
     def make_offer(self, number: int = 0, total: tuple[StandingSnapshot, ...] = ()) -> Offer:
         """Return the offer of a member that has fresh rows and holds `total`."""
         members = tuple(snapshot.peer for snapshot in total)
-        return Offer(self.scope, "ready", number, members, is_fresh=True, attendance=Attendance(total, (SESSION,), ()))
+        return Offer(self.scope, Status.READY, number, members, is_fresh=True, attendance=Attendance(total, (SESSION,), ()))
 
     def declare_all(self, offer: Offer) -> None:
         """Make every member announce an offer. They are `loading` first, so that the target does not plan with only some of them."""
         for member in self.members:
-            self.declare(member, self.account, replace(offer, status="loading"))
+            self.declare(member, self.account, replace(offer, status=Status.LOADING))
             member.wire.expect_alive()
         for member in self.members:
             self.declare(member, offer)
@@ -91,7 +91,7 @@ class ScriptedFleet:
         members = tuple(sorted(fresh | stale))
         indices = bytes(index for index, peer in enumerate(members) if peer in fresh)
         version = Version(self.scope, number, QUORUM, members, indices)
-        return Plan(version, dict.fromkeys(members, "new"), carry=carry).digest(self.scope, previous)
+        return Plan(version, dict.fromkeys(members, Role.NEW), carry=carry).digest(self.scope, previous)
 
     def expect_offer(self, wanted: Callable[[Offer], object], what: str) -> Offer:
         """Return the tested peer's next offer for this task that satisfies `wanted`."""
@@ -142,7 +142,7 @@ class ScriptedFleet:
 @case("20.1.1", "a statement with attendance is relayed only to peers that can read it", profile=RECORDS)
 def attendance_withheld(t: Trial) -> None:
     wire = t.handshake(needs=(LEDGER, ABSENT_DEVICES))
-    card = sign_statement(t.kit.new_member(), Offer(bytes(32), "left", 0, (), attendance=Attendance((), (), ())))
+    card = sign_statement(t.kit.new_member(), Offer(bytes(32), Status.LEFT, 0, (), attendance=Attendance((), (), ())))
     wire.send_messages(Statements((card,)))
     wire.expect_alive()
     if card not in collect_statements(t.handshake(needs=(LEDGER, ABSENT_DEVICES))):
@@ -201,7 +201,7 @@ def carried_version_is_not_entered(t: Trial) -> None:
         VersionOrigins(carried.id, tuple(1 if peer == fleet.target else 2 for peer in members)),
         VersionOrigins(interrupted.id, (3,) * len(members)),
     )
-    offer = Offer(fleet.scope, "loading", 0, (), attendance=Attendance((), (), origins))
+    offer = Offer(fleet.scope, Status.LOADING, 0, (), attendance=Attendance((), (), origins))
     fleet.declare(fleet.members[0], offer, replace(fleet.account, highest=3, versions=(carried, interrupted)))
     answer = fleet.expect_offer(lambda offer: interrupted.id in (offer.unchanged or ()), "an offer to enter the interrupted version")
     if carried.id in (answer.unchanged or ()):
@@ -213,7 +213,7 @@ def update_waits(t: Trial) -> None:
     fleet = ScriptedFleet(t)
     paused = t.kit.new_member()
     wire = t.handshake(paused, needs=(LEDGER, ABSENT_DEVICES))
-    wire.send_messages(Statements((sign_statement(paused, Offer(fleet.scope, "paused", 0, ())),)))
+    wire.send_messages(Statements((sign_statement(paused, Offer(fleet.scope, Status.PAUSED, 0, ())),)))
     wire.expect_alive()
     total = fleet.make_total(StandingSnapshot(paused.peer, SESSION, 0, 0))
     offer = fleet.make_offer(1, total)

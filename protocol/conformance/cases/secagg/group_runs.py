@@ -10,7 +10,7 @@ import numpy as np
 from protocol.frames import encode_frame
 from protocol.identity import Identity
 from protocol.messages import CHUNK_TYPE, Entry, Records
-from protocol.release_rule.statements import Account, Offer, Statements
+from protocol.release_rule.statements import Account, Offer, Stage, Statements, Status
 from protocol.secagg.attendance import ABSENT_DEVICES
 from protocol.secagg.cohort import MAX_COHORT_SIZE
 from protocol.secagg.group_run_messages import (
@@ -79,9 +79,9 @@ def expect_call(wire: Wire, fixture: TaskFixture, phase: str) -> RunCall:
     return call
 
 
-def declare_offer(member: CohortMember, fixture: TaskFixture, status: str, sequence: int) -> None:
-    account = Account((fixture.id,), "protected", 0, ())
-    offer = Offer(fixture.id, status, 0, (), is_fresh=status == "ready" or None)
+def declare_offer(member: CohortMember, fixture: TaskFixture, status: Status, sequence: int) -> None:
+    account = Account((fixture.id,), Stage.PROTECTED, 0, ())
+    offer = Offer(fixture.id, status, 0, (), is_fresh=status == Status.READY or None)
     member.wire.send_messages(Statements((sign_statement(member.me, account, sequence), sign_statement(member.me, offer, sequence))))
 
 
@@ -98,7 +98,7 @@ def make_target_a_leader(t: Trial) -> tuple[TaskFixture, list[CohortMember], lis
         members[0].wire.send_messages(Records(cards=(t.kit.record(other, takes_part=False, tasks=(fixture.id,)),)))
     members[0].wire.expect_alive()
     for member in members:
-        declare_offer(member, fixture, "ready", 1)
+        declare_offer(member, fixture, Status.READY, 1)
     return fixture, members, others
 
 
@@ -180,7 +180,7 @@ def session_waits_for_run(t: Trial) -> None:
 def starter_adds_totals(t: Trial) -> None:
     fixture, members, others = make_target_a_leader(t)
     call = expect_call(members[0].wire, fixture, CALLING)
-    declare_offer(members[0], fixture, "left", 2)  # The tested peer's own group stays out, so that the case knows every total.
+    declare_offer(members[0], fixture, Status.LEFT, 2)  # The tested peer's own group stays out, so that the case knows every total.
     members[0].wire.expect_alive()
     first, second = leaders = [ScriptedLeader(t, call, sibling_group(t) + bit) for bit in "01"]
     for leader in leaders:

@@ -10,8 +10,8 @@ from typing import Any
 from protocol.identity import Identity
 from protocol.messages import CloseCode, Entry, Ping, Pong
 from protocol.multi_model_tasks import SUBMODELS
-from protocol.release_rule.plans import Plan
-from protocol.release_rule.statements import STATEMENT, Account, Offer, Statement, Statements, Version, open_statement
+from protocol.release_rule.plans import Plan, Role
+from protocol.release_rule.statements import STATEMENT, Account, Offer, Stage, Statement, Statements, Status, Version, open_statement
 from protocol.signed_envelopes import sign_card
 from protocol.tasks import LEDGER, Thresholds
 
@@ -54,7 +54,7 @@ class ScriptedLedgers:
         fields = {**CARD, "thresholds": Thresholds(MIN_ROWS, 3), "updates": "batched", "needs": (LEDGER,), **changes}
         self.scope = accept_task(t, [[value / 2 + shift for value in row] for row in ROWS], **fields).id
         self.peers = tuple(sorted([self._target, *(member.me.peer for member in self.members)]))
-        self.account = Account((self.scope,), "protected", 0, ())
+        self.account = Account((self.scope,), Stage.PROTECTED, 0, ())
         self.target_account = self.account
         self.expect(lambda offer: isinstance(offer, Offer) and offer.status == "ready", "a ready offer")
 
@@ -63,7 +63,7 @@ class ScriptedLedgers:
 
     def offer(self, *are_fresh: bool) -> None:
         for member, is_fresh in zip(self.members, are_fresh, strict=True):
-            self.declare(member, self.account, Offer(self.scope, "ready", 0, (), is_fresh=is_fresh or None))
+            self.declare(member, self.account, Offer(self.scope, Status.READY, 0, (), is_fresh=is_fresh or None))
 
     def expect(self, wanted: Callable[[Any], object], what: str) -> None:
         """Wait for the tested peer to send a secure aggregation status report or join message that satisfies the predicate `wanted`."""
@@ -90,14 +90,14 @@ class ScriptedLedgers:
 def wrong_signature(t: Trial) -> None:
     member = t.kit.new_member()
     wire = t.handshake(member, needs=(LEDGER,))
-    wire.send_messages(Statements((sign_statement(member, Offer(bytes(32), "left", 0, ()), kind="record"),)))
+    wire.send_messages(Statements((sign_statement(member, Offer(bytes(32), Status.LEFT, 0, ()), kind="record"),)))
     wire.expect_close(CloseCode.PROTOCOL)
 
 
 @case("10.1.3", "only the newest statement of an absent member is relayed, regardless of arrival order", profile=RECORDS)
 def newest_statement_relayed(t: Trial) -> None:
     absent, wire = t.kit.new_member(), t.handshake(needs=(LEDGER,))
-    older, newer = (sign_statement(absent, Offer(bytes(32), "left", 0, ()), sequence) for sequence in (1, 2))
+    older, newer = (sign_statement(absent, Offer(bytes(32), Status.LEFT, 0, ()), sequence) for sequence in (1, 2))
     wire.send_messages(Statements((older, newer, older)))
     wire.expect_alive()
     if collect_statements(t.handshake(needs=(LEDGER,))) & {older, newer} != {newer}:
@@ -121,7 +121,7 @@ def check_all_must_be_fresh(ledgers: ScriptedLedgers) -> None:
     ledgers.offer(*others, False)
     ledgers.expect(lambda offer: isinstance(offer, Offer) and offer.request and len(offer.request.waivers) == n, "a request for waivers")
     ledgers.offer(*others, True)
-    permit = Plan(ledgers.next_version, dict.fromkeys(ledgers.peers, "new")).digest(ledgers.scope, 0)
+    permit = Plan(ledgers.next_version, dict.fromkeys(ledgers.peers, Role.NEW)).digest(ledgers.scope, 0)
     ledgers.expect(lambda entry: isinstance(entry, Entry) and entry.permit == permit, "ENTRY with the permit")
 
 
@@ -129,7 +129,7 @@ def check_all_must_be_fresh(ledgers: ScriptedLedgers) -> None:
 def waiver_acknowledged(t: Trial) -> None:
     ledgers = ScriptedLedgers(t)
     partner = ledgers.members[1]
-    ledgers.declare(partner, replace(ledgers.account, stage="waiving", versions=(ledgers.next_version,)))
+    ledgers.declare(partner, replace(ledgers.account, stage=Stage.WAIVING, versions=(ledgers.next_version,)))
     ledgers.expect(lambda _: partner.me.peer + ledgers.scope in (ledgers.target_account.acknowledged or ()), "an acknowledgement")
     if ledgers.target_account.stage != "protected":
         raise Failed("the target gave up its protection without its owner's approval")

@@ -3,6 +3,7 @@
 import pytest
 
 from peer.core import events as ev
+from peer.core.release_rule import checked_release
 from protocol.release_rule.planner import ReleasePlanner
 from scenarios.sim.secagg_test_network import Consortium
 
@@ -33,6 +34,7 @@ def test_interrupted_session_is_retried_and_an_update_needs_new_rows_everywhere(
 def test_lone_waiver_cannot_expose_the_rest_of_a_cluster(monkeypatch, is_planted):
     if is_planted:
         monkeypatch.setattr(ReleasePlanner, "_plan_subset_sums", ReleasePlanner._plan_new_version)
+        monkeypatch.setattr(checked_release, "check_release", lambda *_: None)
     world, _, first = start(6)
     world.run()
     ordinary = world.create_task(world.devices)
