@@ -27,6 +27,9 @@ POLL_S: Final = 5.0
 MAX_DEBOUNCE_S: Final = 30.0
 """Seconds after which a constantly changing file, such as a log, is read anyway, up to its last complete line."""
 
+MAX_RETRY_S: Final = 600.0
+"""Seconds to which the pause between failed reads grows. Each read starts the trainer, which costs a small device several seconds."""
+
 MAX_READ_TIME_FRACTION: Final = 0.1
 """Maximum fraction of time spent re-reading a constantly changing file, so that a large one cannot keep the device busy."""
 
@@ -232,6 +235,8 @@ class DataFileWatcher:
         self._changing: dict[TaskId, float] = {}
         """Per task, the time at which its files began to change, or were last read while changing."""
         self._retry_at: dict[TaskId, float] = {}
+        self._retry_delay_s: dict[TaskId, float] = {}
+        """Per task, the pause before the latest retry, until a read succeeds."""
         self._began: dict[TaskId, float] = {}
         self._read_duration_s: dict[TaskId, float] = {}
 
@@ -246,14 +251,26 @@ class DataFileWatcher:
         self._read_duration_s[task] = self._clock() - self._began[task]
 
     def schedule_retry(self, task: TaskId) -> None:
-        """Schedule a task's data files to be read again after an out-of-memory failure, even if they do not change."""
-        self._retry_at[task] = self._clock() + self._reread_interval_s(task)
+        """Schedule a task's data files to be read again after a failure, with a pause that doubles from one failure to the next.
+
+        The end of a lock or of a shortage of memory changes neither a file's size nor its time, so polling would not notice it.
+        """
+        if task in self._retry_at:
+            return
+        doubled_s = min(2 * self._retry_delay_s.get(task, 0.0), MAX_RETRY_S)
+        self._retry_delay_s[task] = max(doubled_s, self._reread_interval_s(task))
+        self._retry_at[task] = self._clock() + self._retry_delay_s[task]
+
+    def cancel_retry(self, task: TaskId) -> None:
+        """Record that a task's data files have been read without a problem."""
+        self._retry_at.pop(task, None)
+        self._retry_delay_s.pop(task, None)
 
     def poll(self, tables: Mapping[TaskId, TaskTable]) -> list[TaskId]:
         """Return the tasks whose data must be reloaded.
 
-        Changed files are reloaded once they are stable or have kept changing for too long. A load that ran out of memory is retried after
-        a delay. Tasks whose data was never loaded are ignored.
+        Changed files are reloaded once they are stable or have kept changing for too long. A file that stays missing counts as
+        changed, so that the task reports it. A failed load is retried after a delay. Tasks whose data was never loaded are ignored.
         """
         return [task for task, table in tables.items() if self._is_due(task, _read_stamps(table))]
 
@@ -263,7 +280,7 @@ class DataFileWatcher:
         if task in self._retry_at and self._clock() >= self._retry_at[task]:
             del self._retry_at[task]
             return True
-        if self._read.get(task, stamps) == stamps or None in stamps:
+        if self._read.get(task, stamps) == stamps:
             self._changing.pop(task, None)
             return False
         since, time = self._changing.setdefault(task, self._clock()), self._clock()

@@ -160,7 +160,7 @@ class PeerRuntime:
 
         The result is reused if the task then starts with the same settings, so a large file is read only once.
         """
-        result = await self._open_rows(task, table)
+        result = await self._open_rows(task, table, is_trial=True)
         if result.error is None:
             self._tried[task] = (table, result)
         return result
@@ -328,7 +328,8 @@ class PeerRuntime:
     def _source(self, task: TaskId) -> tuple[dict[str, Any], object]:
         """Return a task's data settings (file and column mapping), and a token for detecting changes to the file or prediction settings."""
         table = self._sources.table(task, self._name(task))
-        return {"source": table.source, "map": dict(table.map)}, (read_file_stamp(table.source or ""), table.serving)
+        settings = {"source": table.source, "map": dict(table.map), "home": str(self._home.path)}
+        return settings, (read_file_stamp(table.source or ""), table.serving)
 
     # Driver callbacks
 
@@ -351,8 +352,11 @@ class PeerRuntime:
         if "." in job.job:  # The jobs of extensions may keep files in the home folder, which the core does not know.
             job = replace(job, settings={**job.settings, "home": str(self._home.path)})
         result = await (self._trainer.run(job) if job.job != "open" else self._open_unless_superseded(job))
-        if result.facts.get("is_memory_short"):
+        has_open_failed = job.job == "open" and result.error is not None
+        if has_open_failed or result.facts.get("file_problem") or result.facts.get("is_memory_short"):
             self._watch.schedule_retry(job.task)
+        elif job.job == "open":
+            self._watch.cancel_retry(job.task)
         return result
 
     async def _open_unless_superseded(self, job: Train) -> Trained:
@@ -370,11 +374,12 @@ class PeerRuntime:
             if table == self._sources.table(job.task, self._name(job.task)):
                 return result
 
-    async def _open_rows(self, task: TaskId, table: TaskTable) -> Trained:
+    async def _open_rows(self, task: TaskId, table: TaskTable, *, is_trial: bool = False) -> Trained:
         is_growing = await asyncio.to_thread(self._watch.begin_read, task, table)
         settings = {
             "card": self.node.card(task),
             "is_growing": is_growing,
+            "is_trial": is_trial,
             **build_open_settings(table, self.identity.peer, [task, *self.node.lineage.list_former(task)][-1], self._home.path),
         }
         settings["tree_limits"] = list(self._sources.load_tree_limits().values())

@@ -63,6 +63,7 @@ from .last_reads import OpenedRows, get_last_reads
 from .multi_model_status import evaluate_submodels, score_submodels
 from .multi_target_prediction import MultiTargetPredictor
 from .prediction import MODEL_JOBS, RowPredictor
+from .remembered_headers import restore_header
 from .serving import ModelServer
 from .task_snapshots import TaskSnapshots
 
@@ -186,6 +187,8 @@ class JobRunner:
 
         Raises DataError for unusable data, and NothingLearned if the supplied statistics cover no rows.
         """
+        if job in ("open", "newest") and settings["source"]:
+            settings = {**settings, "source": restore_header(settings.get("home"), settings["source"])}
         if job == "open":
             return self._open(task, settings)
         if job == "look":

@@ -44,6 +44,7 @@ from .dataset_registration import describe_shared_budget, register_source
 from .dataset_snapshots import get_store
 from .last_reads import OpenedRows, get_last_reads
 from .release_rule.source_cells import attach_all_rows
+from .remembered_headers import restore_header
 
 _RUNS: dict[Path, AlgorithmRuns] = {}
 """The unfinished question of each study, by the study's folder."""
@@ -116,7 +117,8 @@ def _read_dataset(card: StudyCard, folder: Path, settings: Mapping[str, Any]) ->
 
 def _find_source(settings: Mapping[str, Any]) -> str:
     """Return the current source of the study's dataset, which the owner may have pointed at another file since accepting."""
-    return DatasetRegistry(Path(settings["home"])).follow(settings.get("dataset", ""), settings["source"])
+    source = DatasetRegistry(Path(settings["home"])).follow(settings.get("dataset", ""), settings["source"])
+    return restore_header(settings["home"], source)
 
 
 def _answer(study: bytes, folder: Path, settings: Mapping[str, Any]) -> Algorithm[JobOutput]:

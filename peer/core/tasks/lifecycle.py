@@ -223,7 +223,21 @@ class TaskLifecycle(Extension):
                 is_unable = self.is_declined(_get_original_id(participation).hex(), participation.task.author.hex())
             if is_unable or participation.facts:
                 actions += self._excuse(participation, is_unable or not participation.has_rows, now)
+        for participation in list(self._tasks.values()):
+            actions += self._announce_file_state(participation, now)
         return actions
+
+    def _announce_file_state(self, participation: Participation, now: Seconds) -> list[Action]:
+        """Tell the other members when this device's data file becomes unusable or recovers, because nobody may be watching this device."""
+        is_accepted = participation.decision == "accepted"
+        is_unreadable = is_accepted and participation.file_problem is not None
+        if is_unreadable == (self.context.me in participation.unreadable) or participation.has_ended(now):
+            return []
+        if self.context.gate.paused_since is not None or participation.denial is not None:
+            return []
+        if is_accepted and not is_unreadable and not participation.facts:
+            return []  # The file has not been read since the restart.
+        return self._add_notices([self._sign(participation, now, is_unreadable=is_unreadable or None)], None, now)
 
     def _should_revise_for_older_member(self, participation: Participation, now: Seconds) -> bool:
         """Return True if this device's own task excludes, only by default, a member that it has met since it created the task."""
@@ -356,6 +370,8 @@ class TaskLifecycle(Extension):
                 revoked = filter(self.context.membership.is_barred, map(PeerId, known.task.expected or ()))
                 absent = (peer for peer, notice in notices.items() if notice.is_excused or notice.cluster not in (None, known.task.cluster))
                 known.excused = frozenset((*revoked, *absent))
+                unreadable = (peer for peer, notice in notices.items() if notice.is_unreadable)
+                known.unreadable = frozenset(peer for peer in unreadable if not self.context.membership.is_barred(peer))
 
 
 def _get_original_id(known: Participation | UnsupportedTaskOffer) -> TaskId:

@@ -18,7 +18,7 @@ from urllib.parse import quote, unquote
 
 from .file_listing import list_files
 
-OPTION: Final = re.compile(r"#(header|pivot|carry)=([^#/]*)$")
+OPTION: Final = re.compile(r"#(header|names|pivot|carry)=([^#/]*)$")
 
 BUNDLED_PREFIX: Final = "sklearn:"
 
@@ -37,7 +37,7 @@ class Source:
     part : str, optional
         The sheet, database table or archive member.
     layout : mapping of str to str
-        The options "header", "pivot" and "carry", where they are given.
+        The options "header", "pivot" and "carry", where they are given. The trainer adds "names", the header for files that lack one.
     """
 
     location: str

@@ -26,6 +26,7 @@ from .reshaping import carry_baseline, pivot_table
 from .sklearn_datasets import get_column_names
 from .source_spec import Source, SourceLike, split_names
 from .text_table import EmptyTable as EmptyTable
+from .text_table import MissingHeader as MissingHeader
 from .text_table import Table as Table
 from .text_table import capitalize_first as capitalize_first
 from .text_table import make_names_unique
@@ -60,7 +61,7 @@ def read_table(source: SourceLike, *, is_growing: bool = False, only_column: str
         listing = list_entries(source.path)
     except (OSError, ValueError, RuntimeError) as error:
         raise DataError(f"{source.location} cannot be read: {describe_os_error(error)}.") from None
-    read = partial(_read_file, only_column=only_column)
+    read = partial(_read_named_file, only_column=only_column)
     table = read(source, is_growing) if listing is None else concatenate_files(source, listing, read, is_growing=is_growing)
     if "pivot" in source.layout:
         table = pivot_table(table, split_names(source.layout["pivot"]))
@@ -87,6 +88,22 @@ def process_table(source: SourceLike, use: Callable[[Table], T], *, is_growing: 
 
 
 # Dialect and header detection.
+
+
+def _read_named_file(source: Source, is_growing: bool, only_column: str | None) -> Table:
+    """Open one data file as a table. If it has no header, its columns get the names in the source's option "names"."""
+    try:
+        return _read_file(source, is_growing, only_column)
+    except MissingHeader:
+        if "names" not in source.layout:
+            raise
+    names = tuple(split_names(source.layout["names"]))
+    table = _read_file(source.select("#header=none"), is_growing, only_column)
+    if len(table.names) != len(names):
+        message = f"{source.label} has no header and {len(table.names)} columns, but its earlier header had {len(names)}."
+        raise DataError(message, ADD_HEADER_HINT)
+    note = f"{source.label} has no header, so its columns are named as before: {', '.join(names)}."
+    return replace(table, source=source, names=names, notes=(*table.notes, note))
 
 
 def _read_file(source: Source, is_growing: bool, only_column: str | None) -> Table:
@@ -177,7 +194,7 @@ def _find_layout(
             cause = f"line {sample.lines[0]} has {count} cells, but the rows have {body.width}"
             raise DataError(f"{name} has no header for all columns: {cause}.", ADD_HEADER_HINT)
         if not declared:
-            raise DataError(f"{name} has no header: line {sample.lines[first]} looks like the rows below it.", ADD_HEADER_HINT)
+            raise MissingHeader(f"{name} has no header: line {sample.lines[first]} looks like the rows below it.", ADD_HEADER_HINT)
         header = Header(("",) * body.width, first, (f"The rows start at line {sample.lines[first]}.",) if first else ())
     if declared and declared != "none" and not starts_at_header:
         names = split_names(declared)

@@ -27,6 +27,10 @@ class EmptyTable(DataError):
     """The source has no data rows."""
 
 
+class MissingHeader(DataError):
+    """A file begins with data rows, and no option names its columns."""
+
+
 class DerivedRows(Protocol):
     """Rows that are computed from other tables, for example by concatenation or pivoting."""
 

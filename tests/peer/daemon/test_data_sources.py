@@ -107,14 +107,14 @@ def test_change_during_read_is_detected(tmp_path: Path) -> None:
     assert watch.poll(tables) == [TASK]
 
 
-def test_deleted_file_is_unchanged_until_replaced(tmp_path: Path) -> None:
+def test_deleted_file_is_reported_once_and_again_when_replaced(tmp_path: Path) -> None:
     file = tmp_path / "rows.csv"
     tables = {TASK: TaskTable(source=str(file))}
     watch = DataFileWatcher()
     touch(file, "a\n1\n", 1000)
     watch.begin_read(TASK, tables[TASK])
     file.unlink()
-    assert watch.poll(tables) == watch.poll(tables) == []
+    assert [watch.poll(tables) for _ in range(3)] == [[], [TASK], []]
     touch(file, "a\n2\n3\n", 1001)
     watch.poll(tables)
     assert watch.poll(tables) == [TASK]
@@ -205,3 +205,20 @@ def test_forgotten_file_is_released_in_every_layout(tmp_path: Path) -> None:
     sources.save_table(TASK, "pumps", TaskTable(source="all.csv#header=3"), is_name_taken=False)
     sources.forget("all.csv")
     assert sources.files() == set()
+
+
+def test_failed_read_is_retried_with_growing_pauses_until_one_succeeds(tmp_path: Path) -> None:
+    file, now = tmp_path / "rows.csv", [0.0]
+    tables = {TASK: TaskTable(source=str(file))}
+    watch = DataFileWatcher(lambda: now[0])
+    file.write_text("a\n1\n")
+    watch.begin_read(TASK, tables[TASK])
+    retries = []
+    for now[0] in range(0, 2200, 5):
+        if watch.poll(tables):
+            retries.append(now[0])
+        watch.schedule_retry(TASK)
+    assert retries == [30, 90, 210, 450, 930, 1530, 2130]
+    watch.cancel_retry(TASK)
+    now[0] = 9000
+    assert watch.poll(tables) == []

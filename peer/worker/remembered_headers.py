@@ -1,0 +1,44 @@
+"""The reuse of a dataset's accepted header for files that have lost it, such as a log that was truncated in place."""
+
+from __future__ import annotations
+
+import contextlib
+import csv
+import io
+from dataclasses import replace
+from pathlib import Path
+
+from ..api_client import ControlError
+from ..home.datasets import DatasetRegistry
+from ..learning.errors import DataError
+from ..tabular.io.source_spec import Source
+from ..tabular.io.table import MissingHeader, read_table
+
+
+def restore_header(home: str | None, source: str) -> str:
+    """Return `source` with the column names that its dataset last had, if one of its files has no header. Otherwise return it unchanged.
+
+    The names become an option of the source, so that a snapshot of the files can be read again without the registry.
+    """
+    parsed = Source.parse(source)
+    # The registry holds the columns of a pivoted table, not those of its file.
+    if home is None or "header" in parsed.layout or "pivot" in parsed.layout or not _lacks_header(parsed):
+        return source
+    try:
+        dataset = DatasetRegistry(Path(home)).find(source)
+    except ControlError as error:
+        raise DataError(error.sentence, error.next) from None
+    if dataset is None or not dataset.columns:
+        return source
+    names = io.StringIO()
+    csv.writer(names, lineterminator="").writerow(dataset.columns)
+    return str(replace(parsed, layout={**parsed.layout, "names": names.getvalue()}))
+
+
+def _lacks_header(source: Source) -> bool:
+    with contextlib.suppress(DataError):  # The job that reads the rows reports any other problem.
+        try:
+            read_table(source)
+        except MissingHeader:
+            return True
+    return False
