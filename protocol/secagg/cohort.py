@@ -16,7 +16,7 @@ MAX_COHORT_SIZE: Final = 32
 
 
 MAX_WAIVERS: Final = 4
-"""Maximum number of simultaneous waivers of differencing protection, unless all members waive it.
+"""Maximum number of simultaneous waivers of the release rule, unless all members waive it.
 
 Owners could not assess the combined effect of more.
 """
@@ -105,7 +105,7 @@ class ParticipantState:
     is_owed
         True if no aggregate that this peer holds includes its current rows.
     at_once
-        True if the owner waives differencing protection.
+        True if the owner waives the release rule.
     elsewhere
         Digests of the member sets and cohorts to which this peer contributed different rows.
     is_again

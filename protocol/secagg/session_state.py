@@ -27,7 +27,7 @@ class CohortReady:
 
     If its data is unchanged since it joined, the caller must durably record the contribution and then call `contribute`. `is_new` is
     True if that data was announced as never contributed, and `basis` is the privacy rule that was met. `fresh` lists the members with
-    new data, `exposed` those that gave up differencing protection to join or leave, and `permit` is the hash of the agreed aggregation
+    new data, `exposed` those that waived the release rule to join or leave, and `permit` is the hash of the agreed aggregation
     plan.
     """
 

@@ -14,7 +14,7 @@ from .short_form import format_request
 
 KIND_LABELS = {
     "correction": "a correction of this device's rows",
-    "waiver": "a waiver of differencing protection",
+    "waiver": "a waiver of the release rule",
     "lost-device": "going on without a lost device",
 }
 

@@ -116,7 +116,7 @@ def new(
     multiple=True,
     help="Declare the file's unit of a column, with a factor if Chinwag does not know the conversion: 'glucose=mmol/L*18.016'.",
 )
-@click.option("--optional", is_flag=True, help="Let questions go on without this device. This waives differencing protection.")
+@click.option("--optional", is_flag=True, help="Let questions go on without this device. This waives the release rule.")
 @click.option("--review", is_flag=True, help="Hold each question until you approve it.")
 @yes_option
 def accept(
@@ -187,7 +187,7 @@ def start(name: str | None, partial: bool, timeout_s: float | None, is_sure: boo
     if undecided and summary.get("updates", "batched") != "batched":
         out.note(f"Not accepted yet on {', '.join(undecided)}. Run chinwag study refresh to include them later.")
     elif undecided and summary["epsilon"] is None:
-        out.note(f"Not accepted yet on {', '.join(undecided)}. Adding a device later may need its owner to waive differencing protection.")
+        out.note(f"Not accepted yet on {', '.join(undecided)}. Adding a device later may need its owner to waive the release rule.")
         require_consent(out, is_sure or not out.is_terminal, "Start anyway?")
     _form_cohort(out, summary["id"], partial, timeout_s, "Started")
 

@@ -111,7 +111,7 @@ def show(name: str) -> None:
 @click.option(
     "--map", "texts", metavar="THEIRS=OURS", multiple=True, help="Map a column of the task to a local column, as in `chinwag data map`."
 )
-@click.option("--at-once", is_flag=True, help="With secure aggregation, waive differencing protection: do not wait for new rows elsewhere.")
+@click.option("--at-once", is_flag=True, help="With secure aggregation, waive the release rule: do not wait for new rows elsewhere.")
 @click.option(
     "--propose/--no-propose",
     default=None,

@@ -17,7 +17,7 @@ from .resolve import resolve_activity
     "--keep-model", "erase", flag_value=False, default=False, type=bool, help="Keep the model for predictions (this is the default)."
 )
 @click.option("--erase", "erase", flag_value=True, type=bool, help="Delete the model and all other local state of the task.")
-@click.option("--at-once", is_flag=True, help="With secure aggregation, waive differencing protection: do not wait for new rows elsewhere.")
+@click.option("--at-once", is_flag=True, help="With secure aggregation, waive the release rule: do not wait for new rows elsewhere.")
 @click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
 def leave(task: str, erase: bool, at_once: bool, is_sure: bool) -> None:
     """Stop contributing to TASK.
