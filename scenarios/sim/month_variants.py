@@ -1,9 +1,11 @@
-"""Simulated months under further conditions: clusters, per-site updates, and devices that come and go."""
+"""Simulated months under further conditions: clusters, per-site updates, devices that come and go, and unattended loggers."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from itertools import combinations, cycle
+from random import Random
 from typing import Any, ClassVar, Final
 
 from peer.core import events as ev
@@ -15,8 +17,9 @@ from .backups import Backup
 from .network import Barrier
 from .released_devices import is_release_available, make_released_device
 from .row_isolation import count_isolated_rows
-from .secagg_test_network import MIN_ROWS, Device, DeviceFactory
+from .secagg_test_network import DAY_S, MIN_ROWS, Device, DeviceFactory
 from .simulated_month import QUORUM, SETTLE_S, WAIT_FOR_ABSENT_S, InvariantViolation, Month
+from .unattended_fleet import UnattendedFleet, UpkeepPlan
 
 CLUSTERS: Final = ("north", "south")
 
@@ -208,3 +211,41 @@ class PartitionedMonth(CarryingMonth):
             first.feed(ev.Candidate(second.address))
         self._half_open_until = world.queue.now + DEAD_S
         self.counts["partitions"] += 1
+
+
+class UpkeepMonth:
+    """A month in which loggers sleep, rotate and lock their logs, are partitioned, restored and replaced, and nobody approves anything.
+
+    `unattended_fleet.py` lists its invariants. The seed also selects the update policy.
+    """
+
+    def __init__(self, seed: int) -> None:
+        random = Random(f"upkeep month/{seed}")
+        plan = UpkeepPlan(
+            devices=random.choice((4, 5, 6, 6)),
+            days=30,
+            policy=("immediate", "per-site", "batched")[seed % 3],
+            appends_every_days=10,
+            sleeps=random.randint(1, 3),
+            rotations=random.randint(0, 2),
+            locks=random.randint(0, 1),
+            windows=random.randint(0, 2),
+            partitions=random.randint(0, 1),
+            restores=random.randint(0, 1),
+            replacements=random.randint(0, 1),
+        )
+        self._run = UnattendedFleet(plan, seed)
+        self.log = [str(plan)]
+        self.counts: Counter[str] = Counter()
+
+    def run(self) -> None:
+        """Simulate the month, and raise InvariantViolation if an invariant does not hold."""
+        try:
+            self._run.run()
+        finally:
+            for fault in self._run.faults:
+                end = "" if fault.until is None else f" until day {fault.until / DAY_S:.0f}"
+                self.log.append(f"day {fault.at / DAY_S:.0f}: {fault.kind} of {list(fault.peers)}{end}")
+        self.counts = self._run.count_events()
+        if self._run.violations:
+            raise InvariantViolation(" ".join(f"{name}: {message}" for name, message in self._run.violations.items()))

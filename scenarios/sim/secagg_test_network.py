@@ -34,7 +34,7 @@ INITIAL_ROWS: Final = 20
 DAY_S: Final = 86_400.0
 
 
-class _MultiTaskTrainer(SimulatedTrainer):
+class MultiTaskTrainer(SimulatedTrainer):
     """A simulated training worker that serves several tasks from one dataset. For speed, it reports every test score as 0."""
 
     def __init__(self, find_task: Callable[[TaskId], Task], rows: Rows) -> None:
@@ -111,7 +111,7 @@ class Consortium:
         self.devices: list[Device] = []
         for number in range(size):
             make_device = (factories or {}).get(number, self._make_device)
-            self.devices.append(make_device(number, self._draw_rows(INITIAL_ROWS)))
+            self.devices.append(make_device(number, self.draw_rows(INITIAL_ROWS)))
         self.network = SimulatedNetwork(NetworkConditions(latency or Latency()), self.queue, Random(seed), self.devices)
         self.exposure = CarriedExposureChecker(self.devices)
         context = HostContext(self.queue, self.network, seed, 0.0, self._record_event, self._check_transaction)
@@ -190,7 +190,7 @@ class Consortium:
 
     def edit(self, device: Device, *, add: int = 0, remove: int = 0) -> None:
         """Remove the oldest rows of a device's dataset and append new ones."""
-        old, new = device.rows, self._draw_rows(add)
+        old, new = device.rows, self.draw_rows(add)
         self.set_rows(device, Rows(np.concatenate([old.X[remove:], new.X]), np.concatenate([old.y[remove:], new.y])))
 
     def set_rows(self, device: Device, rows: Rows) -> None:
@@ -200,14 +200,15 @@ class Consortium:
 
     def _make_device(self, number: int, rows: Rows) -> Device:
         config = NodeConfig(chr(ord("a") + number) if number < 26 else f"device-{number}")
-        return Device(number, make_member_identity(number), config, _MultiTaskTrainer(self._find_task, rows))
+        return Device(number, make_member_identity(number), config, MultiTaskTrainer(self._find_task, rows))
 
     def _find_task(self, task: TaskId) -> Task:
         """Look up a task definition by id, first among the tasks that the test created and then on the running devices."""
         nodes = (device.node for device in self.devices if device.node is not None)
         return self.tasks.get(task) or next(node._tasks[task].task for node in nodes if task in node._tasks)
 
-    def _draw_rows(self, count: int) -> Rows:
+    def draw_rows(self, count: int) -> Rows:
+        """Return new random rows."""
         return Rows(self._generator.random((count, 2)), self._generator.random(count))
 
     def _check_transaction(self, number: int, records: tuple[Any, ...]) -> None:
