@@ -21,6 +21,7 @@ from .secagg.training_status import describe_training
 from .tasks.participation import Participation
 from .tasks.stored_coverage import describe_stored_coverage
 from .tasks.table import TaskTable
+from .tasks.unreadable_files import describe_unreadable_files
 
 
 class StatusReporter:
@@ -49,8 +50,13 @@ class StatusReporter:
             task_status = p.status(self._view.count_present(p.task_id), in_doubt, now)
             task_status |= describe_training(p, self._exchanges.secagg.get_run(p.task_id), task_status)
             task_status = self._exchanges.secagg.describe(p, task_status, now)
-            tasks.append(task_status | describe_stored_coverage(p, self._me, self._view, now))
-        tasks += [{**NO_LEDGER_STATUS, **known.status()} for known in (*self._table.custom.values(), *self._table.unsupported.values())]
+            task_status |= describe_stored_coverage(p, self._me, self._view, now)
+            task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
+            tasks.append(task_status)
+        tasks += [
+            {**NO_LEDGER_STATUS, "unreadable": [], **known.status()}
+            for known in (*self._table.custom.values(), *self._table.unsupported.values())
+        ]
         last = self._exchanges.last
         return {
             "name": self._name,

@@ -226,6 +226,7 @@ class TaskStatus(ResponseModel, frozen=True):
     is_included: bool | None
     is_current: bool | None
     snapshot: SnapshotStatus | None
+    unreadable: list[str]
     warning: str | None
     alarm: str | None
     notice: str | None

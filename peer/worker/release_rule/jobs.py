@@ -18,6 +18,7 @@ from protocol.tensors import Arrays
 from ...learning.errors import DataError
 from ...learning.secagg.table_cell_hashes import Cells
 from ..dataset_snapshots import REREAD_ADVICE, SnapshotStore, View, get_store
+from ..last_reads import get_last_reads
 from .history_checkpoints import HistoryTracker, read_released_rows, track_history
 from .release_history import Release
 from .row_comparison import RowComparison
@@ -25,7 +26,12 @@ from .row_comparison import RowComparison
 
 def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) -> tuple[dict[str, Any], dict[str, Any]]:
     """Run a job that compares or deletes the dataset snapshots in the peer's home folder, and return ({}, its report)."""
-    return {}, run_ledger_job(get_store(str(Path(settings["home"], "snapshots"))), job, settings)
+    folder = str(Path(settings["home"], "snapshots"))
+    if job == "ledger.compare":
+        # After a restart, a task whose file is unusable needs its last rows before the core knows their view.
+        last_views = get_last_reads(folder).list_views(excluded=settings["retired"])
+        settings = {**settings, "in_use": [*settings["in_use"], *last_views]}
+    return {}, run_ledger_job(get_store(folder), job, settings)
 
 
 def run_ledger_job(store: SnapshotStore, job: str, settings: Mapping[str, Any]) -> dict[str, Any]:

@@ -1,0 +1,42 @@
+"""The part of a task's status that names the devices whose data file is short, missing or unreadable (SPEC 12.1.3)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from protocol.identity import PeerId
+
+from ..overlay.partial_view import View
+from .consent_text import join_names
+from .participation import Participation
+
+
+def describe_unreadable_files(participation: Participation, status: Mapping[str, Any], me: PeerId, view: View) -> dict[str, Any]:
+    """Return the status fields to add or replace. `status` is the task's status so far."""
+    if participation.decision != "accepted" or participation.is_closed:
+        return {"unreadable": []}
+    others = sorted(view.name(peer) for peer in participation.unreadable if peer != me)
+    names = list(others)
+    sentences = []
+    if participation.file_problem is not None:
+        names.append(view.name(me))
+        if participation.problem is None:
+            sentences.append(f"{participation.file_problem} This device keeps its earlier rows in the model until the file can be used.")
+    if others:
+        sentences.append(f"The data file on {join_names(others)} is short or cannot be read, so no new rows come from there.")
+
+    changes: dict[str, Any] = {"unreadable": sorted(names)}
+    if sentences:
+        changes["warning"] = " ".join(filter(None, [status["warning"], *sentences]))
+    coverage = status["coverage"]
+    if coverage is not None:
+        held = {device["name"] for device in coverage["devices"]}
+        changes["coverage"] = {**coverage, "missing": sorted({*coverage["missing"], *names} - held)}
+    blocked = status["blocked"]
+    if blocked is not None and blocked["cause"] == "offline" and blocked["devices"] and set(blocked["devices"]) <= set(others):
+        # A device without a stored snapshot appears as paused, but `chinwag resume` would not help it.
+        command = f"on {join_names(blocked['devices'])}: chinwag status"
+        changes["blocked"] = {**blocked, "next": command}
+        changes["next"] = command
+    return changes
