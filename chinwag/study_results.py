@@ -48,7 +48,7 @@ class StudyResult:
     question : str
         The query text that is shown to every device owner.
     answer : Answer
-        The table in `columns` and `table`, and `method`, `devices`, `rows`, `missing`, `suppressed` and `notes`.
+        The table in `columns` and `table`, and `method`, `devices`, `rows`, `used`, `left_out`, `missing`, `withheld` and `notes`.
     statistics : dict
         Values that describe the whole table, such as `chi2`, `t`, `df` and `p`.
     share : float or None
@@ -63,8 +63,13 @@ class StudyResult:
         self.share = share
 
     def to_frame(self) -> Any:
-        """Return the result as a pandas DataFrame indexed by group or term. Values that were suppressed for privacy are NaN."""
-        return _to_frame(self.answer)
+        """Return the result as a pandas DataFrame indexed by group or term. Values that were suppressed for privacy are NaN.
+
+        Its `attrs["withheld"]` lists what the answer omits, and why.
+        """
+        frame = _to_frame(self.answer)
+        frame.attrs["withheld"] = list(self.answer.withheld)
+        return frame
 
     def to_csv(self, path: str | Path) -> None:
         """Write the query's result table to a CSV file."""

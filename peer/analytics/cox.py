@@ -81,6 +81,7 @@ def fit_cox(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[Ans
     else:
         answer = yield from _fit_stratified(design, query, rows, events, suppressor)
     answer.name_event(event)
+    answer.references = design.references
     answer.notes += design.notes + list_entry_notes(query)
     return answer
 
@@ -108,7 +109,7 @@ def _fit_stratified(design: Design, query: Query, rows: FollowUp, events: int, s
     answer = _tabulate_hazard_ratios(method, design, fit.beta, covariance, events)
     if clusters is not None:
         answer.statistics["clusters"] = clusters
-    answer.notes += list_cluster_notes(design.frame, query, clusters)
+    answer.notes += list_cluster_notes(design.frame, query, clusters, suppressor.min_cell)
 
     def compare(kept: Mask) -> Algorithm[float]:
         reduced = yield from PartialLikelihood(design, query, rows, kept).fit()

@@ -65,7 +65,7 @@ def count_rows(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[
 
 def _add_chi_square(answer: Answer, observed: Ints) -> None:
     if (observed < 0).any():
-        answer.notes.append("The chi-square test is withheld because cells are suppressed. Use fewer or wider groups.")
+        answer.withhold("The chi-square test is withheld because cells are suppressed. Use fewer or wider groups.")
     elif df := (observed.shape[0] - 1) * (observed.shape[1] - 1):
         expected = np.outer(observed.sum(axis=1), observed.sum(axis=0) / observed.sum())
         statistic = float((np.square(observed - expected) / expected).sum())
@@ -126,7 +126,8 @@ def compare_means(frame: Frame, query: Query, suppressor: Suppressor) -> Algorit
     """Compare the means of two groups over all devices with Welch's t-test."""
     answer = yield from estimate_means(frame, query, suppressor)
     if answer.suppressed:
-        raise StudyError(f"A t-test needs at least {suppressor.min_cell} rows in each group, and no group may be hidden.")
+        problem = f"A t-test needs at least {suppressor.min_cell} rows in each group, and no group may be hidden."
+        raise StudyError(" ".join([problem, *frame.withholding_reasons]))
     n, mean, sd = np.array([row[2:5] for row in answer.table], float).T
     variances = sd**2 / n
     if not variances.any():
@@ -136,6 +137,7 @@ def compare_means(frame: Frame, query: Query, suppressor: Suppressor) -> Algorit
     low, high = compute_t_interval(difference, se, df)
     answer.statistics = {"difference": difference, "ci_low": low, "ci_high": high, "t": t, "df": df, "p": compute_t_p(t, df)}
     answer.method = "Welch's two-sided t-test of the first group minus the second"
+    answer.notes.append(f"The difference is {answer.table[0][1]} minus {answer.table[1][1]}.")
     return answer
 
 

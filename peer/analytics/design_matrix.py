@@ -54,6 +54,7 @@ class Design:
     weights: Floats
     terms: list[int]
     notes: list[str]
+    references: dict[str, str]
 
 
 def list_codings(frame: Frame, terms: Sequence[Term], *, has_intercept: bool = True) -> list[list[Coding]]:
@@ -124,6 +125,20 @@ def list_columns(
     return result
 
 
+def find_references(
+    frame: Frame, terms: Sequence[Term], present: Mapping[Variable, list[int]], *, has_intercept: bool = True
+) -> dict[str, str]:
+    """Return the reference category of each categorical variable that has one, by the variable's name."""
+    references = {}
+    for codings in list_codings(frame, terms, has_intercept=has_intercept):
+        for coding in codings:
+            for variable, has_all_levels in coding.items():
+                if not has_all_levels:
+                    first = present.get(variable, [0])[0]
+                    references[format_variable(variable)] = frame.list_levels(variable)[first]
+    return references
+
+
 def expand_terms(frame: Frame, terms: Sequence[Term]) -> dict[str, tuple[Factor, ...]]:
     """Return the columns of all terms of a model with an intercept, for all known categories."""
     return {name: factors for columns in list_columns(frame, terms, {}) for name, factors in columns.items()}
@@ -153,7 +168,7 @@ def find_model_rows(frame: Frame, query: Query) -> Mask:
     if query.weights is not None:
         is_used &= frame.evaluate(query.weights) > 0
     if query.entry is not None:
-        is_used &= frame.evaluate(query.entry) < frame.evaluate(query.values[0])
+        is_used &= frame.evaluate_time(query.entry) < frame.evaluate_time(query.values[0])
     return is_used
 
 
@@ -210,7 +225,8 @@ def build_design(
     if not sd.all():
         raise StudyError(f"{names[sd.argmin()]} is constant in the selected rows, so it is collinear. Remove it.")
     term_indices = [index for index, columns in enumerate(by_term) for _ in columns]
-    return Design(names, (X - mean) / sd, int(n), mean, sd, frame, np.ones(len(frame)), term_indices, notes)
+    references = find_references(frame, terms, present, has_intercept=has_intercept)
+    return Design(names, (X - mean) / sd, int(n), mean, sd, frame, np.ones(len(frame)), term_indices, notes, references)
 
 
 def find_present_levels(frame: Frame, terms: Sequence[Term], suppressor: Suppressor) -> Algorithm[dict[Variable, list[int]]]:

@@ -119,6 +119,14 @@ def format_statistics(answer: Answer) -> str:
     return ", ".join(part.replace("= <0.", "< 0.") for part in parts)
 
 
+def _describe_rows(answer: Answer) -> str:
+    """Return a phrase such as "600 rows (570 used; left out: 30 with a missing value)"."""
+    if not answer.left_out:
+        return f"{answer.rows:,} rows"
+    reasons = ", ".join(f"{count} {reason}" for reason, count in answer.left_out.items())
+    return f"{answer.rows:,} rows ({answer.used} used; left out: {reasons})"
+
+
 def list_footnotes(answer: Answer, share: float | None) -> list[str]:
     """Return the footnotes of a query result: the method, the device and row counts, missing and suppressed values, and other notes.
 
@@ -127,7 +135,9 @@ def list_footnotes(answer: Answer, share: float | None) -> list[str]:
     facts = [f"{answer.devices} devices"] if answer.devices else []
     if answer.rows is not None:
         missing = ", ".join(f"{name} ({count})" for name, count in answer.missing.items())
-        facts += [f"{answer.rows:,} rows", f"missing: {missing or 'none'}", f"suppressed cells: {answer.suppressed or 'none'}"]
+        if answer.undecided:
+            missing = f"{missing}, and in the filter" if missing else "only in the filter"
+        facts += [_describe_rows(answer), f"missing: {missing or 'none'}", f"suppressed cells: {answer.suppressed or 'none'}"]
     if share is not None:
         facts.append(f"{'cost' if facts else 'Cost'}: {100 * share:.3g}% of the study's privacy budget")
     is_abridged = answer.kind == "km" and len(format_table(answer)) <= len(answer.table)
@@ -140,12 +150,20 @@ def list_footnotes(answer: Answer, share: float | None) -> list[str]:
 
 
 def format_csv(answer: Answer) -> str:
-    """Format a query result as CSV at full precision, with its test statistics as extra columns and spreadsheet formulas escaped."""
+    """Format a query result as CSV at full precision, with spreadsheet formulas escaped.
+
+    Its test statistics are extra columns, and so is the statement of what it withholds, if it withholds anything.
+    """
     from ..tabular.io.output_format import OutputFormat
 
     statistics = {f"overall_{name}": value for name, value in answer.statistics.items()}
+    if answer.withheld:
+        statistics["withheld"] = " ".join(answer.withheld)
     header: list[Cell] = [*answer.columns, *statistics]
+    table = answer.table
+    if answer.withheld and not table:
+        table = [[None] * len(answer.columns)]
     output, escape = io.StringIO(), OutputFormat(is_safe=True).text
-    for row in [header, *([*row, *statistics.values()] for row in answer.table)]:
+    for row in [header, *([*row, *statistics.values()] for row in table)]:
         csv.writer(output).writerow([escape(cell) if isinstance(cell, str) else cell for cell in row])
     return output.getvalue()

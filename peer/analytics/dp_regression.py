@@ -13,7 +13,7 @@ from protocol.studies.queries import Query
 from ..expressions.local_table import Floats, Frame, Ints
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from ..privacy.mechanism import clip_rows
-from .design_matrix import Factor, evaluate_columns, expand_terms
+from .design_matrix import Factor, evaluate_columns, expand_terms, find_references
 from .dp_queries import Allowance, get_bounds, list_persons
 from .query_results import Answer
 from .regression import unstandardize
@@ -53,6 +53,7 @@ def fit_logistic(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[
     method = "Noisy logistic regression with 95% intervals that include the noise"
     answer = tabulate_coefficients(method, ["Intercept", *columns], beta, covariance, "odds_ratio", has_tests=False)
     answer.name_event(event)
+    answer.references = find_references(frame, query.terms, {})
     if values.min() < 1.5 * floor:
         answer.notes.append(UNRELIABLE)
     return answer

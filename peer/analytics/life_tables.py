@@ -23,6 +23,9 @@ MAX_EXACT_TIMES: Final = 8192
 CENSORING_STEPS: Final = 4
 """A censored row is at risk for a fraction of its interval. The fraction is rounded to quarters so that it reveals no exact time."""
 
+POSITION_STEPS: Final = 64
+"""The resolution with which the events of an interval contribute to their mean position and spread within it."""
+
 SHORT_RANGE: Final = 0.25
 """A group whose events end within this fraction of the pooled range gets a finer grid of its own."""
 
@@ -123,14 +126,54 @@ def _count_events(sample: FollowUp, ends: Floats) -> Ints:
     return count_cells(np.searchsorted(ends, sample.time[sample.event]), len(ends) + 1)[:-1]
 
 
-def _count_departures(times: Floats, ends: Floats) -> Floats:
-    """Return the total unobserved part of each interval, in steps of CENSORING_STEPS, for rows that leave at `times`."""
-    positions = np.searchsorted(ends, times)
-    is_inside = positions < len(ends)
-    positions = positions[is_inside]
-    widths = np.diff(ends, prepend=0.0)[positions]
-    unobserved = (ends[positions] - times[is_inside]) / np.maximum(widths, 1e-300)
-    return np.asarray(np.bincount(positions, np.rint(CENSORING_STEPS * unobserved), len(ends)), float)
+class EventSpread(NamedTuple):
+    """The centre and width, in POSITION_STEPS, of the uniform distribution that best describes the events of each interval."""
+
+    centres: Floats
+    widths: Floats
+
+
+def _locate(times: Floats, ends: Floats) -> tuple[Ints, Floats]:
+    """Return the interval of each time up to the last of `ends`, and the fraction of that interval that lies after the time."""
+    intervals = np.searchsorted(ends, times)
+    is_inside = intervals < len(ends)
+    intervals = intervals[is_inside]
+    widths = np.diff(ends, prepend=0.0)[intervals]
+    return intervals, (ends[intervals] - times[is_inside]) / np.maximum(widths, 1e-300)
+
+
+def measure_event_spread(samples: Sequence[FollowUp], edges: Sequence[Floats]) -> Algorithm[list[EventSpread]]:
+    """Find where in each interval its events lie. This sums two moments over events that already form a large enough cell.
+
+    Without it, events count as spread over their whole interval. If they all precede the end of a trial's follow-up within a wide
+    interval, the rows that are censored then would seem to have missed most of the risk.
+    """
+    local = []
+    for sample, ends in zip(samples, edges, strict=True):
+        intervals, remaining = _locate(sample.time[sample.event], ends)
+        steps = np.floor(POSITION_STEPS * remaining)
+        local.append([np.bincount(intervals, steps**power, len(ends)) for power in range(3)])
+    totals = yield from sum_counts(np.hstack(local))
+    spreads = []
+    for events, sums, squares in _split_by_group(totals, edges):
+        centres = sums / np.maximum(events, 1)
+        variances = np.maximum(squares / np.maximum(events, 1) - centres**2, 0.0)
+        spreads.append(EventSpread(centres, np.sqrt(12 * variances + 1)))
+    return spreads
+
+
+def _split_by_group(totals: Ints, edges: Sequence[Floats]) -> list[Ints]:
+    return np.split(totals, np.cumsum(list(map(len, edges)))[:-1], axis=1)
+
+
+def _count_departures(times: Floats, ends: Floats, spread: EventSpread | None) -> Floats:
+    """Return how much of each interval's risk, in steps of CENSORING_STEPS, the rows that leave at `times` miss in total."""
+    intervals, missed = _locate(times, ends)
+    if spread is not None:
+        # A row is still at risk of the events in its own step, as it is of tied events in a Kaplan-Meier estimate.
+        distances = np.floor(POSITION_STEPS * missed) - 0.5 - spread.centres[intervals]
+        missed = np.clip(0.5 + distances / spread.widths[intervals], 0.0, 1.0)
+    return np.asarray(np.bincount(intervals, np.rint(CENSORING_STEPS * missed), len(ends)), float)
 
 
 def _count_reaching(times: Floats, ends: Floats) -> Ints:
@@ -138,19 +181,21 @@ def _count_reaching(times: Floats, ends: Floats) -> Ints:
     return np.cumsum(count_cells(np.searchsorted(ends, times), len(ends) + 1)[::-1])[::-1][:-1]
 
 
-def tabulate_intervals(samples: Sequence[FollowUp], edges: Sequence[Floats]) -> Algorithm[list[LifeTable]]:
+def tabulate_intervals(
+    samples: Sequence[FollowUp], edges: Sequence[Floats], spreads: Sequence[EventSpread | None]
+) -> Algorithm[list[LifeTable]]:
     """Build each group's actuarial life table for the intervals that end at its `edges`."""
     local = []
-    for sample, ends in zip(samples, edges, strict=True):
+    for sample, ends, spread in zip(samples, edges, spreads, strict=True):
         at_risk = _count_reaching(sample.time, ends)
-        lost = _count_departures(sample.time[~sample.event], ends)
+        lost = _count_departures(sample.time[~sample.event], ends, spread)
         if sample.entry is not None:
             # A late row is absent at the start of the interval in which it enters, and exposed for the rest of it.
             late = sample.entry[sample.entry > 0]
             at_risk -= _count_reaching(late, ends)
-            lost -= _count_departures(late, ends)
+            lost -= _count_departures(late, ends, spread)
         local.append([at_risk, _count_events(sample, ends), lost])
-    totals = np.split((yield from sum_counts(np.hstack(local))), np.cumsum(list(map(len, edges)))[:-1], axis=1)
+    totals = _split_by_group((yield from sum_counts(np.hstack(local))), edges)
     return [LifeTable(ends, n, events, n - lost / CENSORING_STEPS) for ends, (n, events, lost) in zip(edges, totals, strict=True)]
 
 

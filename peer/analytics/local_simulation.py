@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 from protocol.studies.queries import Query
 from protocol.studies.study_definition import Question, Site, StudyCard
@@ -18,7 +19,7 @@ from ..learning.secagg.multi_step_algorithm import Algorithm, run_locally
 from ..privacy.mechanism import GaussianMechanism
 from .category_discovery import read_schema
 from .local_suppression import create_suppressor, explain_local_rule
-from .query_builder import build_discovery, build_question
+from .query_builder import Asked, build_discovery, build_question
 from .query_execution import answer_question
 from .query_results import Answer
 from .request_schemas import QuestionRequest
@@ -40,7 +41,8 @@ class LocalStudy:
 
     def plan(self, request: QuestionRequest) -> Question:
         """Parse and validate a user's query, and return it in the form that `answer` takes."""
-        return build_question(bytes(32), self.card, self.schema, request, [query for query, _ in self._answers], self.sites)
+        asked = [Asked(number, key[0], partial(self._answers.get, key)) for number, key in enumerate(self._answers, 1)]
+        return build_question(bytes(32), self.card, self.schema, request, asked, self.sites)
 
     def list_answers(self) -> list[tuple[Query, float | None, Answer]]:
         """Return each query that has been answered, with its share of the privacy budget and its answer."""

@@ -13,13 +13,16 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from protocol.studies.queries import Query
+
 from ..expressions.errors import StudyError
 from ..expressions.local_table import Floats, Frame, Ints
+from ..expressions.query_text import format_identifier
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from .glm_likelihood import differentiate_glm, evaluate_family
 from .newton import MAX_EVALUATIONS, Derivatives, Fit, SingularMatrix, invert_matrix, maximize_likelihood, multiply, sum_derivatives
 from .order_statistics import sum_reals
-from .robust_covariance import find_shared_groups, sum_by_group
+from .robust_covariance import find_shared_groups, number_local_groups, sum_by_group
 from .suppression import Suppressor, sum_counts
 
 SEARCH_POINTS: Final = 7
@@ -49,16 +52,20 @@ class MixedFit(NamedTuple):
     residual_variance: float | None = None
 
 
-def find_groups(frame: Frame, name: str, suppressor: Suppressor) -> Algorithm[Groups]:
+def find_groups(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[Groups]:
     """Number the groups of a random intercept. Raises StudyError if a group spans devices or there are fewer than two."""
-    _, is_shared = yield from find_shared_groups(frame, name, suppressor)
+    name = format_identifier(query)
+    _, is_shared = yield from find_shared_groups(frame, query, suppressor)
     if is_shared.any():
-        raise StudyError(f"A random intercept needs groups that each lie on one device, but a {name} occurs on several. Use C({name}).")
-    identifiers, index = np.unique(frame.values[name], return_inverse=True)
-    (total,) = yield from sum_counts([len(identifiers)])
+        raise StudyError(
+            f"A random intercept needs groups that each lie on one device, but a {name} occurs on several. "
+            f"If each device has its own, write (1 | site:{name}). Otherwise add C({name}) as a term."
+        )
+    codes, size = number_local_groups(frame, query)
+    (total,) = yield from sum_counts([size])
     if total < 2:
         raise StudyError(f"A random intercept needs at least two groups, but {name} has one value in the selected rows.")
-    return Groups(index, len(identifiers), int(total))
+    return Groups(codes, size, int(total))
 
 
 def fit_linear_mixed(Z: Floats, y: Floats, groups: Groups, n: int, names: Sequence[str]) -> Algorithm[MixedFit]:

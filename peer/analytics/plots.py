@@ -42,6 +42,11 @@ CURVE_HEIGHT: Final = 220
 LINE_CHARS: Final = 48
 """The number of characters that fit the width of the image."""
 
+NOTE_FONT_SIZE: Final = 11
+NOTE_LINE: Final = 14
+NOTE_CHARS: Final = 64
+"""The same measures for the notes below a plot."""
+
 TEXT_WIDTH, TEXT_HEIGHT = 48, 11
 """The size of a terminal plot in characters."""
 
@@ -110,6 +115,10 @@ def render_svg(plot: Plot) -> str:
         marks, panel_height = _draw_panel(panel)
         groups.append(f'<g transform="translate(0 {height})">{"".join(marks)}</g>')
         height += panel_height
+    for note in plot.notes:
+        for line in textwrap.wrap(escape_unprintable(note, is_one_line=True), NOTE_CHARS):
+            groups.append(f'<g font-size="{NOTE_FONT_SIZE}">{_draw_text(8, height, line, "start")}</g>')
+            height += NOTE_LINE
     size = f'width="{round(WIDTH * ZOOM)}" height="{round(height * ZOOM)}" viewBox="0 0 {WIDTH} {height}"'
     attributes = f'xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="{FONT_SIZE}"'
     return f'<svg {attributes}><rect width="{WIDTH}" height="{height}" fill="#fff"/>{"".join(groups)}</svg>'

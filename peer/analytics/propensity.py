@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from itertools import compress
 from typing import Any, Final
 
 import numpy as np
@@ -25,6 +26,9 @@ from .suppression import Suppressor, sum_counts
 
 MAX_BALANCED_DIFFERENCE: Final = 0.1
 """The conventional limit of an absolute standardized mean difference."""
+
+ROUNDING_ERROR: Final = 1e-12
+"""A standard deviation or difference below this fraction of the mean is zero."""
 
 
 def fit_scores(frame: Frame, definitions: Sequence[Definition], suppressor: Suppressor) -> Algorithm[Frame]:
@@ -75,7 +79,10 @@ def tabulate_balance(frame: Frame, query: Query, suppressor: Suppressor) -> Algo
     squares = yield from sum_reals(members @ np.square(X - means[cells]))
     variances = squares / np.where(is_indicator, sizes[:, None], sizes[:, None] - 1)
     sd = np.sqrt(variances.mean(axis=0))
-    sd[sd == 0] = np.nan
+    rounding_error = ROUNDING_ERROR * np.abs(means).max(axis=0)
+    is_constant = sd <= rounding_error
+    is_separated = is_constant & (np.abs(means[1] - means[0]) > rounding_error)
+    sd[is_constant] = np.nan
     names = [group[0] for group in groups]
     columns = {f"mean[{names[0]}]": means[0], f"mean[{names[1]}]": means[1], "smd": (means[1] - means[0]) / sd}
     statistics: dict[str, Any] = {f"n[{name}]": size for name, size in zip(names, sizes, strict=True)}
@@ -94,6 +101,12 @@ def tabulate_balance(frame: Frame, query: Query, suppressor: Suppressor) -> Algo
     answer.plot = Plot("intervals", "standardized mean difference" + " after weighting" * bool(query.weights), series)
     if unbalanced := [line.name for line in series if abs(line.points[0][0]) > MAX_BALANCED_DIFFERENCE]:
         answer.notes.append(f"The standardized difference exceeds {MAX_BALANCED_DIFFERENCE} for {', '.join(unbalanced)}.")
+    if is_separated.any():
+        separated = ", ".join(" = ".join(filter(None, label)) for label in compress(labels, is_separated))
+        answer.withhold(f"The groups do not overlap in {separated}. The standardized difference is infinite, and no weights can remove it.")
+    if not is_shown.all():
+        hidden = ", ".join(dict.fromkeys(name for name, _ in compress(labels, ~is_shown)))
+        answer.withhold(f"The balance of {hidden} is unknown and may be poor: a group has only a few rows with one of the values.")
     return answer
 
 

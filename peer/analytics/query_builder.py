@@ -2,21 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from protocol.studies.queries import MAX_COMPARISONS, MAX_LEVELS, Query, StudyColumn
-from protocol.studies.study_definition import MAX_DEVICES, MAX_EARLIER_FILTERS, MAX_SITES, Filter, Question, Site, StudyCard
+from protocol.studies.study_definition import (
+    LATEST_REVISION,
+    MAX_DEVICES,
+    MAX_EARLIER_FILTERS,
+    MAX_SITES,
+    Filter,
+    Question,
+    Release,
+    Site,
+    StudyCard,
+)
 
 from ..expressions.date_functions import find_derivations
 from ..expressions.derived_variables import select_definitions
 from ..expressions.errors import StudyError
 from ..expressions.local_table import Frame
-from ..expressions.query_scope import Scope
+from ..expressions.query_scope import SITE, Scope
 from ..expressions.query_text import format_constant, format_variable
 from ..expressions.text_scanner import describe_unknown_column
 from ..privacy.mechanism import GaussianMechanism
@@ -26,10 +36,11 @@ from .dp_queries import MOMENT_NORM, get_bounds
 from .query_execution import answer_privately
 from .query_results import Answer, build_answer
 from .query_translation import translate_request
-from .query_validation import SITE, build_frame, check_compared, check_question, convert_wire_errors, describe_sites
+from .query_validation import add_query_columns, build_frame, check_compared, check_question, convert_wire_errors, describe_sites
 from .request_schemas import QuestionRequest, StudyOptions
+from .row_accounting import list_hidden_groups
 
-__all__ = ["build_card", "build_discovery", "build_question", "convert_wire_errors", "predict_error"]
+__all__ = ["Asked", "build_card", "build_discovery", "build_question", "convert_wire_errors", "predict_error"]
 
 QUESTION_SHARE: Final = 1 / 50
 MODEL_SHARE: Final = 1 / 5
@@ -93,14 +104,22 @@ def build_discovery(study: bytes, card: StudyCard, schema: Sequence[StudyColumn]
     return Question(study, 0, query, tuple(schema), (), is_partial, min(unknown * QUESTION_SHARE, MODEL_SHARE))
 
 
+class Asked(NamedTuple):
+    """An earlier question that was not refused, with its number in the log and its answer, if that is known."""
+
+    number: int
+    query: Query
+    read_answer: Callable[[], Answer | None]
+
+
 def build_question(
     study: bytes,
     card: StudyCard,
     schema: Sequence[StudyColumn],
     request: QuestionRequest,
-    answered: Sequence[Query],
+    asked: Sequence[Asked],
     sites: Sequence[Site] = (),
-    outdated: Sequence[str] = (),
+    revisions: Mapping[str, int] | None = None,
 ) -> Question:
     """Parse and validate an analyst's request, and return the question to send to the devices, with sequence number 0.
 
@@ -108,20 +127,25 @@ def build_question(
     ----------
     schema : sequence of StudyColumn
         The columns with their discovered categories.
-    answered : sequence of Query
-        The earlier queries that were not refused. They hold the definitions, and the devices compare the new one with them.
+    asked : sequence of Asked
+        The earlier questions. They hold the definitions, and the devices compare the new one with them.
     sites : sequence of Site
         The cohort.
-    outdated : sequence of str
-        The names of the members that are not known to answer revision 2.
+    revisions : mapping of str to int, optional
+        The newest revision that each member is known to answer, by its name. By default, all answer the latest.
     """
     has_site = bool(card.is_per_site and sites) and all(column.name != SITE for column in schema)
+    revisions = revisions or {}
+    revision = min(revisions.values(), default=LATEST_REVISION)
+    answered = [earlier.query for earlier in asked]
     with convert_wire_errors("question"):
         columns = [*schema, describe_sites(sites)] if has_site else list(schema)
-        query = translate_request(request, Scope(columns, answered), schema, has_exact_times=card.has_exact_times)
-        if outdated and (query.needs_revision_2 or (has_site and SITE in query.column_names)):
-            raise StudyError(f"This question needs a newer Chinwag on {', '.join(outdated)}. Update and start it there, then ask again.")
-        compared = [] if card.epsilon or outdated else _list_compared(query, answered, Frame.without_rows(columns))
+        query = translate_request(request, Scope(columns, answered), schema, has_exact_times=card.has_exact_times, revision=revision)
+        needed = _find_needed_revision(query, has_site)
+        if needed > revision:
+            outdated = ", ".join(sorted(name for name, known in revisions.items() if known < needed))
+            raise StudyError(f"This question needs a newer Chinwag on {outdated}. Update and start it there, then ask again.")
+        compared = {} if card.epsilon or revision == 1 else _list_compared(query, asked, Frame.without_rows(columns), revision)
         names = query.column_names.union(*(earlier.column_names for earlier in compared))
         derivations = find_derivations({column.name: column for column in schema}, names)
         names |= {column.name for derivation in derivations for column in derivation.operands}
@@ -130,12 +154,13 @@ def build_question(
             0,
             query,
             tuple(column for column in schema if column.name in names),
-            _list_earlier_filters(query, answered, has_site) if outdated and not card.epsilon else (),
+            _list_earlier_filters(query, answered, has_site) if revision == 1 and not card.epsilon else (),
             request.partial,
             _choose_share(card, query, request.spend),
-            revision=None if outdated else 2,
+            revision=None if revision == 1 else revision,
             compared=tuple(earlier.encode() for earlier in compared) or None,
             sites=tuple(sites) if has_site and SITE in names else None,
+            releases=tuple(compared.values()) if compared and revision >= 3 else None,
         )
     check_question(card, question)
     if card.epsilon:  # Find a missing range now, before the first steps have spent anything.
@@ -154,40 +179,66 @@ def _choose_share(card: StudyCard, query: Query, requested: float | None) -> flo
     return min(count * QUESTION_SHARE, MODEL_SHARE)
 
 
-def _list_compared(query: Query, answered: Sequence[Query], frame: Frame) -> list[Query]:
-    """Return the filters, groups and outcomes of the earlier queries from which this one could differ by a few rows, oldest first."""
+def _find_needed_revision(query: Query, has_site: bool) -> int:
+    if query.needs_revision_3:
+        return 3
+    if query.needs_revision_2 or (has_site and SITE in query.column_names):
+        return 2
+    return 1
+
+
+def _list_compared(query: Query, asked: Sequence[Asked], frame: Frame, revision: int) -> dict[Query, Release]:
+    """Return the parts of the earlier queries from which this one could differ by a few rows, oldest first, with what they have shown."""
     sources = list_sources(query, query.values)
     filters = set()
-    selections: dict[Query, None] = {}
-    for earlier in answered:
+    selections: dict[Query, Release] = {}
+    for number, earlier, read_answer in asked:
         is_same_table = query.kind in COUNT_KINDS and earlier.kind in COUNT_KINDS and set(earlier.by) == set(query.by)
-        is_related = is_same_table or bool(sources & list_sources(earlier, earlier.values))
+        related = [variable for variable in earlier.values if sources & list_sources(earlier, [variable])]
+        is_related = is_same_table or bool(related)
         if earlier.kind in ("discover", "define", "flow") or query.kind == "define" or (earlier.where in filters and not is_related):
             continue
-        selection = _reduce_query(earlier, is_related)
-        if selection is not None and selection not in selections:
-            with suppress(StudyError):  # A refresh may have changed the categories that it needs.
-                check_compared(frame, selection)
-                filters.add(earlier.where)
-                selections[selection] = None
+        selection = _reduce_query(earlier, is_related, revision)
+        if selection is None or (revision < 3 and selection.needs_revision_3):
+            continue
+        try:
+            check_compared(frame, selection)
+        except StudyError:  # A refresh may have changed the categories that it needs.
+            continue
+        filters.add(earlier.where)
+        hidden = []
+        answer = read_answer() if is_related else None
+        if answer is not None:
+            names = None if is_same_table else list(map(format_variable, related))
+            hidden = list_hidden_groups(add_query_columns(frame, selection).filter(selection.where), selection, answer, names)
+        first = selections.get(selection, Release(number, tuple(hidden[:MAX_LEVELS])))
+        selections[selection] = Release(first.number, tuple(label for label in first.hidden if label in hidden))
     recent = list(reversed(selections))[:MAX_EARLIER_FILTERS]
-    sizes = np.cumsum([len(selection.encode()) for selection in recent])
-    return recent[: np.searchsorted(sizes, MAX_FILTER_BYTES)][::-1]
+    sizes = np.cumsum([len(selection.encode()) + len(selections[selection].encode()) for selection in recent])
+    return {selection: selections[selection] for selection in recent[: np.searchsorted(sizes, MAX_FILTER_BYTES)][::-1]}
 
 
-def _reduce_query(query: Query, is_related: bool) -> Query | None:
+def _reduce_query(query: Query, is_related: bool, revision: int) -> Query | None:
     """Return the part of a query that a comparison needs, or None if its rows depend on a propensity score."""
     selection = Query(query.kind, (), query.by, query.where, ()) if is_related else Query("mean", (), (), query.where, ())
-    if any(definition.model for definition in select_definitions(query.definitions or (), selection.used_names)):
+    if _uses_score(query, selection.used_names):
         return None
     if is_related:
         selection = replace(selection, values=query.values)
+    if is_related and revision >= 3:
+        terms = [term for term in query.terms if not _uses_score(query, [variable.column for variable in term.variables])]
+        selection = replace(selection, terms=tuple(terms))
     return replace(selection, definitions=tuple(select_definitions(query.definitions or (), selection.used_names)) or None)
+
+
+def _uses_score(query: Query, names: Iterable[str]) -> bool:
+    return any(definition.model for definition in select_definitions(query.definitions or (), names))
 
 
 def _list_earlier_filters(query: Query, answered: Sequence[Query], has_site: bool) -> tuple[Filter, ...]:
     """Return the filters with which a question of revision 1 is compared."""
-    readable = [earlier.where for earlier in reversed(answered) if not earlier.definitions and len(earlier.where) <= MAX_COMPARISONS]
+    plain = [earlier for earlier in reversed(answered) if not earlier.definitions and not earlier.needs_revision_3]
+    readable = [earlier.where for earlier in plain if len(earlier.where) <= MAX_COMPARISONS]
     if has_site:
         readable = [where for where in readable if all(test.column != SITE for test in where)]
     known = dict.fromkeys(where for where in readable if where and where != query.where)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from itertools import zip_longest
 from typing import Final
 
 from protocol.studies.queries import Query
@@ -18,14 +18,16 @@ from ..privacy.mechanism import GaussianMechanism
 from . import descriptive, dp_queries
 from .category_discovery import discover_levels, tabulate_schema
 from .cox import fit_cox
-from .differencing_guard import Selection, check_filter, describe_near_filter, find_withheld
+from .differencing_guard import Selection, check_filter, describe_near_filter, withhold_exposed
 from .dp_queries import Allowance
 from .dp_regression import fit_logistic
+from .level_notes import add_level_notes
 from .populations import tabulate_definition, tabulate_flow, tabulate_noisy_flow
 from .propensity import fit_scores, tabulate_balance
 from .query_results import HIDDEN, Answer
 from .query_validation import add_query_columns, build_frame, build_study_frame, check_question, decode_compared
 from .regression import correlate, fit_glm
+from .row_accounting import account_for_rows
 from .site_regression import fit_by_group
 from .suppression import SMALL, Suppressor, sum_counts
 from .survival import estimate_survival
@@ -60,9 +62,9 @@ PRIVATE: Final[Mapping[str, Callable[[Frame, Query, Allowance], Algorithm[Answer
 }
 
 SMALL_GROUP_NOTE: Final = 'Hidden values would reveal a small group. Merge groups with cut() or a comparison: --by "column in (a, b)".'
-WITHHELD_NOTE: Final = (
-    "Some values are hidden because they differ from an earlier answer by a few rows, or because a derived variable singles out a few rows."
-)
+
+MAX_NAMED_ROWS: Final = 8
+"""The number of suppressed rows that the note under a plot names."""
 
 
 def answer_question(
@@ -79,10 +81,24 @@ def answer_question(
     elif question.query.kind == "define":
         answer = tabulate_definition(build_frame(card, question), question.query)
     else:
-        answer = yield from _answer_exactly(card, question, build_study_frame(card, question, rows, peer), suppressor)
+        answer = yield from _answer_exactly(card, question, build_study_frame(card, question, rows, peer), devices, suppressor)
     answer.kind = question.query.kind
     answer.devices = devices
+    add_level_notes(answer, build_frame(card, question), question.query)
+    if answer.plot is not None:
+        answer.plot.notes = [*answer.withheld, *_list_unplotted(answer)]
     return answer
+
+
+def _list_unplotted(answer: Answer) -> list[str]:
+    """Return the note that names the suppressed rows of a table, which its plot lacks. Curves and balance tables have their own."""
+    labels = [row[: answer.keys] for row in answer.table if any(isinstance(cell, str) for cell in row[answer.keys :])]
+    if not labels or answer.kind in ("km", "balance"):
+        return []
+    names = [", ".join(map(str, label)) for label in labels[:MAX_NAMED_ROWS]]
+    if len(labels) > MAX_NAMED_ROWS:
+        names.append(f"and {len(labels) - MAX_NAMED_ROWS} more")
+    return [f"Not shown, to protect a few rows: {'; '.join(names)}."]
 
 
 def answer_privately(card: StudyCard, question: Question, frame: Frame, devices: int) -> Algorithm[Answer]:
@@ -106,17 +122,19 @@ def answer_privately(card: StudyCard, question: Question, frame: Frame, devices:
     return answer
 
 
-def _answer_exactly(card: StudyCard, question: Question, study_frame: Frame, suppressor: Suppressor) -> Algorithm[Answer]:
+def _answer_exactly(card: StudyCard, question: Question, study_frame: Frame, devices: int, suppressor: Suppressor) -> Algorithm[Answer]:
     query = question.query
     frame = yield from fit_scores(study_frame, query.definitions or (), suppressor)
     if question.revision is not None:
         current = Selection.of(query, frame)
-        earlier = [Selection.of(other, add_query_columns(study_frame, other)) for other in decode_compared(question)]
+        compared = zip_longest(decode_compared(question), question.releases or ())
+        earlier = [Selection.of(other, add_query_columns(study_frame, other), release) for other, release in compared]
         yield from check_filter(current, earlier, suppressor)
         if query.kind == "flow":
             return (yield from tabulate_flow(frame, query, suppressor))
-        frame = replace(frame, withheld=(yield from find_withheld(current, earlier, suppressor)))
+        frame = yield from withhold_exposed(current, earlier, suppressor)
     rows, *missing = yield from _count_rows(question, frame, suppressor)
+    unfiltered = frame
     frame = frame.filter(query.where)
     if query.kind == "km":
         answer = yield from estimate_survival(frame, query, suppressor, has_exact_times=card.has_exact_times)
@@ -124,12 +142,15 @@ def _answer_exactly(card: StudyCard, question: Question, study_frame: Frame, sup
         answer = yield from fit_by_group(EXACT[query.kind], frame, query, suppressor)
     else:
         answer = yield from EXACT[query.kind](frame, query, suppressor)
-    if frame.withheld:
-        answer.notes.append(WITHHELD_NOTE)
-    elif not query.times and any(HIDDEN in row[answer.keys :] for row in answer.table):
+    for reason in frame.withholding_reasons:
+        answer.withhold(reason)
+    if not frame.withheld and not query.times and any(HIDDEN in row[answer.keys :] for row in answer.table):
         answer.notes.append(SMALL_GROUP_NOTE)
     answer.rows = int(rows)
     answer.missing = {format_variable(v): suppressor.format_count(n) for v, n in zip(query.variables, missing, strict=True) if n}
+    if frame.revision >= 3:
+        answer.devices = devices
+        yield from account_for_rows(answer, unfiltered, query, suppressor, is_per_site=card.is_per_site)
     return answer
 
 

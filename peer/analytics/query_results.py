@@ -30,7 +30,7 @@ class Plot(msgspec.Struct, omit_defaults=True):
     """The data for plotting a query result as step curves, a histogram, confidence intervals or one horizontal bar per count.
 
     For intervals, `reference` is the value that means no effect, and `is_log` selects a logarithmic axis. `panels` holds further
-    plots, which are drawn below this one, each with its own axis.
+    plots, which are drawn below this one, each with its own axis. `notes` say what the plot does not show.
     """
 
     kind: Literal["steps", "bars", "intervals", "counts"]
@@ -39,6 +39,7 @@ class Plot(msgspec.Struct, omit_defaults=True):
     reference: float | None = None
     is_log: bool = False
     panels: list[Plot] = []
+    notes: list[str] = []
 
     def __post_init__(self) -> None:
         size = {"steps": 2, "counts": 1}.get(self.kind, 3)
@@ -68,6 +69,10 @@ class Answer(msgspec.Struct):
     counts the rows that match the filter, and `missing` those among them that lack each variable. `event` names the outcome that was
     counted as the event, and `covariance` is the covariance matrix of a regression's coefficients. A survival table lists
     either the whole curve or, with `has_stated_times`, the times that the analyst asked for.
+
+    Each of the `rows` is either `used` or counted in `left_out`, under the first reason that applies. `undecided` counts the further
+    rows that lack a value for a criterion of the filter. `withheld` repeats the notes that say what the answer omits, for its plot and
+    exports. `references` holds the reference category of each categorical term.
     """
 
     method: str
@@ -86,9 +91,19 @@ class Answer(msgspec.Struct):
     covariance: list[list[float | None]] | None = None
     sections: list[Section] = []
     has_stated_times: bool = False
+    used: Cell = None
+    left_out: dict[str, Cell] = {}
+    undecided: dict[str, Cell] = {}
+    withheld: list[str] = []
+    references: dict[str, str] = {}
 
     def __post_init__(self) -> None:
         _check_shape(self.columns, self.keys, self.table)
+
+    def withhold(self, sentence: str) -> None:
+        """State that something is omitted, and why."""
+        self.notes.append(sentence)
+        self.withheld.append(sentence)
 
     def name_event(self, event: str) -> None:
         """Record the outcome that was counted as the event, such as "status = dead"."""

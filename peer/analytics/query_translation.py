@@ -5,51 +5,73 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
+
+import msgspec
 
 from protocol.studies.queries import MAX_CRITERIA, MAX_GROUPINGS, Comparison, Definition, JointTest, Query, StudyColumn, Term, Variable
 
 from ..expressions.derived_variables import select_definitions
 from ..expressions.errors import StudyError
-from ..expressions.query_parser import Formula, Parser
-from ..expressions.query_scope import Scope, define_score
+from ..expressions.level_choice import choose_level, is_open_choice, recognize_reference
+from ..expressions.query_parser import Formula, Identifier, Parser
+from ..expressions.query_scope import SITE, Scope, define_score
 from ..expressions.query_text import format_term
-from .event_labels import choose_event
+from ..tabular.train_test_split_keys import IDENTIFIER_NAME
+from .level_notes import find_event
 from .request_schemas import QuestionRequest
 
 PROPENSITY: Final = re.compile(r"\s*propensity\((.*)\)\s*", re.DOTALL)
 
+SHARED_GROUP_NAME: Final = re.compile(
+    r"(?:^|[\W_])(?:year|quarter|month|week|day|date|period|wave|season|country|state|province|region|county|district)s?(?:$|[\W_])",
+    re.IGNORECASE,
+)
+"""Names of times and places, whose codes mean the same on every device."""
 
-def translate_request(request: QuestionRequest, scope: Scope, columns: Sequence[StudyColumn], *, has_exact_times: bool) -> Query:
-    """Parse a request. `columns` are those of the study, which some questions use by default. Raises StudyError or WireError."""
+SERIAL_NUMBER: Final = re.compile(r"[^\W\d]*[-_ .#/]*\d+(?:[-_./]\d+)*[^\W\d]?")
+"""Labels such as 17, P01, "ward 3" and 01-004."""
+
+MAX_CODED_CATEGORIES: Final = 5
+"""A column with no more numbers than this holds the codes of categories, such as stages, rather than serial numbers."""
+
+GENERAL_OPTIONS: Final = ("name", "partial", "spend", "asks_for_event", "recognizes_reference")
+"""The options of a request that apply to definitions as well as to questions."""
+
+
+def translate_request(
+    request: QuestionRequest, scope: Scope, columns: Sequence[StudyColumn], *, has_exact_times: bool, revision: int
+) -> Query:
+    """Parse a request for devices that answer `revision`. Raises StudyError or WireError.
+
+    `columns` are those of the study, which some questions use by default.
+    """
     if (request.name is None) == (request.kind in ("define", "flow")):
         raise StudyError("A derived variable or population needs a name, and no other question takes one.")
     if request.kind == "define":
-        query = _translate_definition(request, scope, columns)
+        query = _translate_definition(request, scope, columns, revision)
     elif request.kind == "flow":
         query = _translate_population(request, scope)
     else:
-        query = _translate_question(request, scope, columns, has_exact_times)
+        query = _translate_question(request, scope, columns, has_exact_times, revision)
     return scope.attach_definitions(query)
 
 
 def _refuse_other_options(request: QuestionRequest, subject: str, *allowed: str) -> None:
     defaults = QuestionRequest(kind=request.kind)
     for option in request.__struct_fields__:
-        if option not in ("name", "partial", "spend", *allowed) and (getattr(request, option) or None) != (
-            getattr(defaults, option) or None
-        ):
+        if option not in (*GENERAL_OPTIONS, *allowed) and (getattr(request, option) or None) != (getattr(defaults, option) or None):
             raise StudyError(f"The option {option} does not apply to {subject}.")
 
 
-def _translate_definition(request: QuestionRequest, scope: Scope, columns: Sequence[StudyColumn]) -> Query:
+def _translate_definition(request: QuestionRequest, scope: Scope, columns: Sequence[StudyColumn], revision: int) -> Query:
     assert request.name is not None
     scope.check_new_name(request.name)
     text = request.formula or ""
     if model := PROPENSITY.fullmatch(text):
         _refuse_other_options(request, "a propensity score", "formula", "where", "event")
-        regression = QuestionRequest(kind="glm", formula=model[1], family="binomial", where=request.where, event=request.event)
-        query = replace(_translate_question(regression, scope, columns, False), name=request.name)
+        regression = msgspec.structs.replace(request, kind="glm", formula=model[1], family="binomial")
+        query = replace(_translate_question(regression, scope, columns, False, revision), name=request.name)
         scope.add(define_score(query))
         return query
     _refuse_other_options(request, "the definition of a variable", "formula")
@@ -81,7 +103,9 @@ def _parse_option(text: str | None, scope: Scope) -> Variable | None:
     return None if text is None else Parser(text, scope).parse_variable()
 
 
-def _translate_question(request: QuestionRequest, scope: Scope, columns: Sequence[StudyColumn], has_exact_times: bool) -> Query:
+def _translate_question(
+    request: QuestionRequest, scope: Scope, columns: Sequence[StudyColumn], has_exact_times: bool, revision: int
+) -> Query:
     kind = request.kind
     where = sorted(_parse_filters(request.where, scope), key=repr)
     population = scope.used_populations[0] if scope.used_populations and _is_required(scope, where) else None
@@ -110,7 +134,8 @@ def _translate_question(request: QuestionRequest, scope: Scope, columns: Sequenc
     weights = _parse_option(request.weights, scope)
     effect = None if request.effect == "odds_ratio" else request.effect
     default_scale = "km" if has_exact_times else "identity"
-    return Query(
+    cluster = None if request.cluster is None else Parser(request.cluster, scope).parse_identifier()
+    query = Query(
         kind,
         tuple(values),
         tuple(by),
@@ -124,16 +149,66 @@ def _translate_question(request: QuestionRequest, scope: Scope, columns: Sequenc
         has_no_intercept=not formula.has_intercept or None,
         weights=weights,
         cov_type=_choose_cov_type(request, weights, effect, scope),
-        cluster=_parse_cluster(request.cluster, scope),
         effect=effect,
         tests=tuple(_parse_test(text, formula.terms, scope) for text in request.tests) or None,
-        random_intercept=formula.random_intercept,
         pooling=request.pooling,
         entry=_parse_option(request.entry, scope),
         strata=tuple(dict.fromkeys(strata)) or None,
         times=tuple(sorted({float(time) for time in request.times})) or None,
         ph_test=default_scale if request.ph_test == "auto" else request.ph_test,
     )
+    if cluster is not None:
+        query = _add_identifier(query, "cluster", cluster, scope, columns, revision)
+    if formula.random_intercept is not None:
+        query = _add_identifier(query, "random_intercept", formula.random_intercept, scope, columns, revision)
+    if request.recognizes_reference:
+        query = _choose_references(query, scope)
+    return query
+
+
+def _add_identifier(query: Query, field: str, identifier: Identifier, scope: Scope, columns: Sequence[StudyColumn], revision: int) -> Query:
+    """Return the query with the identifier of its clusters or random intercept, and with the decision whether its values span devices."""
+    name, is_local, parent = identifier
+    device = None if any(column.name == SITE for column in columns) else SITE
+    if name == device and parent is not None:
+        name, parent = parent, name
+    if parent == device:
+        parent = None
+    column = scope.columns[name]
+    if is_local is False and column.levels is None:
+        raise StudyError(f"{name} has too many or too rare values to be matched across devices. Without C(), each device has its own.")
+    if is_local is None and name != device:
+        is_needed = column.levels is None and field == "random_intercept"
+        is_local = is_needed or (revision >= 3 and _is_numbered_locally(column))
+    changes: dict[str, Any] = {field: name, "has_local_identifiers": is_local or None, "nested_in": parent}
+    return replace(query, **changes)
+
+
+def _is_numbered_locally(column: StudyColumn) -> bool:
+    """Return True if each device probably assigns its own values, as with patient numbers, and False for regions or years."""
+    if column.levels is None or IDENTIFIER_NAME.fullmatch(column.name):
+        return True
+    if column.is_date or SHARED_GROUP_NAME.search(column.name):
+        return False
+    has_many = len(column.levels) > MAX_CODED_CATEGORIES or bool(column.has_other)
+    return has_many and all(SERIAL_NUMBER.fullmatch(level) for level in column.levels)
+
+
+def _choose_references(query: Query, scope: Scope) -> Query:
+    """Return the query with the reference categories that the labels suggest, for its terms and for the groups of a balance table."""
+
+    def choose(variable: Variable) -> Variable:
+        column = scope.columns[variable.column]
+        if column.is_numeric or variable.transform not in (None, "category") or variable.reference is not None:
+            return variable
+        reference = recognize_reference(column)
+        if reference in (None, *(column.levels or ())[:1]):
+            return variable
+        return replace(variable, reference=reference)
+
+    terms = tuple(Term(tuple(map(choose, term.variables))) for term in query.terms)
+    by = tuple(map(choose, query.by)) if query.kind == "balance" else query.by
+    return replace(query, terms=terms, by=by)
 
 
 def _is_required(scope: Scope, where: Sequence[Comparison]) -> bool:
@@ -153,12 +228,18 @@ def _list_default_variables(kind: str, scope: Scope, columns: Sequence[StudyColu
 
 def _resolve_event(values: list[Variable], request: QuestionRequest, family: str | None, scope: Scope) -> None:
     """Replace the outcome of a survival analysis or binomial model in `values` by a variable whose value 1 is the event."""
-    is_survival = request.kind in ("km", "cox")
-    index = int(is_survival)
-    if (is_survival or family == "binomial") and index < len(values):
-        values[index] = choose_event(values[index], scope.columns[values[index].column], request.event, is_survival=is_survival)
-    elif request.event is not None:
-        raise StudyError("Only km, cox and a binomial glm have an event.")
+    event = find_event(request.kind, family, is_propensity=request.name is not None)
+    if event is None or event[0] >= len(values):
+        if request.event is not None:
+            raise StudyError("Only km, cox and a binomial glm have an event.")
+        return
+    index, role = event
+    column = scope.columns[values[index].column]
+    if request.asks_for_event and request.event is None and is_open_choice(values[index], column, role):
+        first, second = column.levels or ()
+        subject = "treatment" if role == "treatment" else "event"
+        raise StudyError(f"Which is the {subject}: {column.name} = {first} or {second}? The labels do not say. Name it with --event.")
+    values[index] = choose_level(values[index], column, role, request.event)
 
 
 def _choose_cov_type(request: QuestionRequest, weights: Variable | None, effect: str | None, scope: Scope) -> str | None:
@@ -174,13 +255,6 @@ def _choose_cov_type(request: QuestionRequest, weights: Variable | None, effect:
     if effect or is_propensity_weighted or (weights and request.kind == "cox"):
         return "HC0"
     return None
-
-
-def _parse_cluster(text: str | None, scope: Scope) -> str | None:
-    if text is None:
-        return None
-    parser = Parser(text, scope)
-    return parser.name_of(parser.parse_expression())
 
 
 def _parse_test(text: str, terms: Sequence[Term], scope: Scope) -> JointTest:

@@ -19,13 +19,12 @@ from ..expressions.date_functions import add_derived_columns
 from ..expressions.derived_variables import add_derived_variables
 from ..expressions.errors import StudyError
 from ..expressions.local_table import Frame
+from ..expressions.query_scope import SITE
 from ..expressions.text_scanner import describe_unknown_column
 from .descriptive import DEFAULT_BINS, is_tabulated
 from .design_matrix import list_codings, list_factors
+from .differencing_guard import MODEL_KINDS
 from .survival import DEFAULT_INTERVALS
-
-SITE: Final = "site"
-"""The built-in variable that names each row's device. A column of the same name takes precedence."""
 
 _SEVERAL, _OPTIONAL = range(1, MAX_COLUMNS + 1), (0, 1, 2)
 
@@ -168,6 +167,8 @@ def check_compared(frame: Frame, query: Query) -> None:
     _check_columns(frame, query, (), checks_labels=False)
     for variable in query.by:
         frame.list_levels(variable)
+    if query.kind in MODEL_KINDS:
+        frame.find_complete(query.variables)
 
 
 def check_question(card: StudyCard, question: Question) -> int:
@@ -226,6 +227,8 @@ def _check_options(query: Query) -> None:
                 raise StudyError(f"A model cannot combine {OPTION_NAMES[option]} with {OPTION_NAMES.get(other, other)}.")
     if (query.cov_type == "cluster") != (query.cluster is not None):
         raise StudyError("Cluster-robust errors need the column that identifies the clusters, and exclude any other cov_type.")
+    if query.has_local_identifiers and not (query.cluster or query.random_intercept):
+        raise StudyError("Only clusters and random intercepts have identifiers.")
     if query.kind == "cox" and query.cov_type == "HC1":
         raise StudyError("A Cox model has no HC1 correction. Use HC0.")
     if query.effect and (query.family != "binomial" or query.cov_type is None):
@@ -291,7 +294,7 @@ def _check_types(frame: Frame, query: Query) -> None:
     for variable in others:
         frame.evaluate(variable)
     frame.group(query.strata or ())
-    if query.random_intercept:
+    if query.random_intercept and not query.has_local_identifiers:
         frame.list_levels(Variable(query.random_intercept, "category"))
     if query.kind == "balance" and len(frame.list_levels(query.by[0])) != 2:
         raise StudyError(f'A balance table compares two groups. Group by a comparison, such as "{query.by[0].column} == a".')

@@ -13,7 +13,7 @@ from protocol.studies.queries import Query, Term
 
 from ..expressions.errors import StudyError
 from ..expressions.local_table import Floats, Frame, Mask
-from ..expressions.query_text import format_variable
+from ..expressions.query_text import format_identifier, format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from .design_matrix import INTERCEPT, Design, build_design, build_model_design
 from .glm_likelihood import differentiate_glm, evaluate_family
@@ -124,6 +124,7 @@ def fit_glm(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[Ans
         answer = yield from _answer_mixed_effects(model, query, suppressor)
     if model.event:
         answer.name_event(model.event)
+    answer.references = model.design.references
     answer.notes += model.design.notes
     return answer
 
@@ -151,7 +152,7 @@ def _answer_fixed_effects(model: Model, query: Query, suppressor: Suppressor) ->
     method = f"{name} regression on complete cases{weighting} with 95% Wald intervals{describe_errors(query)}"
     beta, covariance = model.restore_units(fit.beta, covariance)
     answer = tabulate_coefficients(method, model.names, beta, covariance, ratio, has_tests=True, **statistics)
-    answer.notes += list_cluster_notes(design.frame, query, clusters)
+    answer.notes += list_cluster_notes(design.frame, query, clusters, suppressor.min_cell)
     if query.effect == "risk_difference":
         answer.notes.append("Each coefficient is a risk difference.")
 
@@ -166,11 +167,12 @@ def _answer_fixed_effects(model: Model, query: Query, suppressor: Suppressor) ->
 
 
 def _answer_mixed_effects(model: Model, query: Query, suppressor: Suppressor) -> Algorithm[Answer]:
-    group = query.random_intercept
-    assert group is not None
+    group = format_identifier(query)
     design = model.design
-    groups = yield from find_groups(design.frame, group, suppressor)
+    groups = yield from find_groups(design.frame, query, suppressor)
     if model.family == "gaussian":
+        if groups.total == design.n:
+            raise StudyError(f"Every {group} has one row, so the variance between them cannot be told from the residual variance.")
         fit = yield from fit_linear_mixed(model.Z, model.y, groups, design.n, model.names)
         estimator = "REML"
     else:
@@ -183,6 +185,8 @@ def _answer_mixed_effects(model: Model, query: Query, suppressor: Suppressor) ->
     method = f"{name} mixed model ({estimator}) with a random intercept per {group}, on complete cases with 95% Wald intervals"
     beta, covariance = model.restore_units(fit.fixed.beta, fit.fixed.covariance)
     answer = tabulate_coefficients(method, model.names, beta, covariance, ratio, has_tests=True, **statistics)
+    if query.has_local_identifiers:
+        answer.notes.append(f"Rows on different devices are different groups, even if their {group} is the same.")
     if fit.variance == 0:
         answer.notes.append(f"The variance between the groups of {group} is estimated at zero, so this equals the model without them.")
     yield from add_joint_tests(answer, query, design, None)

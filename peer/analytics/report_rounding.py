@@ -61,7 +61,11 @@ def round_answer(answer: Answer) -> Answer:
         notes=[_round_note(note) for note in answer.notes],
         plot=None if answer.plot is None else _round_plot(answer.plot),
         rows=None if answer.rows is None else round_count(answer.rows),
-        missing={name: _round_cell("n", count) for name, count in answer.missing.items()},
+        used=_round_cell("n", answer.used),
+        missing=_round_counts(answer.missing),
+        left_out=_round_counts(answer.left_out),
+        undecided=_round_counts(answer.undecided),
+        withheld=[_round_note(note) for note in answer.withheld],
         covariance=None,
         sections=[_round_section(section) for section in answer.sections],
     )
@@ -88,6 +92,10 @@ def _round_cell(name: str, cell: Cell) -> Cell:
     if cell > 0 and round_count(cell) == 0:
         return f"<{COUNT_BASE}"  # A zero would wrongly say that there is no such row.
     return round_count(cell)
+
+
+def _round_counts(counts: Mapping[str, Cell]) -> dict[str, Cell]:
+    return {name: _round_cell("n", count) for name, count in counts.items()}
 
 
 def _round_table(columns: Sequence[str], keys: int, table: Sequence[Sequence[Cell]]) -> list[list[Cell]]:
@@ -121,7 +129,8 @@ def _round_plot(plot: Plot) -> Plot:
     for series in plot.series:
         points = [_round_point(plot.kind, point) for point in series.points]
         all_series.append(replace(series, points=points))
-    return replace(plot, series=all_series, panels=[_round_plot(panel) for panel in plot.panels])
+    panels = [_round_plot(panel) for panel in plot.panels]
+    return replace(plot, series=all_series, panels=panels, notes=[_round_note(note) for note in plot.notes])
 
 
 def _round_point(kind: str, point: Sequence[float]) -> list[float]:

@@ -33,6 +33,8 @@ class QuestionRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
 
     `spend` is the fraction of the total differential privacy budget to use for it. `name` names the variable that "define"
     derives from `formula`, or the population whose criteria "flow" takes from `columns`. `event` is the value that counts as the event.
+    With `asks_for_event`, a question is refused if the labels do not say which that is. With `recognizes_reference`, the labels also
+    choose the reference categories, which are otherwise the first in sorted order.
     """
 
     kind: Literal[
@@ -60,3 +62,5 @@ class QuestionRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     strata: list[str] = []
     times: list[float] = []
     ph_test: Literal["auto", "km", "identity", "log"] | None = None
+    asks_for_event: bool = False
+    recognizes_reference: bool = False

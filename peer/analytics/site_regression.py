@@ -16,7 +16,7 @@ from ..expressions.local_table import Frame
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from .basis_functions import add_basis_columns
 from .descriptive import list_group_names
-from .design_matrix import INTERCEPT, find_present_levels, list_columns, require_rows
+from .design_matrix import INTERCEPT, find_present_levels, find_references, list_columns, require_rows
 from .meta_analysis import pool_estimates
 from .plots import MAX_PANELS
 from .query_results import Answer, Plot, Series, build_answer, build_section
@@ -54,18 +54,21 @@ def fit_by_group(
     single = replace(query, by=())
     outcomes = yield from _run_together([fit(frame.select(cells == index), single, suppressor) for index in shown])
     fits = {}
-    reasons = [f"{groups[index][0]} is left out, because its result would reveal a few rows." for index in np.flatnonzero(is_withheld)]
+    reasons = []
     for index, outcome in zip(shown, outcomes, strict=True):
         if isinstance(outcome, StudyError):
             reasons.append(f"{groups[index][0]} is left out: {outcome}")
         else:
             fits[groups[index][0]] = outcome
     if len(fits) < 2:
-        raise StudyError(" ".join(["The model can be fitted in fewer than two groups.", *reasons[:4]]))
+        raise StudyError(" ".join(["The model can be fitted in fewer than two groups.", *frame.withholding_reasons, *reasons[:4]]))
     has_interactions = any(len(term.variables) > 1 for term in query.terms)
     results = _collect_results(fits, terms, reasons, has_interactions=has_interactions)
     answer = _tabulate_results(query, next(iter(fits.values())), results)
-    answer.notes += notes + reasons
+    answer.references = find_references(frame, query.terms, present, has_intercept=not query.has_no_intercept)
+    answer.notes += notes
+    for reason in reasons:
+        answer.withhold(reason)
     answer.suppressed = len(groups) - len(fits)
     return answer
 

@@ -4,25 +4,39 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import compress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
 from protocol.studies.queries import Query
 
 from ..expressions.errors import StudyError
-from ..expressions.local_table import Floats, Frame, Ints
+from ..expressions.local_table import Floats, Frame, Ints, Mask
 from ..expressions.query_text import format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from . import life_tables
 from .descriptive import list_group_names, release_group_sizes
 from .design_matrix import find_model_rows
-from .life_tables import FollowUp, LifeTable
+from .life_tables import EventSpread, FollowUp, LifeTable
 from .query_results import HIDDEN, Answer, Plot, Series, build_answer
-from .suppression import SMALL, Suppressor, sum_counts
+from .suppression import COMPLEMENT, SMALL, Suppressor, sum_counts
 from .tail_probabilities import Z_95, compute_chi2_p
 
 DEFAULT_INTERVALS: Final = 128
+
+ROUNDING_ERROR: Final = 1e-12
+"""A product of fractions that is this close to one half is one half."""
+
+
+class StatedTimes(NamedTuple):
+    """The times that the analyst asked for, with each group's number at risk and whether its follow-up reaches them.
+
+    The last two have the shape (n_groups, n_times).
+    """
+
+    times: Floats
+    at_risk: Ints
+    is_followed: Mask
 
 
 def read_follow_up(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[tuple[FollowUp, str]]:
@@ -30,9 +44,9 @@ def read_follow_up(frame: Frame, query: Query, suppressor: Suppressor) -> Algori
 
     Raises StudyError if any device has a negative time, or if there are too few events in total to disclose.
     """
-    time = frame.evaluate(query.values[0]) + 0.0
+    time = frame.evaluate_time(query.values[0])
     event, name = frame.evaluate_event(query.values[1])
-    entry = None if query.entry is None else frame.evaluate(query.entry)
+    entry = None if query.entry is None else frame.evaluate_time(query.entry)
     if (yield from suppressor.test_any([((time if entry is None else entry) < 0).any()])).any():
         raise StudyError(f"{format_variable(query.entry or query.values[0])} has negative values, so it is not a survival time.")
     if not (yield from suppressor.test_threshold([event.sum()])).all():
@@ -55,7 +69,8 @@ def estimate_survival(frame: Frame, query: Query, suppressor: Suppressor, *, has
     sizes = yield from release_group_sizes(frame, cells if is_exact else cells[rows.event], len(groups), suppressor)
     too_few = f"fewer than {suppressor.min_cell} {'rows' if is_exact else 'events'}"
     if not (sizes > 0).any():
-        raise StudyError(f"No curve can be shown because of groups with {too_few}. Use fewer or wider groups.")
+        reasons = frame.withholding_reasons or [f"Groups with {too_few} must be protected. Use fewer or wider groups."]
+        raise StudyError(" ".join(["No curve can be shown.", *reasons]))
     shown = list(compress(groups, sizes > 0))
     samples = [rows.select(cells == index) for index in np.flatnonzero(sizes > 0)]
     pooled = rows.select(sizes[cells] > 0)
@@ -63,27 +78,57 @@ def estimate_survival(frame: Frame, query: Query, suppressor: Suppressor, *, has
         tables, chi2 = yield from life_tables.tabulate_exact_times(pooled, samples, suppressor)
         method = "Kaplan-Meier estimate"
     else:
-        find_intervals = life_tables.find_group_intervals if frame.revision >= 2 else life_tables.find_intervals
-        common, *edges = yield from find_intervals([pooled, *samples], query.bins or DEFAULT_INTERVALS, suppressor)
-        if query.times:
-            edges = yield from life_tables.insert_times(samples, edges, np.array(query.times), suppressor)
-        tables = yield from life_tables.tabulate_intervals(samples, edges)
-        chi2 = (yield from life_tables.approximate_log_rank(pooled, samples, common)) if len(samples) > 1 else 0.0
+        tables, chi2 = yield from _tabulate_intervals(frame, query, pooled, samples, suppressor)
         method = f"Life table with at least {suppressor.min_cell} events per interval"
-    answer = tabulate_curves(f"{method} and 95% log-log intervals", query, shown, tables, is_exact=is_exact)
+    method += " and 95% log-log intervals"
     if query.times:
-        answer = yield from _tabulate_stated_times(answer, query, shown, samples, tables, is_exact, suppressor)
-    elif not is_exact:
-        answer.notes.append(_describe_late_events(shown, tables, sizes[sizes > 0]))
+        stated = yield from _count_at_stated_times(frame.round_times(np.array(query.times)), samples, suppressor)
+        followed = [_drop_unfollowed(table, stated.times[~flags]) for table, flags in zip(tables, stated.is_followed, strict=True)]
+        curves = tabulate_curves(method, query, shown, followed, is_exact=is_exact)
+        answer = _tabulate_stated_times(curves, query, shown, tables, stated, is_exact, suppressor)
+    else:
+        answer = tabulate_curves(method, query, shown, tables, is_exact=is_exact)
+        if not is_exact:
+            answer.withhold(_describe_late_events(shown, tables, sizes[sizes > 0]))
     if df := len(samples) - 1:
         answer.method += "; log-rank test" if is_exact else "; approximate log-rank test"
         answer.statistics |= {"chi2": chi2, "df": df, "p": compute_chi2_p(chi2, df)}
     answer.name_event(event)
     answer.notes += list_entry_notes(query)
-    if hidden := [", ".join(group) for group in compress(groups, sizes < 0)]:
-        answer.suppressed += len(hidden)
-        answer.notes.append(f"These groups are left out, also from the test, to protect groups with {too_few}: {'; '.join(hidden)}.")
+    answer.suppressed += int((sizes < 0).sum())
+    # The differencing guard gives its own reasons.
+    markers = np.where(frame.get_withheld(None, len(groups)), 0, sizes)
+    _state_omitted_groups(answer, groups, markers, too_few)
+    if query.by and not df:
+        answer.withhold("There is no log-rank test, because only one group is shown.")
     return answer
+
+
+def _tabulate_intervals(
+    frame: Frame, query: Query, pooled: FollowUp, samples: Sequence[FollowUp], suppressor: Suppressor
+) -> Algorithm[tuple[list[LifeTable], float]]:
+    """Build each group's life table without exact times, and return the tables with the approximate log-rank statistic."""
+    find_intervals = life_tables.find_group_intervals if frame.revision >= 2 else life_tables.find_intervals
+    common, *edges = yield from find_intervals([pooled, *samples], query.bins or DEFAULT_INTERVALS, suppressor)
+    if query.times:
+        edges = yield from life_tables.insert_times(samples, edges, frame.round_times(np.array(query.times)), suppressor)
+    spreads: Sequence[EventSpread | None] = [None] * len(samples)
+    if frame.revision >= 3:
+        spreads = yield from life_tables.measure_event_spread(samples, edges)
+    tables = yield from life_tables.tabulate_intervals(samples, edges, spreads)
+    if len(samples) == 1:
+        return tables, 0.0
+    return tables, (yield from life_tables.approximate_log_rank(pooled, samples, common))
+
+
+def _state_omitted_groups(answer: Answer, groups: Sequence[tuple[str, ...]], markers: Ints, too_few: str) -> None:
+    reasons = {SMALL: f"for having {too_few}", COMPLEMENT: "because the total would otherwise reveal the size of a small group"}
+    for marker, reason in reasons.items():
+        names = [", ".join(group) for group in compress(groups, markers == marker)]
+        if names:
+            answer.withhold(f"These groups are left out, also from the test, {reason}: {'; '.join(names)}.")
+    if (markers == COMPLEMENT).any():
+        answer.notes.append('To keep every large group, merge the small ones into one of them: --by "column in (a, b)".')
 
 
 def _describe_late_events(groups: Sequence[tuple[str, ...]], tables: Sequence[LifeTable], events: Ints) -> str:
@@ -104,6 +149,17 @@ def _estimate_curve(table: LifeTable) -> tuple[Floats, Floats, Floats]:
         variance = np.cumsum(np.where(events == 0, 0.0, events / (exposed * (exposed - events))))
         spread = np.exp(Z_95 * np.sqrt(variance) / -np.log(survival))
         return survival, survival**spread, survival ** (1 / spread)
+
+
+def _find_median(times: Floats, survival: Floats, is_exact: bool) -> float:
+    """Return the time at which a curve reaches one half. As in R, it is the middle of a step that lies at exactly one half."""
+    if not is_exact:
+        return float(np.interp(0.5, np.append(0.0, 1 - survival), np.append(0.0, times)))
+    reached = times[survival <= 0.5 + ROUNDING_ERROR]
+    passed = times[survival < 0.5 - ROUNDING_ERROR]
+    if not passed.size:
+        return float(reached[0])
+    return float(reached[0] + passed[0]) / 2
 
 
 def tabulate_curves(
@@ -127,9 +183,8 @@ def tabulate_curves(
             bounds = []
         rows += [[*group, *row] for row in zip(times, at_risk, np.maximum(events, 0), survival, *bounds, strict=True)]
         series.append(Series(", ".join(group), [[0.0, 1.0], *np.column_stack([times, survival]).tolist()]))
-        if (reached := times[survival <= 0.5 + 1e-12]).size:
-            median = reached[0] if is_exact else np.interp(0.5, np.append(0.0, 1 - survival), np.append(0.0, times))
-            medians[f"median[{', '.join(group)}]" if group else "median"] = median
+        if (survival <= 0.5 + ROUNDING_ERROR).any():
+            medians[f"median[{', '.join(group)}]" if group else "median"] = _find_median(times, survival, is_exact)
     columns = ["at_risk", "events", "survival", *(["ci_low", "ci_high"] if has_intervals else [])]
     answer = build_answer(method, [*list_group_names(query), "time"], columns, rows, **medians)
     if not is_exact:
@@ -140,39 +195,50 @@ def tabulate_curves(
     return answer
 
 
-def _tabulate_stated_times(
-    curves: Answer,
-    query: Query,
-    groups: Sequence[tuple[str, ...]],
-    samples: Sequence[FollowUp],
-    tables: Sequence[LifeTable],
-    is_exact: bool,
-    suppressor: Suppressor,
-) -> Algorithm[Answer]:
-    """Replace the table of `curves` by the estimates at `query.times`, with the numbers at risk and the events so far."""
-    times = np.array(query.times)
+def _count_at_stated_times(times: Floats, samples: Sequence[FollowUp], suppressor: Suppressor) -> Algorithm[StatedTimes]:
     local = np.array([sample.count_at_risk(times) for sample in samples])
     is_large = yield from suppressor.test_threshold(local.ravel(), allow_zero=True)
     is_large = is_large.reshape(local.shape)
     at_risk = np.where(is_large, (yield from sum_counts(local * is_large)), SMALL)
     is_followed = yield from suppressor.test_any([sample.time.max(initial=-1.0) >= times for sample in samples])
+    return StatedTimes(times, at_risk, is_followed)
+
+
+def _drop_unfollowed(table: LifeTable, unfollowed: Floats) -> LifeTable:
+    """Remove the intervals that end after the end of follow-up, except one in which every remaining row has had its event."""
+    is_kept = (table.times < unfollowed.min(initial=np.inf)) | ((table.events == table.at_risk) & (table.events > 0))
+    return LifeTable(table.times[is_kept], table.at_risk[is_kept], table.events[is_kept], table.exposed[is_kept])
+
+
+def _tabulate_stated_times(
+    curves: Answer,
+    query: Query,
+    groups: Sequence[tuple[str, ...]],
+    tables: Sequence[LifeTable],
+    stated: StatedTimes,
+    is_exact: bool,
+    suppressor: Suppressor,
+) -> Answer:
+    """Replace the table of `curves` by the estimates at the stated times, with the numbers at risk and the events so far."""
     rows = []
     for index, (group, table) in enumerate(zip(groups, tables, strict=True)):
-        steps = np.column_stack([np.cumsum(table.events), *_estimate_curve(table)])
-        steps = np.vstack([[0.0, 1.0, 1.0, 1.0], steps])
-        for position, time in enumerate(times):
-            events, *estimate = steps[np.searchsorted(table.times, time, "right")]
+        has_ended = np.cumsum((table.events == table.at_risk) & (table.events > 0))
+        steps = np.column_stack([has_ended, np.cumsum(table.events), *_estimate_curve(table)])
+        steps = np.vstack([[0.0, 0.0, 1.0, 1.0, 1.0], steps])
+        for position, time in enumerate(stated.times):
+            is_zero, events, *estimate = steps[np.searchsorted(table.times, time, "right")]
             values: list[Any] = [int(events), *estimate]
             if not is_exact and time not in table.times:
                 values = [HIDDEN] * 4
-            elif not is_followed[index, position] and estimate[0] > 0:
+            elif not stated.is_followed[index, position] and not is_zero:
                 values = [int(events), None, None, None]
-            rows.append([*group, time, suppressor.format_count(at_risk[index, position]), *values])
+            asked = (query.times or ())[position]
+            rows.append([*group, asked, suppressor.format_count(stated.at_risk[index, position]), *values])
     columns = ["at_risk", "events", "survival", "ci_low", "ci_high"]
     answer = build_answer(curves.method, [*list_group_names(query), "time"], columns, rows, **curves.statistics)
     answer.plot = curves.plot
     answer.has_stated_times = True
     answer.notes.append("Events are counted from the start. There is no estimate beyond the end of follow-up.")
     if any(HIDDEN in row for row in rows):
-        answer.notes.append(f"An estimate is hidden if it follows the previous one by fewer than {suppressor.min_cell} events.")
+        answer.withhold(f"An estimate is hidden if it follows the previous one by fewer than {suppressor.min_cell} events.")
     return answer

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from protocol.identity import PeerId
 from protocol.messages import Message
-from protocol.studies.messages import LARGE_STUDIES, STUDIES_2
+from protocol.studies.messages import LARGE_STUDIES, STUDIES_2, STUDIES_3
 
 from .custom_models.training_coordinator import CustomModels
 from .events import Action, ExtensionCommand, Seconds, Trained
@@ -60,7 +60,7 @@ class ExtensionRouter:
 
     @property
     def capabilities(self) -> tuple[str, ...]:
-        return (*self._by_name, STUDIES_2, LARGE_STUDIES)
+        return (*self._by_name, STUDIES_2, STUDIES_3, LARGE_STUDIES)
 
     @property
     def wanted(self) -> set[PeerId]:

@@ -20,6 +20,20 @@ from .errors import StudyError
 from .local_table import Floats, Frame, Mask
 from .query_text import format_constant
 
+
+def round_to_digits(values: Floats, digits: Floats) -> Floats:
+    """Round to decimal digits as R 4 does: take the nearer of the two candidates as floats, and the even one if both are as near."""
+    scale = 10.0**digits
+    magnitudes = np.abs(values)
+    below = np.floor(magnitudes * scale)
+    lower = below / scale
+    upper = np.ceil(magnitudes * scale) / scale
+    down = magnitudes - lower
+    up = upper - magnitudes
+    is_lower = (down < up) | ((down == up) & (below % 2 == 0))
+    return np.copysign(np.where(is_lower, lower, upper), values)
+
+
 COMPARISONS: Final[Mapping[str, Callable[..., Any]]] = {
     "<": np.less,
     "<=": np.less_equal,
@@ -39,14 +53,25 @@ EXACT_FUNCTIONS: Final[Mapping[str, Callable[..., Any]]] = {
     "floor": np.floor,
     "ceil": np.ceil,
     "round": np.rint,
+    "round_to": round_to_digits,
     "min": np.minimum,
     "max": np.maximum,
 }
 """These give the same bits on every platform, so the possible values of their results can serve as categories."""
 
-FUNCTIONS: Final[Mapping[str, Callable[..., Any]]] = {**EXACT_FUNCTIONS, "^": np.power, "log": np.log, "exp": np.exp, "sqrt": np.sqrt}
+FUNCTIONS: Final[Mapping[str, Callable[..., Any]]] = {
+    **EXACT_FUNCTIONS,
+    "^": np.power,
+    "log": np.log,
+    "log10": np.log10,
+    "exp": np.exp,
+    "sqrt": np.sqrt,
+}
 
 LOGICAL: Final = ("and", "or", "not")
+
+CATEGORY_COMPARISONS: Final = {"same": "==", "different": "!="}
+"""The comparisons of two categorical values, which ignore case and spacing, and their numeric counterparts."""
 
 ANONYMOUS: Final = "this value"
 BOOLEAN: Final = StudyColumn(ANONYMOUS, True, levels=("0", "1"), low=0.0, high=1.0)
@@ -74,6 +99,10 @@ def infer_type(node: Node, operands: Sequence[StudyColumn], schema: Mapping[str,
     if operation in LOGICAL:
         for operand in operands:
             _require_boolean(operand)
+        return BOOLEAN
+    if operation in CATEGORY_COMPARISONS:
+        if any(operand.is_numeric for operand in operands):
+            raise StudyError(f"{operands[0].name} and {operands[1].name} cannot be compared, because one holds numbers and one categories.")
         return BOOLEAN
     if operation in COMPARISONS and all(operand.is_date for operand in operands):
         return BOOLEAN
@@ -215,8 +244,7 @@ class Evaluation:
     def _load(self, node: Node) -> Operand:
         frame = self._frame
         if node.test is not None:
-            is_unknown = np.isnan(frame.values[node.test.column]) & (not node.test.tests_presence)
-            return Operand(np.where(is_unknown, np.nan, frame.match([node.test])))
+            return Operand(frame.evaluate_test(node.test))
         if node.label is not None:
             self.labels.append(node.label)
             return Operand(np.array(len(self.labels) - 1.0))
@@ -231,6 +259,8 @@ class Evaluation:
 
     def _compute(self, operation: str, operands: Sequence[Operand]) -> Operand:
         arrays = [operand.values for operand in operands]
+        if operation in CATEGORY_COMPARISONS:
+            return Operand(_apply(CATEGORY_COMPARISONS[operation], [self._identify_categories(codes) for codes in arrays]))
         result = _apply(operation, arrays)
         if operation in COMPARISONS or not any(operand.is_measured for operand in operands):
             return Operand(result)
@@ -242,6 +272,13 @@ class Evaluation:
             self._add_branches(np.abs(result) > 0)
             self._add_branches(*(operand.values == 0 for operand in operands if not operand.is_measured))
         return Operand(result, True)
+
+    def _identify_categories(self, codes: Floats) -> Floats:
+        """Replace indices into `labels` by numbers that are equal exactly for the spellings of one category."""
+        numbers: dict[str, int] = {}
+        table = [numbers.setdefault(category_key(label), len(numbers)) for label in self.labels]
+        indices = np.nan_to_num(codes, nan=-1).astype(np.int64)
+        return np.asarray(np.array([*table, np.nan])[indices])
 
     def _add_branches(self, *masks: Mask) -> None:
         self.branches += [np.broadcast_to(mask, len(self._frame)) for mask in masks]

@@ -4,7 +4,7 @@ expression   disjunction [if disjunction else expression]
 disjunction  conjunction or conjunction ...
 conjunction  negation and negation ...
 negation     not negation | comparison
-comparison   sum [(== | != | < | <= | > | >=) sum | [not] in (constant, ...) | is [not] missing]
+comparison   sum [(== | != | < | <= | > | >=) sum | [not] in (constant, ...) | %in% c(constant, ...) | is [not] missing]
 sum          product (+ | -) product ...
 product      power (* | /) power ...
 power        -power | primary [^ power]
@@ -14,23 +14,33 @@ primary      NAME | number | 'label' | NA | (expression) | function(argument, ..
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
+from datetime import timedelta
 from typing import Final, NamedTuple
 
-from protocol.studies.queries import ARITY, MAX_NODES, Comparison, Node, StudyColumn
+from protocol.studies.queries import ARITY, DATE_UNIT, MAX_NODES, Comparison, Node, StudyColumn, Variable
 
 from ..cell_text import category_key
-from .date_functions import DATE_FUNCTIONS, Derivation
+from .date_functions import DATE_FUNCTIONS, Derivation, describe_constant
 from .derived_variables import infer_type
 from .errors import StudyError
+from .level_choice import choose_level, is_open_choice
 from .local_table import Frame, label_intervals
 from .query_scope import Scope
+from .query_text import EPOCH
 from .text_scanner import DATE, NUMBER, QUOTED, Scanner
 
 OPERATOR: Final = r"<=|>=|==|!=|<|>|=|(?:not +)?in\b|%in%|is +(?:not +)?missing\b"
-SYNONYMS: Final = {"=": "==", "%in%": "in", "pmin": "min", "pmax": "max", "ceiling": "ceil", "where": "ifelse"}
+SYNONYMS: Final = {"=": "==", "pmin": "min", "pmax": "max", "ceiling": "ceil", "where": "ifelse", "age": "completed_years"}
 MEMBERSHIP: Final = {"==": "in", "!=": "not in"}
 
-CALLS: Final = "log|exp|sqrt|abs|floor|ceil|ceiling|round|min|max|pmin|pmax|ifelse|where|cut|recode|ipw|I|year|month|days|years"
+CALLS: Final = (
+    r"log|log2|log10|exp|sqrt|abs|floor|ceil|ceiling|round|min|max|pmin|pmax|is\.na|ifelse|where|cut|recode|ipw|I"
+    "|year|month|days|years|age|completed_years"
+)
+
+MAX_DIGITS: Final = 15
+"""The most decimals to which a number can be rounded. A float holds no more."""
 
 
 class Expression(NamedTuple):
@@ -111,10 +121,15 @@ class ExpressionParser:
         return result
 
     def _read_negation(self) -> Expression:
+        is_r_syntax = self.scanner.sees(r"! *is\.na\(")
         if self.scanner.sees_name() or not self.scanner.take(r"(?i:not)\b|!"):
             return self.read_comparison(self._read_sum(is_leading=True), self._read_sum)
         with self.scanner.nest():
-            return self.apply("not", self._read_negation())
+            operand = self._read_negation()
+        test = operand.root.test
+        if test is not None and test.operator == "is missing" and is_r_syntax:
+            return self.build_test(test.column, "is not missing", ())
+        return self.apply("not", operand)
 
     def read_comparison(self, left: Expression, read_right: Callable[[], Expression]) -> Expression:
         """Read the rest of a comparison that begins with `left`. Return `left` itself if no comparison follows."""
@@ -125,8 +140,12 @@ class ExpressionParser:
         operator = SYNONYMS.get(operator, " ".join(operator.split()))
         if operator.endswith("missing"):
             return self.build_test(self.name_of(left), operator, ())
+        if operator == "%in%":
+            return self._read_r_membership(left)
         if operator.endswith("in"):
             return self.build_test(self.name_of(left), operator, scanner.read_list(left.type))
+        if operator in MEMBERSHIP and not left.type.is_numeric and self._sees_variable(left):
+            return self.apply("same" if operator == "==" else "different", left, read_right())
         is_constant = left.type.is_date and (scanner.sees(DATE) or not scanner.sees_name())
         if is_constant or not left.type.is_numeric or scanner.sees(rf"{QUOTED}|NA\b"):
             return self.build_test(self.name_of(left), operator, [scanner.read_constant(left.type)])
@@ -134,6 +153,42 @@ class ExpressionParser:
         if left.root.column is not None and right.root.number is not None:
             return self.build_test(left.root.column, operator, [repr(right.root.number)])
         return self.apply(operator, left, right)
+
+    def _read_r_membership(self, left: Expression) -> Expression:
+        """Read the list after R's `%in%`. A missing value is not in it, unless it lists NA."""
+        scanner = self.scanner
+        name = self.name_of(left)
+        is_list = scanner.take(r"c?\(|\[") is not None
+        constants = []
+        lists_missing = False
+        while True:
+            if scanner.take(r"NA(?![\w.-])"):
+                lists_missing = True
+            else:
+                constants.append(scanner.read_constant(left.type))
+            if not is_list or not scanner.take(","):
+                break
+        if is_list:
+            scanner.read(r"[)\]]", "')'")
+        is_missing = self.build_test(name, "is missing", ())
+        if not constants:
+            return is_missing
+        is_listed = self.build_test(name, "in", constants)
+        if lists_missing:
+            return self.apply("or", is_listed, is_missing)
+        assert is_listed.root.test is not None
+        return self.build(Node("test", test=replace(is_listed.root.test, is_never_missing=True)))
+
+    def _sees_variable(self, left: Expression) -> bool:
+        """Return True if the categorical `left` is compared with a variable. A word that is one of its categories means that category."""
+        scanner = self.scanner
+        if not scanner.sees_name():
+            return scanner.sees(rf"(?:{CALLS})\(")
+        start = scanner.rest
+        name = scanner.read_name()
+        scanner.rest = start
+        categories = [category_key(level) for level in left.type.levels or ()]
+        return start.startswith("`") or left.root.label is not None or category_key(name) not in categories
 
     def _read_sum(self, *, is_leading: bool = False) -> Expression:
         result = self._read_product(is_leading=is_leading)
@@ -179,6 +234,8 @@ class ExpressionParser:
                 return self.build(Node("label", label=scanner.read_label()))
             if scanner.take(r"NA\b"):
                 return self.apply("missing")
+            if truth := scanner.take(r"(?:TRUE|FALSE)\b"):
+                return self._build_number(float(truth == "TRUE"))
             function = "I" if scanner.take(r"\(") else scanner.take_call(CALLS)
             if function is not None:
                 result = self._read_arguments(SYNONYMS.get(function, function))
@@ -205,22 +262,53 @@ class ExpressionParser:
             return self._read_intervals(operands[0])
         if function == "recode":
             return self._read_recoding(operands[0])
+        if function == "is.na":
+            return self.build_test(self.name_of(operands[0]), "is missing", ())
+        if function == "round" and self.scanner.take(r",( *digits *=)?"):
+            return self._read_digits(operands[0])
+        if function == "log2":
+            return self._build_logarithm(operands[0], self._build_number(2.0))
+        if function == "log" and self.scanner.take(r",( *base *=)?"):
+            return self._build_logarithm(operands[0], self.read_expression())
         while len(operands) < ARITY[function]:
             self.scanner.read(",", f"a comma, because {function}() takes {ARITY[function]} arguments")
             operands.append(self.read_expression())
         return self.apply(function, *operands)
 
+    def _read_digits(self, operand: Expression) -> Expression:
+        digits = int(self.scanner.read(r"[-+]?\d{1,3}(?![\w.])", "a whole number of decimals"))
+        if abs(digits) > MAX_DIGITS:
+            raise StudyError(f"round() takes at most {MAX_DIGITS} decimals.")
+        if digits == 0:
+            return self.apply("round", operand)
+        return self.apply("round_to", operand, self._build_number(digits))
+
+    def _build_logarithm(self, operand: Expression, base: Expression) -> Expression:
+        if base.root.number == 10:
+            return self.apply("log10", operand)
+        return self.apply("/", self.apply("log", operand), self.apply("log", base))
+
     def _read_date_function(self, function: str) -> Expression:
-        names = [self.scanner.read_name()]
+        operands = [self._read_date_operand()]
         if DATE_FUNCTIONS[function] == 2:
-            self.scanner.read(",", "a comma and the column with the end date")
-            names.append(self.scanner.read_name())
+            self.scanner.read(",", "a comma and the end date")
+            operands.append(self._read_date_operand())
         columns = self.scope.columns
-        if len({name for name in names if name in columns and columns[name].is_date}) < len(names):
-            raise StudyError(f"{function}() takes {'two different date columns' if names[1:] else 'a date column'}.")
-        derived = Derivation(function, tuple(columns[name] for name in names)).describe()
+        dates = {operand.name for operand in operands if operand.is_date}
+        if len(dates) < len(operands) or not dates & columns.keys():
+            needed = "two different date columns, or one and a date such as 2024-12-31" if operands[1:] else "a date column"
+            raise StudyError(f"{function}() takes {needed}.")
+        derived = Derivation(function, tuple(operands)).describe()
         columns.setdefault(derived.name, derived)
         return self.build(Node("column", column=derived.name))
+
+    def _read_date_operand(self) -> StudyColumn:
+        scanner = self.scanner
+        if scanner.sees(DATE) and not scanner.sees_name():
+            days = int(scanner.read_constant(StudyColumn("date", True, unit=DATE_UNIT)))
+            return describe_constant(EPOCH + timedelta(days=days))
+        name = scanner.read_name()
+        return self.scope.columns.get(name, StudyColumn(name, False))
 
     def read_cut_points(self, operand: Expression) -> list[float]:
         self.scanner.read(",", "a comma and the cut points")
@@ -270,26 +358,56 @@ class ExpressionParser:
         return value
 
     def _read_weight(self) -> Expression:
-        """Read the rest of ipw(score) or ipw(score, att), and return the inverse-probability weight."""
-        name = self.scanner.read_name()
+        """Read the rest of ipw(score), ipw(score, att) or ipw(score, att, treated=label), and return the inverse-probability weight."""
+        scanner = self.scanner
+        name = scanner.read_name()
         definition = self.scope.definitions.get(name)
         if definition is None or definition.model is None:
             raise StudyError('ipw() takes a propensity score. Define one first, such as ps = "propensity(treated ~ age + sex)".')
-        estimand = self.scanner.read("""['"]?(?i:ate|att)['"]?""", "ate or att") if self.scanner.take(",") else "ate"
+        estimand = scanner.read("""['"]?(?i:ate|att)['"]?""", "ate or att") if scanner.take(",") else "ate"
         treatment = definition.decode_model().values[0]
-        if treatment.test is not None:
-            is_treated = self.build(Node("test", test=treatment.test))
-        elif treatment.cuts is not None:
-            is_treated = self.build_test(treatment.column, ">=", [repr(treatment.cuts[0])])
-        else:
-            untreated = Frame.without_rows(list(self.scope.columns.values())).list_levels(treatment)[0]
-            is_treated = self.build_test(treatment.column, "!=", [untreated])
+        is_modelled = self._build_second_value_test(treatment)
         score = self.build(Node("column", column=name))
         one = self._build_number(1.0)
         complement = self.apply("-", one, score)
-        if "att" in estimand.lower():
+        if "att" not in estimand.lower():
+            return self.apply("/", one, self.apply("ifelse", is_modelled, score, complement))
+        is_treated = self._read_treated(treatment, name)
+        if self._select_same_values(is_treated, is_modelled):
             return self.apply("ifelse", is_treated, one, self.apply("/", score, complement))
-        return self.apply("/", one, self.apply("ifelse", is_treated, score, complement))
+        return self.apply("ifelse", is_treated, one, self.apply("/", complement, score))
+
+    def _read_treated(self, treatment: Variable, score: str) -> Expression:
+        """Return the condition that holds for the treated. Raises StudyError if neither the analyst nor the labels say who they are."""
+        column = self.scope.columns[treatment.column]
+        levels = column.levels or ()
+        if self.scanner.take(r", *treated *="):
+            if len(levels) != 2 or column.has_other:
+                raise StudyError(f"{column.name} does not have two values. The treated are those whose probability {score} is.")
+            return self.build_test(column.name, "==", [self.scanner.read_constant(column)])
+        if is_open_choice(treatment, column, "treatment"):
+            example = levels[1] if column.is_numeric else repr(levels[1])
+            raise StudyError(
+                f"Who are the treated: {column.name} = {levels[0]} or {levels[1]}? The labels do not say. "
+                f"Name them, as in ipw({score}, att, treated={example})."
+            )
+        return self._build_second_value_test(choose_level(treatment, column, "treatment"))
+
+    def _build_second_value_test(self, variable: Variable) -> Expression:
+        """Build the condition that holds where a two-valued variable has the value that a logistic regression models."""
+        if variable.test is not None:
+            return self.build(Node("test", test=variable.test))
+        if variable.cuts is not None:
+            return self.build_test(variable.column, ">=", [repr(variable.cuts[0])])
+        first = Frame.without_rows(list(self.scope.columns.values())).list_levels(variable)[0]
+        return self.build_test(variable.column, "!=", [first])
+
+    def _select_same_values(self, first: Expression, second: Expression) -> bool:
+        """Return True if two comparisons of one column hold for the same ones of its categories."""
+        assert first.root.test is not None
+        assert second.root.test is not None
+        frame = Frame.of_levels(self.scope.columns[first.root.test.column])
+        return bool((frame.match([first.root.test]) == frame.match([second.root.test])).all())
 
 
 def _require_complete_recoding(column: StudyColumn, listed: Sequence[str]) -> None:

@@ -23,6 +23,9 @@ Mask = NDArray[np.bool_]
 OTHER: Final = "(other)"
 """The level that pools the values that are too rare to be named."""
 
+TIME_DECIMALS: Final = 8
+"""Survival times are rounded to this many decimals. R's survival package likewise ties times that are within 1.5e-8."""
+
 ORDERINGS: Final = {"<": np.less, "<=": np.less_equal, ">": np.greater, ">=": np.greater_equal}
 
 
@@ -34,8 +37,8 @@ class Frame:
     categorical column holds indices into its local `labels`. `where` is the filter that the rows have passed. Errors depend only on the
     schema, so a frame without rows can validate a query.
 
-    `revision` is that of the question (SPEC 13.6). `withheld` marks the groups of the question that must stay hidden although they are
-    large enough, by variable, or under the key None for all variables.
+    `revision` is the question's (SPEC 13.6). `withheld` marks the groups of the question that must stay hidden although they are
+    large enough, by variable, or under the key None for all variables. `withholding_reasons` says why.
     """
 
     schema: Mapping[str, StudyColumn]
@@ -44,10 +47,18 @@ class Frame:
     where: tuple[Comparison, ...] = ()
     revision: int = 1
     withheld: Mapping[Variable | None, Mask] = field(default_factory=dict)
+    withholding_reasons: tuple[str, ...] = ()
 
     @classmethod
     def without_rows(cls, columns: Sequence[StudyColumn]) -> Frame:
         return cls({column.name: column for column in columns}, {column.name: np.empty(0) for column in columns})
+
+    @classmethod
+    def of_levels(cls, column: StudyColumn) -> Frame:
+        """Return a table with one row for each known category of a column."""
+        levels = column.levels or ()
+        values = np.array(levels if column.is_numeric else range(len(levels)), float)
+        return cls({column.name: column}, {column.name: values}, {column.name: levels})
 
     def __len__(self) -> int:
         return len(next(iter(self.values.values())))
@@ -110,10 +121,24 @@ class Frame:
             raise StudyError(f"{format_variable(variable)} is categorical, but a number is needed here. {advice}")
         values = self.values[variable.column]
         if variable.test is not None:
-            return np.where(np.isnan(values) & (not variable.test.tests_presence), np.nan, self._compare(variable.test))
+            return self.evaluate_test(variable.test)
         if variable.transform == "log":
             return np.log(np.where(values > 0, values, np.nan))
         return values**2 if variable.transform == "square" else values
+
+    def evaluate_time(self, variable: Variable) -> Floats:
+        """Return a survival time for each row. Times that differ only by floating-point error, as differences of ages do, become equal."""
+        return self.round_times(self.evaluate(variable))
+
+    def round_times(self, times: Floats) -> Floats:
+        if self.revision < 3:
+            return times + 0.0
+        return np.round(times, TIME_DECIMALS) + 0.0
+
+    def evaluate_test(self, test: Comparison) -> Floats:
+        """Return 1 for each row that satisfies a comparison, 0 for one that does not, and NaN where a missing value leaves it open."""
+        is_open = np.isnan(self.values[test.column]) & test.propagates_missing
+        return np.where(is_open, np.nan, self._compare(test))
 
     def evaluate_event(self, variable: Variable) -> tuple[Floats, str]:
         """Encode a binary outcome as 0 or 1 per row (NaN if missing), and return it with the outcome coded as 1, as in "status = dead"."""
@@ -136,8 +161,7 @@ class Frame:
             advice = f"Group it into intervals: cut({column.name}, 10, 20)." if column.is_numeric else "It can still be used in a filter."
             raise StudyError(f"{format_variable(variable)} has no known categories: its values are too many or too rare. {advice}")
         tests = [comparison for comparison in self.where if comparison.column == column.name]
-        candidates = np.array(column.levels if column.is_numeric else range(len(column.levels)), float)
-        is_possible = Frame(self.schema, {column.name: candidates}, {column.name: column.levels}).match(tests)
+        is_possible = Frame.of_levels(column).match(tests)
         levels = [level for level, keep in zip(column.levels, is_possible, strict=True) if keep]
         levels.sort(key=lambda level: category_key(level) != category_key(variable.reference or ""))
         return [*levels, OTHER] if not levels or (column.has_other and all(test.operator != "in" for test in tests)) else levels

@@ -2,7 +2,8 @@
 
     variable   expression | cut(expression, 60, 70) | C(expression[, reference]) | poly(expression, 3) | ns(expression, 4)
     filter     expression
-    formula    [variable ~] terms, with offset(variable), strata(variable), (1 | NAME), 0 and 1 among the outermost terms
+    formula    [variable ~] terms, with offset(variable), strata(variable), (1 | identifier), 0 and 1 among the outermost terms
+    identifier NAME | NAME : NAME | C(NAME)
     terms      crossing (+ | -) crossing ...
     crossing   interaction * interaction ...
     interaction  factor : factor ...
@@ -14,8 +15,9 @@ anonymous derived variable.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-from typing import Final
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from typing import Final, NamedTuple
 
 from protocol.studies.queries import MAX_COEFFICIENTS, MAX_DEGREE, Comparison, Term, Variable
 
@@ -24,12 +26,24 @@ from .errors import StudyError
 from .expression_parser import Expression, ExpressionParser
 from .text_scanner import describe_unknown_column
 
-__all__ = ["Formula", "Parser", "describe_unknown_column"]
+__all__ = ["Formula", "Identifier", "Parser", "describe_unknown_column"]
 
 MAX_INTERACTION: Final = 3
 
 Terms = dict[frozenset[Variable], Term]
 """The terms of a formula in order of appearance, by their set of variables."""
+
+
+class Identifier(NamedTuple):
+    """The column whose values identify clusters or random-effect groups.
+
+    `is_local` is True if equal values on different devices are different groups, False if they are one, and None if the text does not
+    say. `parent` is a column within whose values the identifiers are numbered.
+    """
+
+    column: str
+    is_local: bool | None = None
+    parent: str | None = None
 
 
 @dataclass(slots=True)
@@ -39,7 +53,7 @@ class Formula:
     values: list[Variable] = field(default_factory=list)
     terms: list[Term] = field(default_factory=list)
     strata: list[Variable] = field(default_factory=list)
-    random_intercept: str | None = None
+    random_intercept: Identifier | None = None
     has_intercept: bool = True
 
 
@@ -67,12 +81,42 @@ class Parser(ExpressionParser):
             if condition.root.operation == "and":
                 pending += reversed(condition.operands)
             elif condition.root.test is not None:
-                comparisons.append(condition.root.test)
+                # A filter drops a row whether the comparison is false or missing.
+                comparisons.append(replace(condition.root.test, is_never_missing=None))
             elif is_boolean(condition.type):
                 comparisons.append(Comparison(self.name_of(condition), "in", (1.0,), ()))
             else:
                 self.scanner.fail("one of ==, !=, <, <=, >, >=, in and 'is missing'")
         return comparisons
+
+    def parse_identifier(self) -> Identifier:
+        identifier = self._read_identifier(self.read_expression)
+        self.scanner.read("$", "the end, because one identifier is needed")
+        return identifier
+
+    def _read_identifier(self, read_column: Callable[[], Expression]) -> Identifier:
+        scanner = self.scanner
+        if scanner.take_call("C|factor"):
+            name = self.name_of(self.read_expression())
+            scanner.read_closing()
+            return Identifier(name, is_local=False)
+        names = [self._read_identifier_part(read_column)]
+        if scanner.take(":"):
+            names.append(self._read_identifier_part(read_column))
+        if scanner.sees("/"):
+            raise StudyError("A model may have only one random intercept. For patients within sites, write (1 | site:patient).")
+        columns = [name for name in dict.fromkeys(names) if name is not None]
+        if not columns:
+            scanner.fail("':' and a column. The variable site alone needs an exact study with --updates per-site")
+        if len(names) == 1:
+            return Identifier(columns[0])
+        return Identifier(columns[-1], is_local=True, parent=columns[0] if len(columns) == 2 else None)
+
+    def _read_identifier_part(self, read_column: Callable[[], Expression]) -> str | None:
+        """Read a column. Return None for `site` in a study that lacks that variable, where it can still mean the device."""
+        if not self.scanner.sees_name() and self.scanner.take(r"site\b"):
+            return None
+        return self.name_of(read_column())
 
     def parse_formula(self, *, has_outcome: bool) -> Formula:
         """Parse an R-style formula such as "y ~ a + b:c"."""
@@ -121,7 +165,7 @@ class Parser(ExpressionParser):
         elif scanner.take(r"\( *1 *\|"):
             if formula.random_intercept is not None:
                 raise StudyError("A model may have only one random intercept.")
-            formula.random_intercept = self.name_of(self.read_power(is_leading=True))
+            formula.random_intercept = self._read_identifier(lambda: self.read_power(is_leading=True))
         elif scanner.sees(r"\([^()<>=]*\|[^()<>=]*\)"):
             raise StudyError("Random slopes are not available. Write (1 | site), or for a condition, I(a or b).")
         else:

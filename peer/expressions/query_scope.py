@@ -20,7 +20,10 @@ from .errors import StudyError
 from .query_text import format_definition, format_filter, name_expression
 from .text_scanner import IDENTIFIER
 
-KEYWORDS: Final = ("and", "or", "not", "in", "is", "if", "else", "missing", "na", "site")
+SITE: Final = "site"
+"""The built-in variable that names each row's device. A column of the same name takes precedence."""
+
+KEYWORDS: Final = ("and", "or", "not", "in", "is", "if", "else", "missing", "na", SITE)
 
 
 class Scope:

@@ -14,7 +14,7 @@ PRECEDENCE: Final = {
     "or": 1,
     "and": 2,
     "not": 3,
-    **dict.fromkeys(("test", "<", "<=", ">", ">=", "==", "!="), 4),
+    **dict.fromkeys(("test", "<", "<=", ">", ">=", "==", "!=", "same", "different"), 4),
     **dict.fromkeys(("+", "-"), 5),
     **dict.fromkeys(("*", "/"), 6),
     "negate": 7,
@@ -23,6 +23,9 @@ PRECEDENCE: Final = {
 """How tightly each operator binds. Names, constants and function calls have the precedence ATOM."""
 
 ATOM: Final = 9
+
+SPELLINGS: Final = {"same": "==", "different": "!=", "round_to": "round"}
+"""How the operations are written whose notation differs from their name."""
 
 
 def format_constant(value: float) -> str:
@@ -35,6 +38,8 @@ def format_constants(values: Iterable[float], is_date: bool | None) -> list[str]
 
 def format_comparison(comparison: Comparison) -> str:
     constants = [*format_constants(comparison.numbers, comparison.is_date), *map(repr, comparison.labels)]
+    if comparison.is_never_missing:
+        return f"{comparison.column} %in% c({', '.join(constants)})"
     if len(constants) > 1:
         return f"{comparison.column} {comparison.operator} ({', '.join(constants)})"
     operator = {"in": "==", "not in": "!="}.get(comparison.operator, comparison.operator)
@@ -64,7 +69,7 @@ def format_expression(nodes: Sequence[Node]) -> str:
 
 
 def _format_node(node: Node, operands: Sequence[tuple[str, int]]) -> str:
-    operation = node.operation
+    operation = SPELLINGS.get(node.operation, node.operation)
     if node.test is not None:
         return format_comparison(node.test)
     if node.number is not None:
@@ -113,6 +118,11 @@ def format_term(term: Term) -> str:
     return ":".join(map(format_variable, term.variables))
 
 
+def format_identifier(query: Query) -> str:
+    """Return the identifier of a model's clusters or random-effect groups, such as "patient" or "ward:patient", or "" without one."""
+    return ":".join(reversed(query.identifiers))
+
+
 def format_formula(query: Query) -> str:
     """Return the formula of a regression, such as "death ~ age + sex"."""
     values = list(map(format_variable, query.values))
@@ -122,7 +132,7 @@ def format_formula(query: Query) -> str:
         values = values[:1]
     terms += [f"strata({format_variable(variable)})" for variable in query.strata or ()]
     if query.random_intercept:
-        terms.append(f"(1 | {query.random_intercept})")
+        terms.append(f"(1 | {format_identifier(query)})")
     if query.has_no_intercept:
         terms.append("0")
     return f"{', '.join(values)} ~ {' + '.join(terms)}"
@@ -156,6 +166,7 @@ def format_query(query: Query) -> str:
         subject = format_filter([variable.test for variable in query.values if variable.test])
     tests = [" + ".join(format_term(query.terms[index]) for index in test.terms) for test in query.tests or ()]
     definitions = [f"{definition.name} = {format_definition(definition)}" for definition in list_named_definitions(query)]
+    identifier = format_identifier(query)
     clauses = {
         "{}": subject,
         "by {}": ", ".join(by),
@@ -164,7 +175,8 @@ def format_query(query: Query) -> str:
         "in up to {} bins": query.bins,
         "entering at {}": query.entry and format_variable(query.entry),
         "weighted by {}": query.weights and format_variable(query.weights),
-        "({})": ", ".join(filter(None, [query.family, query.effect, query.cov_type, query.cluster, query.pooling])),
+        "({})": ", ".join(filter(None, [query.family, query.effect, query.cov_type, query.cluster and identifier, query.pooling])),
+        "with {} numbered on each device": query.has_local_identifiers and identifier,
         "(common baseline)": query.has_common_baseline,
         "testing {}": "; ".join(tests),
         "testing proportional hazards ({})": query.ph_test,

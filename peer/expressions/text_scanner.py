@@ -22,6 +22,10 @@ DATE: Final = r"""(['"]?)\d{4}-\d\d-\d\d\1"""
 QUOTED: Final = "'[^']+'|\"[^\"]+\""
 IDENTIFIER: Final = r"[^\W\d][\w.]*"
 
+KNOWN_FUNCTIONS: Final = (
+    "log, log2, log10, exp, sqrt, abs, floor, ceil, round, min, max, is.na, ifelse, recode, cut, year, month, days, years, age and ipw"
+)
+
 MAX_TEXT_CHARS: Final = 8192
 """Maximum length of an expression, which fits 64 long column names."""
 
@@ -101,8 +105,7 @@ class Scanner:
             return name if name in self._names else name[1:-1]
         name = self.read(rf"`[^`]+`|{IDENTIFIER}", "a column name").strip("`")
         if self.rest.startswith("("):
-            known = "log, exp, sqrt, abs, floor, ceil, round, min, max, ifelse, recode, cut, year, month, days, years and ipw"
-            raise StudyError(f"The function {name} is not available here. Use {known}, or in a formula also C, I, poly and ns.")
+            raise StudyError(f"The function {name} is not available here. Use {KNOWN_FUNCTIONS}, or in a formula also C, I, poly and ns.")
         message = describe_unknown_column(name, self._names)
         if name == "site":
             message += " The built-in variable site needs an exact study with --updates per-site."

@@ -21,6 +21,7 @@ from ..consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
 from ..core.events import Seconds
 from ..core.studies.analyst import Wait
 from ..core.studies.coordinator import Studies
+from ..core.studies.question_revisions import get_revision
 from ..expressions.local_table import OTHER
 from ..expressions.query_text import format_query
 from ..privacy.accounting import epsilon_to_rho, rho_to_epsilon
@@ -92,10 +93,12 @@ class StudyReporter:
         sites = [Site(peer, name if counts[name.casefold()] == 1 else f"{name}-{peer.hex()[:6]}") for peer, name in names.items()]
         return sorted(sites, key=lambda site: site.name)
 
-    def list_outdated(self) -> list[str]:
-        """Return the names of the participants that are not known to answer questions of revision 2."""
-        participants = {*self.log.cohort, *(self.analyst.enrolled if self.analyst else ())}
-        return self._list_names(participants - self.log.record.upgraded - {self._context.me})
+    def list_revisions(self) -> dict[str, int]:
+        """Return the newest revision of questions that each other participant is known to answer, by its name."""
+        participants = {*self.log.cohort, *(self.analyst.enrolled if self.analyst else ())} - {self._context.me}
+        # Of two devices with the same name, the older must count.
+        newest_first = sorted(participants, key=lambda peer: get_revision(self.log, peer), reverse=True)
+        return {self._context.view.name(PeerId(peer)): get_revision(self.log, peer) for peer in newest_first}
 
     def get_spent_share(self) -> float:
         """Return the fraction of the study's differential privacy budget that has been spent, from 0 to 1."""

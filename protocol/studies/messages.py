@@ -21,6 +21,12 @@ STUDIES: Final = "studies"
 STUDIES_2: Final = "studies-2"
 """The HELLO capability of a peer that answers questions of revision 2 (SPEC 13.6)."""
 
+STUDIES_3: Final = "studies-3"
+"""The HELLO capability of a peer that answers questions of revision 3 (SPEC 13.10)."""
+
+CIRCUIT_ID_PREFIX: Final = b"rev3"
+"""The start of the circuit ids of an analyst that knows revision 3. A circuit has no HELLO that could carry the capability."""
+
 LARGE_STUDIES: Final = "large-studies"
 """The HELLO capability of a peer that relays circuits and takes part in studies of more than 32 sites (SPEC 13.7)."""
 
@@ -128,6 +134,7 @@ class StudyReport(Message):
     `known` counts the queries received, and `missing` is the first finished one whose answer the device lacks. `ended` identifies the
     last aggregation attempt that it finished or gave up. `permit` is the hash of the aggregation plan that its privacy checks allow, and
     `members` lists that plan's devices. `rows` says what the device can contribute to a per-site discovery if it holds back a small change.
+    On a circuit, `revision` is the newest revision of questions that the device answers.
     """
 
     TYPE: ClassVar[int] = 0xCA
@@ -141,6 +148,7 @@ class StudyReport(Message):
     permit: bytes | None = optional(DIGEST)
     members: tuple[bytes, ...] | None = optional(MEMBERS)
     rows: str | None = optional(Choice(("earlier", "none")))
+    revision: int | None = optional(UInt(3, 255))
 
 
 @register_message

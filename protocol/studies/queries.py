@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, fields
 from itertools import pairwise
 from typing import Final
@@ -52,8 +53,14 @@ ARITY: Final = {
     **dict.fromkeys(("negate", "not", "log", "exp", "sqrt", "abs", "floor", "ceil", "round"), 1),
     **dict.fromkeys(("+", "-", "*", "/", "^", "<", "<=", ">", ">=", "==", "!=", "and", "or", "min", "max"), 2),
     "ifelse": 3,
+    "log10": 1,
+    **dict.fromkeys(("round_to", "same", "different"), 2),
 }
 """The number of operands of each operation in the definition of a derived variable."""
+
+REVISION_3_OPERATIONS: Final = ("log10", "round_to", "same", "different")
+REVISION_3_COLUMN: Final = re.compile(r"completed_years\(.*|(days|years)\((.*, )?\d{4}-\d\d-\d\d(, .*)?\)")
+"""The operations and the date expressions that a peer needs revision 3 to evaluate (SPEC 13.10)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +97,8 @@ def _check_days(numbers: tuple[float, ...] | None) -> None:
 class Comparison(Structure):
     """A comparison of a numeric column with `numbers`, or of a categorical column with `labels`.
 
-    A missing value matches only "is missing". `is_date` is true if the numbers are dates.
+    A missing value matches only "is missing". `is_date` is true if the numbers are dates. As a value, the comparison is missing where the
+    column is, unless it `is_never_missing` like R's `%in%`.
     """
 
     column: str = wire(NAME)
@@ -98,6 +106,7 @@ class Comparison(Structure):
     numbers: tuple[float, ...] = wire(Many(NUMBER, 32))
     labels: tuple[str, ...] = wire(Many(LABEL, 32))
     is_date: bool | None = optional(Bool())
+    is_never_missing: bool | None = optional(Bool())
 
     def validate(self) -> None:
         if self.is_date:
@@ -110,6 +119,11 @@ class Comparison(Structure):
     def tests_presence(self) -> bool:
         """True if the comparison only asks whether the value is missing."""
         return self.operator.endswith("missing")
+
+    @property
+    def propagates_missing(self) -> bool:
+        """True if the comparison has no value, rather than 0 or 1, in a row that lacks the column."""
+        return not self.tests_presence and not self.is_never_missing
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,7 +237,7 @@ class Query(Structure):
     """A statistical query, such as a mean, histogram or regression, with its row filters and grouping.
 
     `values` holds the variables to summarize, the outcome and offset of a GLM, the time and event of a survival analysis, or the criteria
-    of a population. The fields from `definitions` on need revision 2. SPEC 13.6 describes them.
+    of a population. The fields from `definitions` on need revision 2 (SPEC 13.6), and the last two revision 3 (SPEC 13.10).
     """
 
     kind: str = wire(Choice(KINDS))
@@ -250,10 +264,14 @@ class Query(Structure):
     strata: tuple[Variable, ...] | None = optional(Many(Nested(Variable), MAX_GROUPINGS, low=1))
     times: tuple[float, ...] | None = optional(Many(Float(0.0, NUMBER.high), 32, low=1))
     ph_test: str | None = optional(Choice(("km", "identity", "log")))
+    has_local_identifiers: bool | None = optional(Bool())
+    nested_in: str | None = optional(NAME)
 
     def validate(self) -> None:
         if any(a >= b for a, b in pairwise(self.times or ())):
             raise OutOfBounds("the times must be in ascending order")
+        if self.nested_in is not None and not self.has_local_identifiers:
+            raise OutOfBounds("nested identifiers must be local")
         for test in self.tests or ():
             if max(test.terms) >= len(self.terms):
                 raise OutOfBounds("a joint test names a term that the model lacks")
@@ -268,7 +286,7 @@ class Query(Structure):
     @property
     def identifiers(self) -> list[str]:
         """The columns whose values identify clusters or random-effect groups."""
-        return [name for name in (self.cluster, self.random_intercept) if name is not None]
+        return [name for name in (self.cluster, self.random_intercept, self.nested_in) if name is not None]
 
     @property
     def used_names(self) -> set[str]:
@@ -290,4 +308,19 @@ class Query(Structure):
             or len(self.where) > MAX_COMPARISONS
             or any(variable.transform in BASES for variable in self.variables)
             or (self.kind in ("glm", "cox") and bool(self.by))
+        )
+
+    @property
+    def needs_revision_3(self) -> bool:
+        """True if a peer without the capability `studies-3` cannot decode or answer the query."""
+        definitions = self.definitions or ()
+        nodes = [node for definition in definitions for node in definition.nodes or ()]
+        tests = [*self.where, *(variable.test for variable in self.variables), *(node.test for node in nodes)]
+        models = [definition.decode_model() for definition in definitions if definition.model is not None]
+        return (
+            self.has_local_identifiers is not None
+            or any(node.operation in REVISION_3_OPERATIONS for node in nodes)
+            or any(test is not None and test.is_never_missing is not None for test in tests)
+            or any(REVISION_3_COLUMN.fullmatch(name) for name in self.column_names)
+            or any(model.needs_revision_3 for model in models)
         )

@@ -7,7 +7,7 @@ from typing import Final
 
 from ..messages import DIGEST
 from ..wire import Bool, Bytes, Choice, Float, Many, Nested, OutOfBounds, Structure, Text, UInt, optional, wire
-from .queries import MAX_COLUMNS, MAX_COMPARISONS, NAME, Comparison, Query, StudyColumn
+from .queries import LABEL, MAX_COLUMNS, MAX_COMPARISONS, MAX_LEVELS, NAME, Comparison, Query, StudyColumn
 
 STUDY: Final = "study"
 QUESTION: Final = "question"
@@ -23,6 +23,9 @@ MAX_BATCHED_COLLUDERS: Final = 4
 """Maximum `colluders` of a large study with batched updates, in which every group of about 8 to 16 sites needs a quorum."""
 
 MAX_QUESTIONS: Final = 5000
+
+LATEST_REVISION: Final = 3
+"""The newest revision of questions, which selects the vectors that the devices sum (SPEC 13.6 and 13.10)."""
 
 MAX_EARLIER_FILTERS: Final = 256
 """The number of recent filters that a new one is compared with. Each costs one pass over the rows."""
@@ -108,12 +111,21 @@ class Site(Structure):
 
 
 @dataclass(frozen=True, slots=True)
+class Release(Structure):
+    """The number of an earlier question, and the groups that its answer did not show. A group's labels are joined by ", "."""
+
+    number: int = wire(UInt(0, 2 * MAX_QUESTIONS))
+    hidden: tuple[str, ...] = wire(Many(Text(2 * LABEL.high + 2, low=0), MAX_LEVELS))
+
+
+@dataclass(frozen=True, slots=True)
 class Question(Structure):
     """An analyst's statistical query, with the public metadata that all devices need to evaluate it identically.
 
     `columns` adds the categories and ranges discovered since the study was defined. `earlier` lists the row filters of previous queries.
     `share` is the fraction of the privacy budget to spend, and `is_partial` allows an answer without optional devices that are offline.
     From `revision` 2 on, `compared` replaces `earlier` with encoded earlier queries, and `sites` defines the variable `site`.
+    From revision 3 on, `releases` says what each of the compared queries has shown.
     """
 
     study: bytes = wire(DIGEST)
@@ -123,10 +135,15 @@ class Question(Structure):
     earlier: tuple[Filter, ...] = wire(Many(Nested(Filter), MAX_EARLIER_FILTERS))
     is_partial: bool = wire(Bool())
     share: float | None = optional(Float(0.0, 1.0))
-    revision: int | None = optional(UInt(2, 2))
+    revision: int | None = optional(UInt(2, LATEST_REVISION))
     compared: tuple[bytes, ...] | None = optional(Many(Bytes(1, 32 * 1024), MAX_EARLIER_FILTERS, low=1))
     sites: tuple[Site, ...] | None = optional(Many(Nested(Site), MAX_SITES, low=1))
+    releases: tuple[Release, ...] | None = optional(Many(Nested(Release), MAX_EARLIER_FILTERS, low=1))
 
     def validate(self) -> None:
+        if self.revision != 3 and (self.releases or self.query.needs_revision_3):
+            raise OutOfBounds("the question needs revision 3")
+        if self.revision == 3 and len(self.releases or ()) != len(self.compared or ()):
+            raise OutOfBounds("each compared query needs one release")
         if self.revision is None and (self.compared or self.sites or self.query.needs_revision_2):
             raise OutOfBounds("the question needs revision 2")

@@ -181,7 +181,7 @@ def test_members_of_an_earlier_release_get_only_questions_that_they_can_answer()
     local = start()._backend
 
     def plan(formula):
-        return build_question(bytes(32), local.card, local.schema, QuestionRequest(kind="glm", formula=formula), [], outdated=["oslo"])
+        return build_question(bytes(32), local.card, local.schema, QuestionRequest(kind="glm", formula=formula), [], revisions={"oslo": 1})
 
     question = plan("income ~ sex * log(age) + (days > 9)")
     assert question.revision is None

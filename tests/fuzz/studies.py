@@ -32,6 +32,7 @@ from .input_provider import InputProvider
 VARIABLES = ["x", "e", "g", "flat", "gap", "log(x)", "x^2", "cut(x,1,9)", "C(e)", "(x>1)", "(g==a)", "log(g)", "log(flat)", "("]
 VARIABLES += ["d", "year(d)", "month(d)", "days(d,never)", "cut(d,1971-01-01)", "(never is missing)"]
 VARIABLES += ["I(x/gap)", "(x>1 or e)", "ns(x,2)", "poly(x,2)", "ifelse(e,g,'z')", "min(x,flat)"]
+VARIABLES += ["round(x,1)", "log10(gap)", "is.na(g)", "(g %in% c(a,NA))", "(e %in% 1)", "(g==ifelse(e,g,'z'))", "age(d,1999-12-31)"]
 TOKENS = [*"xegd01()+-*/^,:~=<>|", "'a'", "1e24", "NA", "and", "or", "not", "if", "else", "in", "is missing", "1971-01-01", "knots="]
 TOKENS += [f"{name}(" for name in ("I", "C", "log", "min", "ifelse", "recode", "cut", "ns", "poly", "year", "ipw", "strata", "offset")]
 FILTERS = ["x>1", "e==1", "g!=a", "x>1e9", "gap<1", "g in (a,b)", "e==7", "d<1971-01-01", "g is missing", "x is not missing"]
@@ -116,6 +117,7 @@ def fuzz_questions(data: bytes) -> None:
         fields = {"formula": f"{first} ~ {second} {provider.choose('+*:')} {third}", "family": provider.choose(FAMILIES)}
     elif kind == "cox":
         fields |= {"formula": third, "baseline": provider.choose(["stratified", "common"])}
+        fields["cluster"] = provider.choose([None, None, "x", "site:e", "C(g)", "g:e"])
     else:
         fields["by"] = [group] * provider.draw_int(1)
     where = provider.choose([[], [], [provider.choose(FILTERS)], [data[9:].decode("latin-1")]])

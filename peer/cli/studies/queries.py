@@ -15,7 +15,7 @@ from .display import connect, format_budget, output_option, print_answer, timeou
 by_option = click.option("--by", metavar="COLUMN", multiple=True, help='Group by up to two columns, such as sex or "cut(age,60,70)".')
 bins_option = click.option("--bins", type=click.IntRange(2, 256), help="Approximate maximum number of intervals.")
 
-event_option = click.option("--event", metavar="VALUE", help="The value that counts as the event (default: recognized, or the second).")
+event_option = click.option("--event", metavar="VALUE", help="The value that counts as the event (default: as the labels say).")
 entry_option = click.option("--entry", metavar="COLUMN", help="The time from which each row is at risk (delayed entry).")
 weights_option = click.option("--weights", metavar="COLUMN", help='Case weights, such as "ipw(ps)" for the propensity score ps.')
 study_option = click.option(
@@ -95,7 +95,7 @@ def submit_question(
 
     out = get_output()
     client = connect(out, study)
-    fields |= {"kind": kind, "columns": columns}
+    fields |= {"kind": kind, "columns": columns, "asks_for_event": out.is_terminal}
     print_answer(out, wait_for_answer(out, client, client.submit(QuestionRequest(**fields), dry_run=dry_run), timeout_s), outputs)
     out.print_info(format_budget(client.get()))
 

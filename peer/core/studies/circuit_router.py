@@ -18,7 +18,7 @@ from protocol.identity import PeerId
 from protocol.messages import Message
 from protocol.studies.circuits import Cell, Cells, CircuitCipher, build_accept_purpose, build_open_purpose
 from protocol.studies.credentials import Credential, VerifiedKey, issue_credential, verify_credential
-from protocol.studies.messages import LARGE_STUDIES
+from protocol.studies.messages import CIRCUIT_ID_PREFIX, LARGE_STUDIES
 from protocol.wire import OutOfBounds, WireError, decode
 
 from ..events import Action, LinkId, Seconds
@@ -175,7 +175,8 @@ class CircuitRouter:
     def _open(self, site: PeerId, link: Link, now: Seconds) -> None:
         timeout_s = min(MIN_OPENING_S * 2 ** min(self._failures[site], 8), MAX_OPENING_S)
         self._failures[site] += 1
-        circuit = Circuit(self._context.random.randbytes(16), site, link, self._generate_key(), now + timeout_s)
+        circuit_id = CIRCUIT_ID_PREFIX + self._context.random.randbytes(16)[len(CIRCUIT_ID_PREFIX) :]
+        circuit = Circuit(circuit_id, site, link, self._generate_key(), now + timeout_s)
         self._circuits[circuit.id] = circuit
         self._to_sites[site] = circuit
         credential = issue_credential(self._context.membership.identity, circuit.private_key, build_open_purpose(circuit.id, site))

@@ -99,6 +99,9 @@ def find_repeat(member: Member, question: Question) -> int | None:
             continue
         if earlier.columns != question.columns and not log.is_discovery(number):
             continue
+        # A later revision corrects some exact answers. A private answer is not worth its budget again.
+        if entry.is_finished and (earlier.revision or 1) < (question.revision or 1) and not log.card.epsilon:
+            continue
         if not entry.is_finished and earlier.is_partial == question.is_partial:
             return number
         is_current = entry.answer is not None and entry.version == log.record.version and not log.is_discovery(number)

@@ -26,7 +26,7 @@ from .analyst import Analyst
 from .circuit_router import Channel, Circuit, CircuitRouter
 from .commands import COMMANDS, CommandRefused, replan_outdated
 from .member import Member
-from .question_revisions import get_readable_question, note_capability
+from .question_revisions import announce_revision, get_readable_question, note_capability
 from .star_sum_runner import StarSumRunner
 from .stored_state import NAMESPACE, TAKING_PART, StudyLog, StudyRecord
 
@@ -142,7 +142,8 @@ class Studies(Extension):
                     return member.log.persist()
             case StudyReport() if message.study in self.analysts and _may_carry(link, self.members[message.study].log.card):
                 self.members[message.study].is_dirty = True
-                return note_capability(self.members[message.study].log, link) + self.analysts[message.study].on_report(link.peer, message)
+                actions = note_capability(self.members[message.study].log, link, message)
+                return actions + self.analysts[message.study].on_report(link.peer, message)
             case StudyState() if member := self._find_study(message.study, link):
                 if message.is_closed and not member.log.record.grant_name:
                     return self._forget(member.log)
@@ -349,7 +350,7 @@ class Studies(Extension):
         actions = member.advance(now)
         link = None if log.record.is_closed else self._find_channel(log, log.analyst)
         if link is not None and self._is_new(log.analyst, log.id, StudyReport, report := member.make_report()):
-            actions += self._post(link, report)
+            actions += self._post(link, announce_revision(report, link))
         return actions
 
     def _lead(self, member: Member, analyst: Analyst, now: Seconds) -> list[Action]:

@@ -1,11 +1,13 @@
-"""Studies with members of release 0.3.0, which cannot decode questions of revision 2 (SPEC 13.6)."""
+"""Studies with members of earlier releases, which cannot decode questions of a later revision (SPEC 13.6 and 13.10)."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from protocol.signed_envelopes import sign_card
-from protocol.studies.messages import STUDIES_2
+from protocol.studies.messages import CIRCUIT_ID_PREFIX, STUDIES_2, STUDIES_3, StudyReport
 from protocol.studies.queries import Query
-from protocol.studies.study_definition import QUESTION, Question
+from protocol.studies.study_definition import LATEST_REVISION, QUESTION, Question
 
 from ..events import Action
 from .circuit_router import Channel, Circuit
@@ -13,18 +15,42 @@ from .member import Member
 from .stored_state import StudyLog
 
 
-def is_upgraded(link: Channel) -> bool:
+def announce_revision(report: StudyReport, link: Channel) -> StudyReport:
+    """Add this device's revision to a report that travels on a circuit, if the analyst can decode that field."""
+    if isinstance(link, Circuit) and link.id.startswith(CIRCUIT_ID_PREFIX):
+        return replace(report, revision=LATEST_REVISION)
+    return report
+
+
+def find_revision(link: Channel, report: StudyReport) -> int:
+    """Return the newest revision of questions that the sender of a report answers."""
     if isinstance(link, Circuit):
-        return True
-    return link.hello is not None and STUDIES_2 in link.hello.capabilities
+        return report.revision or 2
+    capabilities = link.hello.capabilities if link.hello is not None else ()
+    if STUDIES_2 not in capabilities:
+        return 1
+    return 3 if STUDIES_3 in capabilities else 2
 
 
-def note_capability(log: StudyLog, link: Channel) -> list[Action]:
-    """Remember whether a device answers revision 2, so that questions suit it even while it is offline."""
+def get_revision(log: StudyLog, peer: bytes) -> int:
+    """Return the newest revision that a device answered when it last reported."""
+    if peer not in log.record.upgraded:
+        return 1
+    return 3 if peer in log.record.upgraded_to_3 else 2
+
+
+def note_capability(log: StudyLog, link: Channel, report: StudyReport) -> list[Action]:
+    """Remember which revision a device answers, so that questions suit it even while it is offline."""
     assert link.peer is not None
-    if is_upgraded(link) == (link.peer in log.record.upgraded):
+    revision = min(find_revision(link, report), LATEST_REVISION)
+    if revision == get_revision(log, link.peer):
         return []
-    log.record.upgraded ^= {link.peer}
+    log.record.upgraded.discard(link.peer)
+    log.record.upgraded_to_3.discard(link.peer)
+    if revision >= 2:
+        log.record.upgraded.add(link.peer)
+    if revision >= 3:
+        log.record.upgraded_to_3.add(link.peer)
     return log.persist()
 
 
@@ -34,8 +60,9 @@ def get_readable_question(member: Member, number: int, link: Channel) -> bytes:
     A device needs every question in order. If it accepts late and cannot decode one, it gets a plain count in its place. It was not in
     the cohort of that question, so it gets no answer to it.
     """
+    assert link.peer is not None
     question = member.log.questions[number]
-    if question.revision is None or is_upgraded(link):
+    if (question.revision or 1) <= get_revision(member.log, link.peer):
         return member.log.entries[number].signed
     substitute = Question(question.study, number, Query("count", (), (), (), ()), (), (), question.is_partial, question.share)
     return sign_card(QUESTION, substitute.encode(), member.context.membership.identity.key)

@@ -67,6 +67,8 @@ class StudyRecord(msgspec.Struct):
     spellings: dict[str, list[str]] = {}
     upgraded: set[bytes] = set()
     """The devices that advertised the capability `studies-2` when they last reported to this analyst."""
+    upgraded_to_3: set[bytes] = set()
+    """Those of them that also answer questions of revision 3."""
     uninformed: set[bytes] = set()
     """The devices that the analyst of a closed large study has yet to tell, and to which it therefore still opens circuits."""
 

@@ -7,6 +7,7 @@ import os
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -254,15 +255,16 @@ class StudyApi:
 
     async def ask(self, request: Request) -> Mapping[str, Any]:
         """Queue a statistical query in a study, or return an identical earlier query. A dry run only estimates the error of the result."""
-        from ...analytics.query_builder import build_question, predict_error
+        from ...analytics.query_builder import Asked, build_question, predict_error
 
         params, study = await read_json_body(request, schemas.NewQuestion), self._find_own_study(request)
         log = study.log
         if log.record.version is None:
             raise ControlError("The study has not started yet.", f"chinwag study start {study.reference}", Exit.REFUSED)
         snapshot = log.snapshot
-        earlier = [log.questions[number].query for number, entry in log.entries.items() if entry.error is None]
-        arguments = log.id, log.card, study.get_schema(), params.question, earlier, study.list_sites(), study.list_outdated()
+        numbers = [number for number, entry in log.entries.items() if entry.error is None]
+        earlier = [Asked(number, log.questions[number].query, partial(study.get_answer, number)) for number in numbers]
+        arguments = log.id, log.card, study.get_schema(), params.question, earlier, study.list_sites(), study.list_revisions()
         with _convert_study_errors():
             question = await asyncio.to_thread(build_question, *arguments)
             if params.dry_run:

@@ -8,6 +8,7 @@ from protocol.signed_envelopes import card_id, sign_card
 from protocol.studies.messages import (
     STUDIES,
     STUDIES_2,
+    STUDIES_3,
     Attempt,
     ColumnSpellings,
     StudyAnswer,
@@ -75,6 +76,21 @@ def revision_2_without_consent(t: Trial) -> None:
     definition = Definition("root", (Node("column", column="age"), Node("sqrt")))
     query = Query("mean", (Variable("root"),), (), (), (), definitions=(definition,))
     question = Question(study, 1, query, (), (), False, 0.5, revision=2)
+    wire.send_messages(StudyAsk(sign_card(QUESTION, question.encode(), me.key)), StudyState(study, False, False, (1,)))
+    wire.expect_silence(SILENCE_S, [StudyReport])
+    close_study(wire, offer)
+
+
+@case("13.10.2", "a question of revision 3 is ignored without consent", profile=RECORDS)
+def revision_3_without_consent(t: Trial) -> None:
+    me = t.borrow_member()
+    wire = t.handshake(me, needs=(STUDIES, STUDIES_2, STUDIES_3))
+    offer = make_offer(me, "rounded")
+    wire.send_messages(offer)
+    study = wire.expect(StudyReport).study
+    definition = Definition("magnitude", (Node("column", column="age"), Node("log10")))
+    query = Query("mean", (Variable("magnitude"),), (), (), (), definitions=(definition,))
+    question = Question(study, 1, query, (), (), False, 0.5, revision=3)
     wire.send_messages(StudyAsk(sign_card(QUESTION, question.encode(), me.key)), StudyState(study, False, False, (1,)))
     wire.expect_silence(SILENCE_S, [StudyReport])
     close_study(wire, offer)

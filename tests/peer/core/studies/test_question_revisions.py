@@ -1,14 +1,17 @@
-"""A study whose members do not all advertise the capability for revision 2."""
+"""A study whose members do not all advertise the capability for the latest revision."""
 
-from peer.core.studies import question_revisions
+import pytest
+
+from peer.core.studies import circuit_router, question_revisions
 from scenarios.sim.secagg_test_network import Consortium
 from scenarios.sim.studies import SimulatedStudy
 
 
-def test_late_member_of_an_earlier_release_gets_a_log_that_it_can_read(monkeypatch):
+@pytest.mark.parametrize("revision", [1, 2])
+def test_late_member_of_an_earlier_release_gets_a_log_that_it_can_read(monkeypatch, revision):
     world = Consortium(4)
     late = world.devices[3]
-    monkeypatch.setattr(question_revisions, "is_upgraded", lambda link: link.peer != late.peer)
+    monkeypatch.setattr(question_revisions, "find_revision", lambda link, report: revision if link.peer == late.peer else 3)
     study = SimulatedStudy(world)
     study.accept(world.devices[:3])
     study.wait(study.start())
@@ -18,4 +21,15 @@ def test_late_member_of_an_earlier_release_gets_a_log_that_it_can_read(monkeypat
     study.accept([late])
     assert "not in the cohort" in study.wait(number, device=late)
     assert study.get_member(late).log.questions[number].revision is None
-    assert study.get_member(study.analyst).log.record.upgraded == {device.peer for device in world.devices[1:3]}
+    assert study.get_member(study.analyst).log.record.upgraded_to_3 == {device.peer for device in world.devices[1:3]}
+
+
+@pytest.mark.parametrize(("prefix", "count"), [(b"rev3", 3), (b"\0\0\0\0", 0)])
+def test_sites_of_a_large_study_state_their_revision_only_to_an_analyst_that_knows_the_field(monkeypatch, prefix, count):
+    monkeypatch.setattr(circuit_router, "CIRCUIT_ID_PREFIX", prefix)
+    world = Consortium(4)
+    study = SimulatedStudy(world, max_sites=64)
+    study.accept(world.devices)
+    study.wait(study.start())
+    record = study.get_member(study.analyst).log.record
+    assert (len(record.upgraded), len(record.upgraded_to_3)) == (3, count)
