@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from protocol.studies.queries import Comparison, Query, Variable
-from protocol.studies.study_definition import Release
+from protocol.studies.study_definition import EarlierAnswer
 
 from ..expressions.derived_variables import Evaluation, select_definitions
 from ..expressions.errors import StudyError
@@ -51,10 +51,10 @@ class Selection(NamedTuple):
     query: Query
     frame: Frame
     rows: Mask
-    release: Release | None = None
+    release: EarlierAnswer | None = None
 
     @classmethod
-    def of(cls, query: Query, frame: Frame, release: Release | None = None) -> Selection:
+    def of(cls, query: Query, frame: Frame, release: EarlierAnswer | None = None) -> Selection:
         return cls(query, frame, frame.match(get_filter(query)), release)
 
     def group(self, by: Sequence[Variable]) -> tuple[Ints, list[tuple[str, ...]]]:

@@ -15,9 +15,9 @@ from protocol.studies.study_definition import (
     MAX_DEVICES,
     MAX_EARLIER_FILTERS,
     MAX_SITES,
+    EarlierAnswer,
     Filter,
     Question,
-    Release,
     Site,
     StudyCard,
 )
@@ -187,11 +187,11 @@ def _find_needed_revision(query: Query, has_site: bool) -> int:
     return 1
 
 
-def _list_compared(query: Query, asked: Sequence[Asked], frame: Frame, revision: int) -> dict[Query, Release]:
+def _list_compared(query: Query, asked: Sequence[Asked], frame: Frame, revision: int) -> dict[Query, EarlierAnswer]:
     """Return the parts of the earlier queries from which this one could differ by a few rows, oldest first, with what they have shown."""
     sources = list_sources(query, query.values)
     filters = set()
-    selections: dict[Query, Release] = {}
+    selections: dict[Query, EarlierAnswer] = {}
     for number, earlier, read_answer in asked:
         is_same_table = query.kind in COUNT_KINDS and earlier.kind in COUNT_KINDS and set(earlier.by) == set(query.by)
         related = [variable for variable in earlier.values if sources & list_sources(earlier, [variable])]
@@ -211,8 +211,8 @@ def _list_compared(query: Query, asked: Sequence[Asked], frame: Frame, revision:
         if answer is not None:
             names = None if is_same_table else list(map(format_variable, related))
             hidden = list_hidden_groups(add_query_columns(frame, selection).filter(selection.where), selection, answer, names)
-        first = selections.get(selection, Release(number, tuple(hidden[:MAX_LEVELS])))
-        selections[selection] = Release(first.number, tuple(label for label in first.hidden if label in hidden))
+        first = selections.get(selection, EarlierAnswer(number, tuple(hidden[:MAX_LEVELS])))
+        selections[selection] = EarlierAnswer(first.number, tuple(label for label in first.hidden if label in hidden))
     recent = list(reversed(selections))[:MAX_EARLIER_FILTERS]
     sizes = np.cumsum([len(selection.encode()) + len(selections[selection].encode()) for selection in recent])
     return {selection: selections[selection] for selection in recent[: np.searchsorted(sizes, MAX_FILTER_BYTES)][::-1]}

@@ -111,7 +111,7 @@ class Site(Structure):
 
 
 @dataclass(frozen=True, slots=True)
-class Release(Structure):
+class EarlierAnswer(Structure):
     """The number of an earlier question, and the groups that its answer did not show. A group's labels are joined by ", "."""
 
     number: int = wire(UInt(0, 2 * MAX_QUESTIONS))
@@ -138,7 +138,7 @@ class Question(Structure):
     revision: int | None = optional(UInt(2, LATEST_REVISION))
     compared: tuple[bytes, ...] | None = optional(Many(Bytes(1, 32 * 1024), MAX_EARLIER_FILTERS, low=1))
     sites: tuple[Site, ...] | None = optional(Many(Nested(Site), MAX_SITES, low=1))
-    releases: tuple[Release, ...] | None = optional(Many(Nested(Release), MAX_EARLIER_FILTERS, low=1))
+    releases: tuple[EarlierAnswer, ...] | None = optional(Many(Nested(EarlierAnswer), MAX_EARLIER_FILTERS, low=1))
 
     def validate(self) -> None:
         if self.revision != 3 and (self.releases or self.query.needs_revision_3):

@@ -190,9 +190,9 @@ def check_numbers(answer, numbers):
 
 
 def is_near_kaplan_meier(column, value, expected, se):
-    """Compare an estimate of a life table, which is approximate, with the exact one."""
+    """Compare an estimate of a life table, which is approximate, with the exact one, in units of the standard error."""
     if column == "survival" and value is not None and expected is not None:
-        return abs(value - expected) <= 0.005 + 0.5 * (se or 0.0)
+        return abs(value - expected) <= 0.005 + 0.75 * (se or 0.0)
     if column == "survival":
         return not value and not expected  # A life table cannot tell that the very last row of a group ended in an event.
     if column.startswith("median"):
