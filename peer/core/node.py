@@ -145,7 +145,7 @@ class Node:
         self._status = StatusReporter(*shared, self._connections, self._exchanges, config.name)
         self._saved_records = dict(saved.records)
         grouping = self._exchanges.secagg.grouping
-        context = NodeContext(self._me, *shared, self._exchanges, self._exchanges.sums, grouping, self.reputation, random)
+        context = NodeContext(self._me, *shared, self._exchanges.sums, grouping, self.reputation, random)
         self.extensions = ExtensionRouter(context, create_extensions(context, saved, self._exchanges, self._commands))
         self.ledger = self.extensions.get(LedgerCoordinator)
         self._exchanges.is_pinned = self.extensions.is_pinned

@@ -20,7 +20,6 @@ from .events import Action, LinkId, Seconds, Send
 if TYPE_CHECKING:
     from .egress import EgressGate
     from .events import ExtensionCommand, Trained
-    from .exchange_coordinator import ExchangeCoordinator
     from .overlay.connection_table import Link, Links
     from .overlay.membership import Membership
     from .overlay.partial_view import View
@@ -44,7 +43,6 @@ class NodeContext:
     links: Links
     table: TaskTable
     gate: EgressGate
-    exchanges: ExchangeCoordinator
     sums: SumRunner
     grouping: GroupAssigner
     reputation: Reputation

@@ -19,6 +19,7 @@ from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .secagg.sessions import supports_secagg
 from .secagg.training_status import describe_training
 from .tasks.participation import Participation
+from .tasks.participation_status import describe_status
 from .tasks.stored_coverage import describe_stored_coverage
 from .tasks.table import TaskTable
 from .tasks.unreadable_files import describe_unreadable_files
@@ -47,16 +48,15 @@ class StatusReporter:
         tasks = []
         for p in (known for known in self._table.list_newest() if isinstance(known, Participation)):
             in_doubt = self._exchanges.in_doubt(p.task_id)
-            task_status = p.status(self._view.count_present(p.task_id), in_doubt, now)
+            task_status = describe_status(p, self._view.count_present(p.task_id), in_doubt, now)
             task_status |= describe_training(p, self._exchanges.secagg.get_run(p.task_id), task_status)
             task_status = self._exchanges.secagg.describe(p, task_status, now)
             task_status |= describe_stored_coverage(p, self._me, self._view, now)
             task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
             tasks.append(task_status)
-        tasks += [
-            {**NO_LEDGER_STATUS, "unreadable": [], **known.status()}
-            for known in (*self._table.custom.values(), *self._table.unsupported.values())
-        ]
+        empty_fields: dict[str, Any] = {**NO_LEDGER_STATUS, "unreadable": []}
+        tasks += [empty_fields | run.status() for run in self._table.custom.values()]
+        tasks += [empty_fields | offer.status() for offer in self._table.unsupported.values()]
         last = self._exchanges.last
         return {
             "name": self._name,

@@ -31,6 +31,7 @@ class CustomModels(Extension):
     def __init__(self, context: NodeContext, saved: Saved) -> None:
         super().__init__(context, saved)
         self.runs = context.table.custom
+        self._protocols: dict[TaskId, RoundProtocol] = {}
         for task, run in self.runs.items():
             run.checkpoint = saved.checkpoints.get(task)
             run.cluster = saved.values.get(CUSTOM, {}).get(f"cluster/{task.hex()}", b"").decode()
@@ -38,7 +39,7 @@ class CustomModels(Extension):
 
     def get_protocol(self, run: CustomRun) -> RoundProtocol:
         """Return the state machine that runs a custom task's training rounds, creating it on first use."""
-        if run.protocol is None:
+        if run.task_id not in self._protocols:
             from .app_protocol import AppProtocol
             from .neighbour_averaging import GossipProtocol, RobustProtocol
             from .peer_messaging import Channel
@@ -50,8 +51,10 @@ class CustomModels(Extension):
                 "robust": RobustProtocol,
                 "app": AppProtocol,
             }
-            run.protocol = classes[run.definition.protocol](run, Channel(run, self))
-        return run.protocol
+            protocol = classes[run.definition.protocol](run, Channel(run, self))
+            self._protocols[run.task_id] = protocol
+            run.protocol = protocol
+        return self._protocols[run.task_id]
 
     def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
         for run in self.runs.values():

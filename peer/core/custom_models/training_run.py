@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 from protocol.custom_models.task_definition import MAX_PARAMETERS, MAX_ROBUST_PARTNERS, OPTIMIZER_SLOTS, AppSettings, CustomTask
 
@@ -16,12 +16,20 @@ from ...privacy.device_level import compute_epsilon, compute_rho
 from ..tasks.summary import UnsupportedTaskOffer
 from .checkpoints import Checkpoint
 
-if TYPE_CHECKING:
-    from .base import RoundProtocol
-
 STOP_REASONS: Final = {"rounds": "all rounds are done", "plateau": "the metric stopped improving", "target": "the target was reached"}
 
 REMOVAL: Final = "What the others' model has already learned from this device stays in it."
+
+
+class RoundProgress(Protocol):
+    """The view of a task's round protocol that its status needs."""
+
+    @property
+    def script(self) -> str:
+        """The state of the owner's training script: "absent", "waiting" or "training"."""
+
+    def describe_wait(self) -> str | None:
+        """Return a message that says what training is waiting for, or None."""
 
 
 @dataclass(slots=True, eq=False)
@@ -34,7 +42,7 @@ class CustomRun(UnsupportedTaskOffer):
     checkpoint: Checkpoint | None = None
     cluster: str = ""
     denial: DenialReason | None = None
-    protocol: RoundProtocol | None = None
+    protocol: RoundProgress | None = None
     is_closed: bool = False
     notice: str | None = None
     """The reason why this device's last update was not used, until another one is."""

@@ -24,7 +24,6 @@ from ..model_state.gossip_average import EPOCH_S
 from ..persisted_records import Saved
 from ..secagg.statistics import SecureStatistics
 from .consent_text import has_exact_unlearning
-from .participation_status import describe_state, describe_status
 from .score_history import HISTORY_PART
 from .score_tracker import ScoreTracker
 from .state_factory import create_parts
@@ -188,10 +187,6 @@ class Participation:
 
     def is_contributing(self, partners: int, now: float) -> bool:
         return self.would_contribute and not self.has_ended(now) and partners + 1 >= self.task.thresholds.min_peers
-
-    def state(self, partners: int, now: float) -> tuple[str, str | None, str | None]:
-        """Return the task's state name, a user-facing explanation and a suggested next command."""
-        return describe_state(self, partners, now)
 
     # Validation
 
@@ -490,10 +485,6 @@ class Participation:
         return [self._notify("task.forgotten")] if self._unlearning.observe_epoch(epoch) else []
 
     # Status
-
-    def status(self, partners: int, in_doubt: int, now: float) -> dict[str, Any]:
-        """Return the task's state, progress and scores as JSON values."""
-        return describe_status(self, partners, in_doubt, now)
 
     def get_model_arrays(self) -> Arrays | None:
         """Return the current model's arrays for a prediction job, or None if there is no model yet."""

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from ...consent.grants import DenialReason
 from ...learning.models import kind_of
 from ...learning.stats.sufficient_statistics import pooled_rows
+from .participation import Participation
 from .references import format_reference
-
-if TYPE_CHECKING:
-    from .participation import Participation
 
 
 class TaskState(NamedTuple):
