@@ -19,7 +19,6 @@ from .overlay.membership import Membership
 from .overlay.partial_view import View
 from .persisted_records import EraseTask, KeepName, KeepPause, KeepTask
 from .signed_document_sync import CardSync
-from .tasks.participation import Participation
 from .tasks.summary import NEEDS_UPDATE
 from .tasks.table import TaskTable
 
@@ -71,18 +70,15 @@ class OwnerCommands:
         if known is None:
             return []
         actions: list[Action] = []
-        if isinstance(known, Participation):
-            actions = self._exchanges.abandon(known, known.task.parts, now)
-            known.leave(now, erase=erase)
-        else:
-            known.decision = "left"
+        participation = self._table.supported.get(task)
+        if participation is not None:
+            actions = self._exchanges.abandon(participation, participation.task.parts, now)
+        known.leave(now, erase=erase)
         records: list[Any] = [KeepTask(task, known.card, "left")]
         if erase:
             records.append(EraseTask(task))
             records += map(EraseTask, self._table.lineage.list_former(task))
             self._exchanges.forget(task)
-            if task in self._table.custom:
-                self._table.custom[task].checkpoint = None
         return merge_persists([*actions, Persist(tuple(records)), Notify("task.left", {"task": known.task.name, "erased": erase})])
 
     def add_task(self, card: bytes, now: Seconds) -> list[Action]:
@@ -108,7 +104,7 @@ class OwnerCommands:
 
     def set_grant(self, task: TaskId, grant: Grant, now: Seconds) -> list[Action]:
         """Replace the owner's consent terms for an accepted task and enforce them immediately."""
-        participation = self._table.supported.get(task) or self._table.custom.get(task)
+        participation = self._table.get_runnable(task)
         if participation is None or participation.decision != "accepted":
             return [Notify("command.refused", {"reason": "this device takes no part in that task, so it shares nothing for it"})]
         record = self._gate.allow(participation, grant, now)

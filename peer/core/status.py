@@ -8,7 +8,6 @@ from protocol.identity import PeerId, format_short_id
 
 from ..consent.short_forms import describe_participants
 from .connections import ConnectionManager
-from .custom_models.training_run import CustomRun
 from .egress import EgressGate
 from .events import Seconds
 from .exchange_coordinator import ExchangeCoordinator
@@ -18,7 +17,6 @@ from .overlay.partial_view import View
 from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .secagg.sessions import supports_secagg
 from .secagg.training_status import describe_training
-from .tasks.participation import Participation
 from .tasks.participation_status import describe_status
 from .tasks.stored_coverage import describe_stored_coverage
 from .tasks.table import TaskTable
@@ -46,7 +44,9 @@ class StatusReporter:
     def describe_node(self, now: Seconds) -> dict[str, Any]:
         """Return the peer and task status shown by `chinwag status`, as JSON values."""
         tasks = []
-        for p in (known for known in self._table.list_newest() if isinstance(known, Participation)):
+        for p in self._table.supported.values():
+            if self._table.lineage.is_superseded(p.task_id):
+                continue
             in_doubt = self._exchanges.in_doubt(p.task_id)
             task_status = describe_status(p, self._view.count_present(p.task_id), in_doubt, now)
             task_status |= describe_training(p, self._exchanges.secagg.get_run(p.task_id), task_status)
@@ -87,7 +87,8 @@ class StatusReporter:
             description = known.describe()
             if description["form"] is not None:
                 description["form"]["who"] = participants
-            grant = self._gate.describe_grant(known) if isinstance(known, Participation | CustomRun) else None
+            runnable = self._table.get_runnable(known.task_id)
+            grant = None if runnable is None else self._gate.describe_grant(runnable)
             details = {"author_name": self._view.name(PeerId(known.task.author)), "grant": grant}
             former = [task.hex() for task in self._table.lineage.list_former(known.task_id)]
             descriptions.append({**description, **details, "former_ids": former, "is_closed": known.task_id in self._table.closed})

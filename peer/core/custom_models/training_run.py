@@ -7,13 +7,15 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
 from protocol.custom_models.task_definition import MAX_PARAMETERS, MAX_ROBUST_PARTNERS, OPTIMIZER_SLOTS, AppSettings, CustomTask
+from protocol.tasks import UnsupportedTask
 
 from ...consent.custom_disclosures import derive_custom_record
 from ...consent.grants import DenialReason
 from ...consent.short_forms import build_custom_form
 from ...formatting import format_bytes
 from ...privacy.device_level import compute_epsilon, compute_rho
-from ..tasks.summary import UnsupportedTaskOffer
+from ..events import TaskId
+from ..tasks.summary import build_empty_status, describe_common_fields
 from .checkpoints import Checkpoint
 
 STOP_REASONS: Final = {"rounds": "all rounds are done", "plateau": "the metric stopped improving", "target": "the target was reached"}
@@ -33,9 +35,14 @@ class RoundProgress(Protocol):
 
 
 @dataclass(slots=True, eq=False)
-class CustomRun(UnsupportedTaskOffer):
+class CustomRun:
     """This device's state in a task that trains a user-defined model: its definition, consent, latest checkpoint and traffic."""
 
+    task_id: TaskId
+    card: bytes
+    decision: str
+    task: UnsupportedTask
+    """The fields of the definition that every release can read."""
     definition: CustomTask
     all_runs: Iterable[CustomRun] = field(default=(), repr=False)
     """A live view of this device's custom tasks, among which are those that this one continues."""
@@ -50,6 +57,10 @@ class CustomRun(UnsupportedTaskOffer):
     """The number of noisy updates that have left this device, including those of abandoned rounds."""
     bytes_sent: int = 0
     bytes_received: int = 0
+
+    @property
+    def original_id(self) -> TaskId:
+        return self.task_id
 
     @property
     def is_active(self) -> bool:
@@ -72,6 +83,11 @@ class CustomRun(UnsupportedTaskOffer):
                 rho += compute_rho(other, run.releases)
         return rho
 
+    def leave(self, now: float, *, erase: bool) -> None:
+        self.decision = "left"
+        if erase:
+            self.checkpoint = None
+
     def describe(self) -> dict[str, Any]:
         """Return the task's definition, resource costs, privacy disclosures and acceptance status as JSON values."""
         task = self.definition
@@ -86,7 +102,7 @@ class CustomRun(UnsupportedTaskOffer):
             "earlier_rounds": task.training.earlier_rounds or 0,
             "total_epsilon": record.epsilon,
         }
-        return UnsupportedTaskOffer.describe(self) | {
+        return describe_common_fields(self.task_id, self.task, self.decision) | {
             "thresholds": {"min_rows": task.thresholds.min_rows, "min_peers": task.quorum},
             "privacy": task.privacy,
             "disclosure": disclosures,
@@ -95,8 +111,6 @@ class CustomRun(UnsupportedTaskOffer):
             "removal": REMOVAL,
             "stopping": f"You can stop at any time, and nothing more leaves this device. {REMOVAL}",
             "is_closed": self.is_closed,
-            "obstacle": None,
-            "unknown": [],
             "custom": custom,
         }
 
@@ -121,10 +135,7 @@ class CustomRun(UnsupportedTaskOffer):
             "stopped": progress.stopped if progress else None,
             "history": [{"round": earlier + s.round, "devices": s.devices, "examples": s.examples, "metrics": s.metrics} for s in history],
         }
-        return UnsupportedTaskOffer.status(self) | {
-            "state": state,
-            "why": reason,
-            "next": command,
+        return build_empty_status(self.task_id, self.task, state, reason, command) | {
             "notice": self.notice,
             "peers": history[-1].devices if history else None,
             "rows_total": history[-1].examples if history else None,

@@ -36,9 +36,9 @@ from ..overlay.peer_versions import MemberVersions
 from ..owner_commands import OwnerCommands
 from ..persisted_records import KeepGrant, KeepTask, Saved
 from ..protocol_extension import Extension, NodeContext
+from .known_task import KnownTask
 from .notices import CLUSTER_BYTES, NoticeBoard, amend_task, assign_cluster, merge_proposals
 from .participation import Participation
-from .summary import UnsupportedTaskOffer
 
 
 class TaskLifecycle(Extension):
@@ -90,7 +90,7 @@ class TaskLifecycle(Extension):
         records, cards, tasks = [], [], set()
         for card, signer, notice in notices:
             known = self._table.get(TaskId(notice.task))
-            if known is None or _get_original_id(known) != notice.task:
+            if known is None or known.original_id != notice.task:
                 continue
             is_author = signer == known.task.author
             if self.context.membership.is_barred(signer) if is_author else notice.task in self._table.closed:
@@ -118,23 +118,27 @@ class TaskLifecycle(Extension):
         Every command takes the argument `task`. `close` may also take `successor`, `excuse` takes `is_excused`, `declare` takes `cluster`,
         and `propose` takes `classes` and `categories`.
         """
-        verb, arguments = command.verb, command.arguments
-        known = self._table.get(self._lineage.find_newest(arguments["task"]))
+        verb = command.verb
+        arguments = command.arguments
+        task_id = self._lineage.find_newest(arguments["task"])
+        participation = self._tasks.get(task_id)
         if verb == "excuse":
-            return self._excuse(known, arguments["is_excused"], now) if isinstance(known, Participation) else []
-        if known is None or (verb != "close" and not isinstance(known, Participation)):
+            return [] if participation is None else self._excuse(participation, arguments["is_excused"], now)
+        # Tasks of every kind can be closed.
+        known = self._table.get(task_id) if verb == "close" else participation
+        if known is None:
             return _refuse("only tasks with a built-in model support that")
         task = known.task
         if self.context.gate.paused_since is not None:
             return _refuse("sharing is paused, and this would be announced to all devices")
-        if known.task_id in self._table.closed and verb != "close":
+        if task_id in self._table.closed and verb != "close":
             return _refuse(f"{task.name} is closed")
-        if verb == "propose" and isinstance(known, Participation):
-            return self._propose(known, arguments["classes"], arguments["categories"], now)
-        if verb == "declare" and isinstance(known, Participation):
-            problem = self._check_cluster(known, arguments["cluster"])
-            return _refuse(problem) if problem else self._declare(known, arguments["cluster"], now)
-        if verb == "start" and (ended := self._exchanges.secagg.end_wait(known.task_id)):
+        if verb == "propose":
+            return self._propose(self._tasks[task_id], arguments["classes"], arguments["categories"], now)
+        if verb == "declare":
+            problem = self._check_cluster(self._tasks[task_id], arguments["cluster"])
+            return _refuse(problem) if problem else self._declare(self._tasks[task_id], arguments["cluster"], now)
+        if verb == "start" and (ended := self._exchanges.secagg.end_wait(task_id)):
             return ended  # Any member can end the wait for absent devices, because the author may be among them.
         if task.author != self.context.me:
             return _refuse(f"only {self.context.view.name(PeerId(task.author))}, the author of {task.name}, can {verb} it")
@@ -144,19 +148,19 @@ class TaskLifecycle(Extension):
     def _get_notice(self, task: bytes, signer: bytes) -> TaskNotice:
         return self._board.get(task).get(PeerId(signer)) or TaskNotice(task, 0)
 
-    def _sign(self, known: Participation | UnsupportedTaskOffer, now: Seconds, **changes: Any) -> tuple[bytes, PeerId, TaskNotice]:
+    def _sign(self, known: KnownTask, now: Seconds, **changes: Any) -> tuple[bytes, PeerId, TaskNotice]:
         """Sign an updated announcement from this device about a task. Return its bytes, the signer and the decoded announcement.
 
         The sequence number is based on the clock, so it keeps increasing after a backup is restored.
         """
-        last = self._get_notice(_get_original_id(known), self.context.me)
+        last = self._get_notice(known.original_id, self.context.me)
         notice = replace(last, sequence=max(last.sequence + 1, int(now)), **changes)
         return sign_card(NOTICE, notice.encode(), self.context.membership.identity.key), self.context.me, notice
 
     def _excuse(self, participation: Participation, is_excused: bool, now: Seconds) -> list[Action]:
         """Tell the other members to start a task without waiting for this device, or retract that if `is_excused` is false."""
         task, me = participation.task, self.context.me
-        notice = self._board.get(_get_original_id(participation)).get(me)
+        notice = self._board.get(participation.original_id).get(me)
         if is_excused == bool(notice and notice.is_excused) or me not in (task.expected or ()) or participation.is_closed:
             return []
         if self.context.gate.paused_since is not None or (is_excused and now >= task.start_deadline):
@@ -171,7 +175,7 @@ class TaskLifecycle(Extension):
         if task.cluster_names and cluster not in (None, *task.cluster_names):
             return f"the task {task.name} has no cluster {cluster!r}; choose one of {', '.join(task.cluster_names)}"
         try:
-            self._sign_task(assign_cluster(_get_original_id(participation), task, cluster))
+            self._sign_task(assign_cluster(participation.original_id, task, cluster))
         except WireError as error:
             return f"the cluster's name cannot be used ({error})"
         return "this device has reached its limit on the number of tasks" if self._table.is_full else None
@@ -190,7 +194,7 @@ class TaskLifecycle(Extension):
         self, participation: Participation, classes: Sequence[str], categories: Mapping[str, Sequence[str]], now: Seconds
     ) -> list[Action]:
         """Propose adding local classes and categories to a task definition, if they fit its size limits and the owner's terms allow it."""
-        original = self._tasks[_get_original_id(participation)]
+        original = self._tasks[participation.original_id]
         last = self._get_notice(original.task_id, self.context.me)
         try:
             proposed = (*(last.categories or ()), *(ProposedCategories(source, tuple(texts)) for source, texts in categories.items()))
@@ -220,7 +224,7 @@ class TaskLifecycle(Extension):
         for participation in [p for p in self._tasks.values() if p.task.expected and not p.is_closed]:
             is_unable = participation.decision == "left" or participation.problem is not None
             if participation.decision == "offered":
-                is_unable = self.is_declined(_get_original_id(participation).hex(), participation.task.author.hex())
+                is_unable = self.is_declined(participation.original_id.hex(), participation.task.author.hex())
             if is_unable or participation.facts:
                 actions += self._excuse(participation, is_unable or not participation.has_rows, now)
         for participation in list(self._tasks.values()):
@@ -271,7 +275,7 @@ class TaskLifecycle(Extension):
         actions: list[Action] = []
         for original in [self._tasks[task] for task in sorted(tasks) if task in self._tasks]:
             current = self._tasks[self._lineage.find_newest(original.task_id)]
-            if _get_original_id(current) != original.task_id:
+            if current.original_id != original.task_id:
                 continue
             notice = self._get_notice(original.task_id, original.task.author)
             actions += self._close(current, notice.successor, now) if notice.is_closed else self._amend(original, current, now)
@@ -324,7 +328,7 @@ class TaskLifecycle(Extension):
     def _close(self, current: Participation, successor_id: bytes | None, now: Seconds) -> list[Action]:
         """End a task that its author has closed, and switch to its successor if that task's definition has arrived."""
         task = current.task
-        pruned = self._board.prune(_get_original_id(current), task.author)
+        pruned = self._board.prune(current.original_id, task.author)
         actions: list[Action] = [Persist(tuple(pruned))] if pruned else []
         if not current.is_closed:
             actions += self._exchanges.abandon(current, task.parts, now)
@@ -360,23 +364,19 @@ class TaskLifecycle(Extension):
         """Update each task's started and closed flags, and its set of non-participating devices, from the members' announcements."""
         self._table.closed.clear()
         for known in self._table.list_all():
-            notices = self._board.get(_get_original_id(known))
-            authors = notices.get(PeerId(known.task.author))
-            if self._board.is_closed(_get_original_id(known), known.task.author):
+            if self._board.is_closed(known.original_id, known.task.author):
                 self._table.closed.add(known.task_id)
-            if isinstance(known, Participation):
-                known.is_closed = known.task_id in self._table.closed or self._lineage.is_superseded(known.task_id)
-                known.is_started = authors is not None and bool(authors.is_started)
-                revoked = filter(self.context.membership.is_barred, map(PeerId, known.task.expected or ()))
-                absent = (peer for peer, notice in notices.items() if notice.is_excused or notice.cluster not in (None, known.task.cluster))
-                known.excused = frozenset((*revoked, *absent))
-                unreadable = (peer for peer, notice in notices.items() if notice.is_unreadable)
-                known.unreadable = frozenset(peer for peer in unreadable if not self.context.membership.is_barred(peer))
-
-
-def _get_original_id(known: Participation | UnsupportedTaskOffer) -> TaskId:
-    """Return the id that a task had when it was created, before members added categories or split it into clusters."""
-    return TaskId(known.task.amends or known.task_id) if isinstance(known, Participation) else known.task_id
+        for task_id, participation in self._tasks.items():
+            task = participation.task
+            notices = self._board.get(participation.original_id)
+            authors = notices.get(PeerId(task.author))
+            participation.is_closed = task_id in self._table.closed or self._lineage.is_superseded(task_id)
+            participation.is_started = authors is not None and bool(authors.is_started)
+            revoked = filter(self.context.membership.is_barred, map(PeerId, task.expected or ()))
+            absent = (peer for peer, notice in notices.items() if notice.is_excused or notice.cluster not in (None, task.cluster))
+            participation.excused = frozenset((*revoked, *absent))
+            unreadable = (peer for peer, notice in notices.items() if notice.is_unreadable)
+            participation.unreadable = frozenset(peer for peer in unreadable if not self.context.membership.is_barred(peer))
 
 
 def _refuse(reason: str) -> list[Action]:

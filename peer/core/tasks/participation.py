@@ -162,6 +162,11 @@ class Participation:
 
     # Participation state
 
+    @property
+    def original_id(self) -> TaskId:
+        """The id that the task had when it was created, before members added categories or split it into clusters."""
+        return TaskId(self.task.amends or self.task_id)
+
     def has_ended(self, now: float) -> bool:
         return self.is_closed or (self.task.ends is not None and now >= self.task.ends)
 

@@ -42,69 +42,87 @@ class UnsupportedTaskOffer:
     decision: str
     task: UnsupportedTask
 
+    @property
+    def original_id(self) -> TaskId:
+        return self.task_id
+
+    def leave(self, now: float, *, erase: bool) -> None:
+        self.decision = "left"
+
     def describe(self) -> dict[str, Any]:
         """Return the task definition as JSON values, with placeholders for the fields that this software version cannot read."""
-        task = self.task
-        return {
-            "id": self.task_id.hex(),
-            "name": task.name,
-            "about": task.about,
-            "model": task.model,
-            "model_title": task.model,
-            "alpha": 0.0,
-            "columns": [],
-            "settings": {},
-            "is_evaluated": False,
-            "target": "",
-            "classes": [],
-            "thresholds": {"min_rows": 1, "min_peers": 1},
-            "encoding": "",
-            "privacy": "",
-            "author": task.author.hex(),
-            "created": task.created,
-            "ends": task.ends,
-            "updates": None,
-            "epsilon": None,
-            "min_version": None,
-            "is_extensible": False,
-            "accepts_proposals": False,
-            "original_id": self.task_id.hex(),
-            "expected": [],
-            "leaves": "",
-            "disclosure": [],
-            "form": None,
-            "removal": "",
-            "waiver": None,
-            "leaving": None,
-            "stopping": "",
-            "obstacle": NEEDS_UPDATE,
-            "unknown": list(task.unknown),
-            "decision": self.decision,
-        }
+        description = describe_common_fields(self.task_id, self.task, self.decision)
+        return description | {"obstacle": NEEDS_UPDATE, "unknown": list(self.task.unknown)}
 
     def status(self) -> dict[str, Any]:
         """Return the status of a task that needs newer software.
 
         If accepted, it is reported as failed so that callers do not wait forever.
         """
-        return {
-            "id": self.task_id.hex(),
-            "name": self.task.name,
-            "model": self.task.model,
-            "state": "failed" if self.decision == "accepted" else self.decision,
-            "why": NEEDS_UPDATE,
-            "next": None,
-            "epoch": 0,
-            "exchanges": 0,
-            "bytes_sent": 0,
-            "bytes_received": 0,
-            **{name: [] for name in ("history", "history_alone", "history_now", "joined")},
-            "is_settled": False,
-            "in_doubt": 0,
-            "is_forgotten": None,
-            **dict.fromkeys(("rows", "test_rows", "peers", "rows_total", "metric", "alone", "now", "alarm", "notice", "evaluation")),
-            **dict.fromkeys(("typical_error", "recall_alone", "recall", "importance", "assessment")),
-        }
+        state = "failed" if self.decision == "accepted" else self.decision
+        return build_empty_status(self.task_id, self.task, state, NEEDS_UPDATE, None)
+
+
+def describe_common_fields(task_id: TaskId, task: UnsupportedTask, decision: str) -> dict[str, Any]:
+    """Describe the fields that tasks of every format have as JSON values. Those of built-in models are present but empty."""
+    return {
+        "id": task_id.hex(),
+        "name": task.name,
+        "about": task.about,
+        "model": task.model,
+        "model_title": task.model,
+        "alpha": 0.0,
+        "columns": [],
+        "settings": {},
+        "is_evaluated": False,
+        "target": "",
+        "classes": [],
+        "thresholds": {"min_rows": 1, "min_peers": 1},
+        "encoding": "",
+        "privacy": "",
+        "author": task.author.hex(),
+        "created": task.created,
+        "ends": task.ends,
+        "updates": None,
+        "epsilon": None,
+        "min_version": None,
+        "is_extensible": False,
+        "accepts_proposals": False,
+        "original_id": task_id.hex(),
+        "expected": [],
+        "leaves": "",
+        "disclosure": [],
+        "form": None,
+        "removal": "",
+        "waiver": None,
+        "leaving": None,
+        "stopping": "",
+        "obstacle": None,
+        "unknown": [],
+        "decision": decision,
+    }
+
+
+def build_empty_status(task_id: TaskId, task: UnsupportedTask, state: str, reason: str | None, command: str | None) -> dict[str, Any]:
+    """Return the status of a task without a built-in model as JSON values. Its progress and scores are present but empty."""
+    return {
+        "id": task_id.hex(),
+        "name": task.name,
+        "model": task.model,
+        "state": state,
+        "why": reason,
+        "next": command,
+        "epoch": 0,
+        "exchanges": 0,
+        "bytes_sent": 0,
+        "bytes_received": 0,
+        **{name: [] for name in ("history", "history_alone", "history_now", "joined")},
+        "is_settled": False,
+        "in_doubt": 0,
+        "is_forgotten": None,
+        **dict.fromkeys(("rows", "test_rows", "peers", "rows_total", "metric", "alone", "now", "alarm", "notice", "evaluation")),
+        **dict.fromkeys(("typical_error", "recall_alone", "recall", "importance", "assessment")),
+    }
 
 
 def decode_stored_task(card: bytes) -> Task | UnsupportedTask | None:

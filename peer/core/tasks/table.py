@@ -12,6 +12,7 @@ from protocol.tasks import Task, UnsupportedTask
 from ..custom_models.training_run import CustomRun
 from ..events import TaskId
 from ..persisted_records import KeepTask, Saved
+from .known_task import KnownTask
 from .participation import Participation
 from .revisions import TaskLineage
 from .summary import UnsupportedTaskOffer
@@ -34,8 +35,12 @@ class TaskTable:
         self.unsupported: dict[TaskId, UnsupportedTaskOffer] = {}
         """Tasks created by a newer version. They are stored, forwarded and listed, but never run."""
 
-    def get(self, task: TaskId) -> Participation | UnsupportedTaskOffer | None:
-        return self.supported.get(task) or self.custom.get(task) or self.unsupported.get(task)
+    def get(self, task: TaskId) -> KnownTask | None:
+        return self.get_runnable(task) or self.unsupported.get(task)
+
+    def get_runnable(self, task: TaskId) -> Participation | CustomRun | None:
+        """Return a task that this release can run, and for which the owner can therefore give a grant."""
+        return self.supported.get(task) or self.custom.get(task)
 
     def add(self, record: KeepTask, task: Task | UnsupportedTask, saved: Saved) -> None:
         """Register a task and restore any state that `saved` holds for it."""
@@ -50,16 +55,16 @@ class TaskTable:
             self._me, record.task, record.card, task, record.decision, self._period_s, stream, saved
         )
 
-    def list_all(self) -> list[Participation | UnsupportedTaskOffer]:
+    def list_all(self) -> list[KnownTask]:
         return [*self.supported.values(), *self.custom.values(), *self.unsupported.values()]
 
-    def list_newest(self) -> list[Participation | UnsupportedTaskOffer]:
+    def list_newest(self) -> list[KnownTask]:
         """Return all known tasks except those whose definition has been replaced by a newer revision."""
         return [known for known in self.list_all() if not self.lineage.is_superseded(known.task_id)]
 
-    def list_gossiped(self) -> list[Participation | UnsupportedTaskOffer]:
+    def list_gossiped(self) -> list[KnownTask]:
         """Return the tasks to advertise to neighbours, open ones first. Amended copies are omitted, because each peer computes its own."""
-        originals = [known for known in self.list_all() if not (isinstance(known, Participation) and known.task.amends)]
+        originals = [known for known in self.list_all() if known.original_id == known.task_id]
         return sorted(originals, key=lambda known: known.task_id in self.closed)
 
     def count_open(self) -> int:

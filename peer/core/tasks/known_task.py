@@ -1,0 +1,38 @@
+"""The interface of the entries in a peer's task table: tasks with built-in models, custom models and tasks from newer releases."""
+
+from __future__ import annotations
+
+from typing import Any, Protocol
+
+from protocol.tasks import Task, UnsupportedTask
+
+from ..events import TaskId
+
+
+class KnownTask(Protocol):
+    """A task whose signed definition this peer stores and lists, whether or not it can run it."""
+
+    @property
+    def task_id(self) -> TaskId: ...
+
+    @property
+    def original_id(self) -> TaskId:
+        """The id that the task had when it was created, before members added categories or split it into clusters."""
+
+    @property
+    def card(self) -> bytes:
+        """The signed definition."""
+
+    @property
+    def task(self) -> Task | UnsupportedTask:
+        """The decoded definition. For a custom model or a newer format, it holds only the fields that all tasks have."""
+
+    @property
+    def decision(self) -> str:
+        """The owner's answer: "offered" (none yet), "accepted" or "left"."""
+
+    def leave(self, now: float, *, erase: bool) -> None:
+        """Stop contributing, and discard the task's model if `erase` is true."""
+
+    def describe(self) -> dict[str, Any]:
+        """Return the definition and the owner's decision as JSON values."""
