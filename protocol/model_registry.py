@@ -24,7 +24,7 @@ class ModelKind:
     Attributes
     ----------
     does
-        One of "classifies", "estimates" (regression), "transforms" or "clusters". The last two have no target.
+        One of "classifies", "estimates" (regression), "transforms", "clusters" or "forecasts". The last three have no target.
     title
         Display name.
     learned_by
@@ -123,9 +123,13 @@ KINDS: Final[Mapping[str, ModelKind]] = {
         alpha=1.0, alpha_word="leaf penalty", settings=(*TREE_SETTINGS, "class_weight"), gaps=TREE_GAPS, is_boosted=True),
     "boosted-regressor": ModelKind("estimates", "gradient-boosted trees", "boosted:BoostedTrees",
         alpha=1.0, alpha_word="leaf penalty", settings=TREE_SETTINGS, gaps=TREE_GAPS, is_boosted=True),
+    "forecast": ModelKind("forecasts", "forecast by ridge regression", "forecast:Forecasting", alpha=10.0, gaps=", and stay gaps"),
 }  # fmt: skip
 """All model families, in the order of SPEC 7.3.2. The ridge penalty applies to unscaled columns and only guards against collinearity."""
 
-MODELS: Final = tuple(KINDS)
+TABLE_KINDS: Final[Mapping[str, ModelKind]] = {name: kind for name, kind in KINDS.items() if kind.does != "forecasts"}
+"""The families that learn from the independent rows of a table, and that an author chooses by name."""
+
+MODELS: Final = tuple(TABLE_KINDS)
 CLASSIFIERS: Final = tuple(name for name, kind in KINDS.items() if kind.does == "classifies")
-STATISTICS_MODELS: Final = tuple(name for name, kind in KINDS.items() if not (kind.is_trained or kind.is_boosted))
+STATISTICS_MODELS: Final = tuple(name for name, kind in TABLE_KINDS.items() if not (kind.is_trained or kind.is_boosted))

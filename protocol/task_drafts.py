@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+from .forecasts import FORECASTS
 from .model_registry import KINDS
 from .multi_model_tasks import SUBMODEL_OPTIONS, SUBMODELS
 from .secagg.attendance import ABSENT_DEVICES
@@ -40,6 +41,7 @@ def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
         ABSENT_DEVICES: fields.get("wait_for_absent") is not None,
         AUTO_BINS: has_auto_bins,
         SITE_VALIDATION: fields.get("is_validated"),
+        FORECASTS: fields.get("forecast") is not None,
         STORED_STATISTICS: bool(fields.get("stores_statistics")),
     }
     return tuple(name for name in ABILITIES if is_required[name]) or None

@@ -12,10 +12,12 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 
+from .forecasts import FORECASTS, Forecast, check_forecast
 from .forward_compat import decode_known
 from .identity import PeerId
 from .messages import DIGEST
-from .model_registry import KINDS, MODELS
+from .model_registry import KINDS
+from .model_registry import MODELS as MODELS
 from .multi_model_tasks import MAX_CLUSTERS, MAX_TARGETS, SUBMODEL_OPTIONS, SUBMODELS, check_submodels
 from .secagg.attendance import ABSENT_DEVICES, MAX_WAIT_FOR_ABSENT_S
 from .signed_envelopes import open_card
@@ -80,6 +82,7 @@ ABILITIES: Final[tuple[str, ...]] = (
     AUTO_BINS,
     ABSENT_DEVICES,
     SITE_VALIDATION,
+    FORECASTS,
 )
 """Optional capabilities that a task can require.
 
@@ -163,13 +166,15 @@ class Task(Structure):
         The seconds for which an update waits for absent contributors. Such a card also carries totals and resumes runs (SPEC 20).
     amends : bytes, optional
         The id of the original task, if this definition was derived from it by adding categories or classes or by selecting a cluster.
+    forecast : Forecast, optional
+        The step and the horizon of a task that forecasts readings (SPEC 22).
     """
 
     name: str = wire(Text(64))
     about: str = wire(Text(512, low=0))
     columns: tuple[Column, ...] = wire(Many(Nested(Column), MAX_COLUMNS, low=1))
     target: Target = wire(Nested(Target))
-    model: str = wire(Choice(MODELS))
+    model: str = wire(Choice(tuple(KINDS)))
     alpha: float = wire(Float(low=0.0))
     protocol: str = wire(Choice(tuple(ROUNDS)))
     encoding: str = wire(Choice(("int8", "f32")))
@@ -197,6 +202,7 @@ class Task(Structure):
     stores_statistics: bool | None = optional(Bool())
     wait_for_absent: int | None = optional(UInt(0, MAX_WAIT_FOR_ABSENT_S))
     is_validated: bool | None = optional(Bool())
+    forecast: Forecast | None = optional(Nested(Forecast))
 
     def validate(self) -> None:
         names = [c.name for c in self.columns] + [self.target.name]
@@ -236,6 +242,7 @@ class Task(Structure):
         check_submodels(self)
         check_stored_statistics(self)
         check_site_validation(self)
+        check_forecast(self)
 
     def _check_epsilon(self) -> None:
         if self.epsilon is None:
@@ -400,7 +407,7 @@ class Task(Structure):
 
     @property
     def does(self) -> str:
-        """The type of model: "classifies", "estimates", "transforms" or "clusters"."""
+        """The type of model: "classifies", "estimates", "transforms", "clusters" or "forecasts"."""
         return KINDS[self.model].does
 
     @property

@@ -46,6 +46,7 @@ SECTIONS: Final[dict[str, dict[str, str]]] = {
     "Studies": {"study": "studies.commands:study", "ask": "studies.queries:ask"},
     "Models": {
         "predict": "models.predict:predict",
+        "forecast": "models.forecast:forecast",
         "validate": "models.validate:validate",
         "model": "models.commands:model",
         "publish": "models.mqtt_publishing:publish",

@@ -143,6 +143,8 @@ def build_task_form(task: Task, record: DisclosureRecord, withdrawal: str) -> Sh
 
 
 def _describe_task_purpose(task: Task, record: DisclosureRecord) -> str:
+    if task.forecast is not None:
+        return f"To forecast each device's own {task.columns[1].name}."
     if not record.targets:
         return _PURPOSES_WITHOUT_TARGET[task.does]
     if len(record.targets) > 1:

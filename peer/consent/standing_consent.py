@@ -32,7 +32,7 @@ ABSENT: Final = "NA"
 COVERED_MODELS: Final = frozenset({
     "lda", "qda", "gaussian-nb", "multinomial-nb", "bernoulli-nb", "ridge", "ridge-classifier", "rff-ridge", "rff-ridge-classifier",
     "logistic", "svm", "linear-sgd", "poisson", "mlp-classifier", "mlp-regressor", "pca", "truncated-svd", "standard-scaling",
-    "imputation", "k-means", "boosted-classifier", "boosted-regressor",
+    "imputation", "k-means", "boosted-classifier", "boosted-regressor", "forecast",
 })  # fmt: skip
 """The models whose disclosures `task_disclosures.py` is known to describe in full."""
 
@@ -55,7 +55,7 @@ _KNOWN_TASK_FIELDS: Final = frozenset({
     "cluster", "cluster_names", "is_evaluated", "is_validated", "is_extensible",
     # These disclose nothing beyond the totals.
     "name", "about", "alpha", "protocol", "encoding", "network", "created", "ends", "settings", "needs", "expected", "amends",
-    "min_version", "prunes_clusters", "wait_for_absent",
+    "min_version", "prunes_clusters", "wait_for_absent", "forecast",
 })  # fmt: skip
 
 _KNOWN_STUDY_FIELDS: Final = frozenset({

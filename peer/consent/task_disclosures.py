@@ -70,6 +70,11 @@ def _list_statistics(task: Task) -> list[Disclosure]:
     detail = f"{count_values(task, 'statistics'):,} sums over its rows"
     if task.has_submodels:
         detail = "Sums over its rows for each of the task's models"
+    if task.forecast is not None:
+        detail += (
+            ": products of scaled changes between its readings, and their number. They show how regular the readings are, but contain "
+            "no times or levels. Forecasts and unusual readings stay on this device unless you publish them"
+        )
     if any(column.texts is not None for column in task.columns):
         which = "each pair" if has_pairwise_products(task) else "each"
         detail += f"; among them how many of its rows have {which} of the task's categories"

@@ -10,6 +10,7 @@ from protocol.backward_compat import LATER_CARDS
 from protocol.connection import Connection
 from protocol.custom_models.app_steps import APPS
 from protocol.exchange import PLANS
+from protocol.forecasts import FORECASTS
 from protocol.identity import MemberCertificate
 from protocol.messages import (
     VERSION,
@@ -259,6 +260,7 @@ class ConnectionManager:
             SUBMODEL_OPTIONS,
             AUTO_BINS,
             SITE_VALIDATION,
+            FORECASTS,
             *self.extension_capabilities,
         )
         return Hello(versions=(VERSION,), agent=self._agent, capabilities=advertised, revocations=revocations, tasks=tasks)

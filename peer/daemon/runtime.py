@@ -52,6 +52,7 @@ from ..verification_words import derive_verification_words
 from .core_event_loop import Driver, MonotonicWallClock
 from .data_sources import POLL_S, DataFileWatcher, DataSources, build_open_settings, read_file_stamp
 from .device_conditions import DeviceConditionMonitor
+from .forecast_cache import ForecastCache, ForecastInputs
 from .model_update_times import ModelUpdateTimes
 from .software_updater import UpdateAgent
 from .trainer import Trainer
@@ -110,6 +111,7 @@ class PeerRuntime:
         """Tasks that run the MQTT broker hosted by this device, if any."""
         self._transport: Transport
         self._trainer: Trainer
+        self.forecasts = ForecastCache(self._get_forecast_inputs, lambda job: self._trainer.run(job))
 
     async def start(self, port: int) -> None:
         """Open the database, listen on `port` and start the peer's components. On ConfigError or ControlError, nothing is left open."""
@@ -178,6 +180,11 @@ class PeerRuntime:
         """Inspect a local data file in the worker process and return the result. `job` names the operation, such as "preview"."""
         return await self._trainer.run(Train(NO_TASK, job, {}, settings))
 
+    def _get_forecast_inputs(self, task: TaskId) -> ForecastInputs:
+        table = self._sources.table(task, self._name(task))
+        settings = {"card": self.node.card(task), "source": table.source or "", "map": dict(table.map)}
+        return ForecastInputs(settings, self.node.get_model_arrays(task) or {})
+
     # Startup
 
     async def _open_resources(self, port: int) -> None:
@@ -204,6 +211,7 @@ class PeerRuntime:
         limits = self._sources.config.peer
         self._trainer = Trainer(on_progress=self._publish_read_progress, memory_mb=limits.trainer_memory_mb, threads=limits.trainer_threads)
         self._components.append((self._trainer.close, "trainer"))
+        self._components.append((self.forecasts.close, "forecasts"))
 
         statics = (
             tuple(_parse_configured_address("static", text) for text in config.peer.static) if "static" in config.peer.discovery else ()
@@ -310,6 +318,7 @@ class PeerRuntime:
                 self.ask_model,
                 self._state,
                 self._source,
+                self.forecasts.peek,
             )
         if self._publishers is not None:
             await self._publishers.reconcile(cards, self._brokers)
@@ -445,6 +454,7 @@ class PeerRuntime:
         for task in await asyncio.to_thread(self._watch.poll, tables):
             self._tried.pop(task, None)
             self._driver.enqueue(RowsChanged(task))
+        self.forecasts.poll(TaskId(bytes.fromhex(task["id"])) for task in tasks if "forecast" in task)
         await self._update_publishers()
         if self._has_sent:
             self._has_sent = False

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from protocol.model_registry import KINDS
+from protocol.model_registry import KINDS, TABLE_KINDS
 from protocol.tasks import PRIVATE_MODELS
 from protocol.tree_settings import ALTERNATIVES
 
@@ -102,6 +102,10 @@ def _has_target(model: str) -> bool:
     return KINDS[model].has_target
 
 
+def _has_independent_rows(model: str) -> bool:
+    return model in TABLE_KINDS
+
+
 IMPLICATIONS: Final = (
     Implication("epsilon", "privacy", "sums", "the noise is added to masked sums"),
     Implication("robust", "privacy", "open", "outlying weights are visible only if they are not masked"),
@@ -138,6 +142,10 @@ CONFLICTS: Final = (
 )
 
 REQUIREMENTS: Final = (
+    Requirement("epsilon", _has_independent_rows, "one reading enters many training rows, so noise for one row would not hide it"),
+    Requirement("sample_weights", _has_independent_rows, "its rows are weighted by their own errors"),
+    Requirement("split_time", _has_independent_rows, "it always holds out the latest readings"),
+    Requirement("max_rows", _has_independent_rows, "a log keeps growing"),
     Requirement("open", lambda model: not KINDS[model].is_boosted, f"a device's own histograms would reveal its rows. {ALTERNATIVES}"),
     Requirement(
         "epsilon",

@@ -86,6 +86,14 @@ class NewSettings(RequestModel, frozen=True):
     auto_bins: bool | None = None
 
 
+class NewForecast(RequestModel, frozen=True):
+    """The `step` of a forecast in seconds, and its `horizon` in steps. `is_counter` tells whether the readings are running totals."""
+
+    step: int
+    horizon: int
+    is_counter: bool | None = None
+
+
 class NewTask(RequestModel, frozen=True):
     """A request to create a task. The daemon adds the network, author, creation time and required capabilities."""
 
@@ -115,6 +123,7 @@ class NewTask(RequestModel, frozen=True):
     stores_statistics: bool | None = None
     wait_for_absent: int | None = None
     is_validated: bool | None = None
+    forecast: NewForecast | None = None
 
     @property
     def has_submodels(self) -> bool:

@@ -23,7 +23,7 @@ from .models import get_composite, kind_of
 from .models.base import CohortInfo, Shapes
 from .secagg.multi_step_algorithm import run_locally
 from .stats.standardization import compute_column_moments
-from .stats.sufficient_statistics import BLOCK_ROWS, MOMENTS, Floats, augment_rows, nullable_columns, unpack_triangle, uses_moments
+from .stats.sufficient_statistics import MOMENTS, Floats, nullable_columns, unpack_triangle, uses_moments
 from .training import control_variate_drift
 
 MAX_ROWS: Final = 2.0**40
@@ -95,9 +95,7 @@ def compute_statistics(task: Task, rows: Rows, given: Arrays | None = None) -> d
     statistics["rows"] = np.array(float(weight.sum()))
     if task.has_submodels:
         return statistics | get_composite(task).compute_inputs(task, rows, statistics)
-    for start in range(0, len(rows), BLOCK_ROWS):
-        block = slice(start, start + BLOCK_ROWS)
-        kind.add(task, statistics, augment_rows(task, rows.X[block], statistics), rows.y[block], weight[block])
+    kind.add_rows(task, statistics, rows)
     kind.add_texts(task, statistics, rows)
     return statistics
 

@@ -55,6 +55,9 @@ def build_discovery_messages(device: str, device_name: str, card: Mapping[str, A
             for name, label in (("score", "Score"), ("devices", "Devices"), ("rows", "Rows"))
         },
     }
+    if "forecast" in card:
+        del configs["sensor", "score"]
+        configs |= _build_forecast_entities(card, f"{topic}/prediction")
     for number, target in enumerate(card.get("extra_targets", ()), 2):
         key = "".join(f"\\U{ord(character):08x}" for character in target)  # Escapes keep the author's text from becoming template code.
         configs["sensor", f"prediction_{number}"] = {
@@ -71,4 +74,31 @@ def build_discovery_messages(device: str, device_name: str, card: Mapping[str, A
             "origin": {"name": "Chinwag", "sw_version": __version__},
         }
         for (component, name), config in configs.items()
+    }
+
+
+def _build_forecast_entities(card: Mapping[str, Any], state_topic: str) -> dict[tuple[str, str], dict[str, Any]]:
+    """Return the entities of a forecast task: its next value, with all steps as attributes, and whether readings are unusual or stale."""
+    column = card["columns"][1]
+    unit = {"unit_of_measurement": column["unit"]} if column["unit"] else {}
+    problem = {"state_topic": state_topic, "device_class": "problem"}
+    return {
+        ("sensor", "prediction"): {
+            "name": f"{column['name']} forecast",
+            "state_topic": state_topic,
+            "json_attributes_topic": state_topic,
+            "value_template": "{{ value_json.answer }}",
+            **unit,
+        },
+        ("binary_sensor", "unusual"): {
+            "name": f"{column['name']} unusual",
+            **problem,
+            "value_template": "{{ 'ON' if value_json.is_unusual else 'OFF' }}",
+        },
+        ("binary_sensor", "stale"): {
+            "name": "Readings stale",
+            **problem,
+            "entity_category": "diagnostic",
+            "value_template": "{{ 'ON' if value_json.is_stale else 'OFF' }}",
+        },
     }

@@ -3,7 +3,7 @@
 If a task's grant names a broker and topic, these subtopics are used. The broker can read their payloads.
 
     TOPIC/model        the model's score and its numbers of devices and rows
-    TOPIC/prediction   the prediction for the newest local row, or for the last requested row
+    TOPIC/prediction   the prediction for the newest local row, or for the last requested row; or the forecast
     TOPIC/rows         incoming prediction requests as JSON objects, if the grant allows them
     TOPIC/available    "online" or "offline"
 
@@ -25,6 +25,8 @@ import msgspec
 from ..consent.grants import PublishTarget
 from ..core.events import Publish, PublishToBroker, TaskId, Trained
 from ..home.mqtt_settings import BrokerSettings
+from ..learning.forecasting.report import ForecastReport
+from .forecast_messages import format_forecast
 from .home_assistant import build_discovery_messages
 from .mqtt_client import MqttClient
 from .retained_topics import RetainedTopic, RetainedTopics
@@ -61,6 +63,8 @@ class PredictionPublishers:
         Returns a task's status.
     rows
         Returns the settings for reading a task's data, and a token that changes whenever the data does.
+    get_forecast
+        Returns the current forecast of a forecast task, if there is one.
     """
 
     def __init__(
@@ -72,7 +76,9 @@ class PredictionPublishers:
         run_job: Callable[[TaskId, str, Mapping[str, Any]], Awaitable[Trained | None]],
         state: Callable[[TaskId], Mapping[str, Any] | None],
         rows: Callable[[TaskId], tuple[Mapping[str, Any], object]],
+        get_forecast: Callable[[TaskId], ForecastReport | None] = lambda task: None,
     ) -> None:
+        self.get_forecast = get_forecast
         self.device, self.submit, self.run_job, self.state, self.rows = device, submit, run_job, state, rows
         self._publishers: dict[TaskId, _TaskPublisher] = {}
         self._lock = asyncio.Lock()
@@ -202,7 +208,9 @@ class _TaskPublisher:
                 self._mark_offline()
             elif self._broker.is_connected:
                 await self._publish_model_status()
-                if not self._outlet.is_asked:
+                if "forecast" in self.card:
+                    await self._publish_forecast()
+                elif not self._outlet.is_asked:
                     await self._publish_latest_prediction()
             with suppress(TimeoutError):
                 async with asyncio.timeout(POLL_INTERVAL_S):
@@ -256,6 +264,15 @@ class _TaskPublisher:
             or await self._submit("prediction", {self._topic("prediction"): _format_prediction(result)})
         ):
             self._newest = wanted
+
+    async def _publish_forecast(self) -> None:
+        """Publish the forecast if it has changed."""
+        report = self._owner.get_forecast(self._task)
+        if report is None and self._newest is None:
+            return
+        payload = format_forecast(report, time.time())
+        if payload != self._newest and await self._submit("prediction", {self._topic("prediction"): payload}):
+            self._newest = payload
 
     async def _answer(self, message: bytes) -> None:
         """Run the model on a row of features received as a JSON message over MQTT, and publish the prediction or an error."""

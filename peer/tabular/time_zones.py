@@ -77,7 +77,7 @@ def compute_shifts(wall_times_s: Floats, offsets_s: Floats, zone: str) -> Floats
         known = [_to_seconds(match) for match in matches if match]
         return np.nan_to_num(np.where(np.isin(offsets_s, known), 0.0, known[0] - offsets_s))
 
-    rules = _load_zone(zone)
+    rules = load_zone(zone)
     instants = wall_times_s - offsets_s
     is_known = np.abs(instants) < 2**35  # This excludes NaN and the years that `datetime` cannot convert.
     steps, indices = np.unique(instants[is_known] // TRANSITION_STEP_S, return_inverse=True)
@@ -88,7 +88,8 @@ def compute_shifts(wall_times_s: Floats, offsets_s: Floats, zone: str) -> Floats
     return shifts
 
 
-def _load_zone(name: str) -> ZoneInfo:
+def load_zone(name: str) -> ZoneInfo:
+    """Return the time zone with this name. Raises DataError if it is unknown."""
     try:
         return ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):

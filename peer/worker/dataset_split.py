@@ -23,11 +23,14 @@ from ..home.atomic_files import write_atomic
 from ..learning import holdout
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows
 from ..learning.errors import DataError
+from ..learning.forecasting.methods import count_training_periods
+from ..learning.models.forecast import to_rows
 from ..learning.multi_model_tasks.multi_target import select_target
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.table import Table
 from ..tabular.loader import read_rows, read_rows_and_table
 from ..tabular.rare_categories import describe_rare_categories
+from ..tabular.readings import read_readings
 from ..tabular.train_test_split_keys import SplitColumns, choose_hashed_columns, format_split_advice, read_groups, read_split_columns
 
 KEY_BITS: Final = 48
@@ -75,6 +78,8 @@ class DatasetSplit:
 
 def load_split(task: Task, settings: Mapping[str, Any], on_progress: ProgressCallback | None = None) -> DatasetSplit:
     """Read a task's data file and split it into training and test rows. Raises DataError if the data or split options are unusable."""
+    if task.forecast is not None:
+        return _split_readings(task, settings, on_progress)
     mapping, fraction = settings.get("map") or {}, float(settings.get("holdout", 0.2))
     options: dict[str, Any] = {"is_growing": bool(settings.get("is_growing")), "on_progress": on_progress}
     rows, table, is_kept = read_rows_and_table(task, settings["source"], mapping, **options)
@@ -112,6 +117,15 @@ def load_split(task: Task, settings: Mapping[str, Any], on_progress: ProgressCal
     return DatasetSplit(
         rows, train, test, (*rows.notes, *train.notes, *format_split_advice(task.name, suggested)), folds, groups, suggested
     )
+
+
+def _split_readings(task: Task, settings: Mapping[str, Any], on_progress: ProgressCallback | None) -> DatasetSplit:
+    """Read the periods of a forecast task, and hold out the latest ones."""
+    is_growing = bool(settings.get("is_growing"))
+    readings = read_readings(task, settings["source"], settings.get("map") or {}, is_growing=is_growing, on_progress=on_progress)
+    rows = to_rows(readings.series)
+    count = count_training_periods(readings.series)
+    return DatasetSplit(rows, rows.take(np.arange(count)), rows.take(np.arange(count, len(rows))), readings.notes)
 
 
 def _split_independently(rows: Rows, table: Table, is_kept: NDArray[np.bool_], settings: Mapping[str, Any]) -> tuple[Rows, Rows]:

@@ -14,6 +14,7 @@ EXTENSION_JOBS: Final[dict[str, str]] = {
     "task-notices": "peer.worker.category_proposals",
     "ledger": "peer.worker.release_rule.jobs",
     "custom": "peer.worker.app_steps",
+    "forecasts": "peer.worker.forecasts",
     "studies": "peer.worker.studies",
     "vertical": "peer.vertical.jobs",
 }

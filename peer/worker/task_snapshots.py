@@ -11,7 +11,7 @@ import numpy as np
 from protocol.tasks import Task
 
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows
-from ..learning.secagg.table_cell_hashes import Cells
+from ..learning.secagg.table_cell_hashes import SOURCE_PREFIX, Cells, SourceRows
 from ..tabular.io.growing_file_reader import ProgressCallback
 from .dataset_snapshots import SnapshotStore, get_store
 from .dataset_split import DatasetSplit, load_split
@@ -83,6 +83,8 @@ def open_split(
 
 def hash_training_rows(task: Task, split: DatasetSplit, settings: Mapping[str, Any]) -> Cells:
     """Hash a task's training rows, both as they are encoded and as they stand in the file that `settings` names."""
+    if task.forecast is not None:
+        return _hash_periods(task, split)
     assert split.train.positions is not None
     held_out = split.test.positions if split.test.positions is not None else np.empty(0, np.intp)
     names = [column.origin for column in task.columns]
@@ -91,3 +93,17 @@ def hash_training_rows(task: Task, split: DatasetSplit, settings: Mapping[str, A
     read = {mapping.get(name, name) for name in (*names, WEIGHT_KEY)}
     source = read_source_rows(settings["source"], read, split.train.positions, held_out, is_growing=bool(settings.get("is_growing")))
     return replace(Cells.from_rows(task, split.train), source=source)
+
+
+def _hash_periods(task: Task, split: DatasetSplit) -> Cells:
+    """Hash the periods of a forecast task. Like the result of a pivot, they take the place of the file's rows.
+
+    The columns are named after the step, so that only forecasts with the same periods are compared row by row.
+    """
+    assert task.forecast is not None
+    assert split.train.positions is not None
+    assert split.test.positions is not None
+    names = (f"period of {task.forecast.step} s", f"value per {task.forecast.step} s")
+    source_cells = Cells.from_columns({SOURCE_PREFIX + name: column for name, column in zip(names, split.rows.X.T, strict=True)})
+    source = SourceRows(source_cells, source_cells.names, split.train.positions, split.test.positions)
+    return replace(Cells.from_columns(dict(zip(names, split.train.X.T, strict=True))), source=source)

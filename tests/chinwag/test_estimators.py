@@ -39,7 +39,7 @@ from chinwag.backend_interface import NetworkUnavailable, NetworkWarning, Progre
 from chinwag.estimators import GossipClassifier, GossipClusterer, GossipRegressor, GossipTransformer
 from peer.learning.export.formats import load
 from peer.learning.local_statistics import compute_statistics
-from protocol.model_registry import KINDS
+from protocol.model_registry import TABLE_KINDS
 
 ESTIMATORS: dict[str, Any] = {
     "classifies": GossipClassifier,
@@ -51,11 +51,15 @@ ESTIMATORS: dict[str, Any] = {
 FEW_TREES = {"size": 4, "depth": 2, "learning_rate": 0.5, "column_fraction": 1.0}
 
 CHECKED = [
-    *(ESTIMATORS[kind.does](name) for name, kind in KINDS.items() if name != "qda" and kind.does != "clusters" and not kind.is_boosted),
-    *(ESTIMATORS[kind.does](name, settings=FEW_TREES) for name, kind in KINDS.items() if kind.is_boosted),
+    *(
+        ESTIMATORS[kind.does](name)
+        for name, kind in TABLE_KINDS.items()
+        if name != "qda" and kind.does != "clusters" and not kind.is_boosted
+    ),
+    *(ESTIMATORS[kind.does](name, settings=FEW_TREES) for name, kind in TABLE_KINDS.items() if kind.is_boosted),
     # QDA needs regularization when a class has fewer rows than columns.
     GossipClassifier("qda", alpha=0.001),
-    *(ESTIMATORS[kind.does](name, settings={"size": 3}) for name, kind in KINDS.items() if kind.does == "clusters"),
+    *(ESTIMATORS[kind.does](name, settings={"size": 3}) for name, kind in TABLE_KINDS.items() if kind.does == "clusters"),
     *(GossipTransformer("imputation", settings={"strategy": strategy}) for strategy in ("median", "most-frequent")),
 ]
 """One estimator per registered model, so that new models are checked automatically."""

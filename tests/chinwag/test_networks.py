@@ -20,7 +20,7 @@ import chinwag
 from chinwag import GossipClassifier, GossipClusterer, GossipRegressor, GossipTransformer, Network, NetworkWarning
 from chinwag.backend_interface import NetworkUnavailable, StoppingCriteria
 from peer.learning.training.model_adapters import SklearnAdapter
-from protocol.model_registry import KINDS
+from protocol.model_registry import TABLE_KINDS
 
 
 @pytest.fixture
@@ -36,10 +36,10 @@ ESTIMATORS: dict[str, tuple[Any, str]] = {
 }
 
 
-@pytest.mark.parametrize("model", [name for name, kind in KINDS.items() if not (kind.is_trained or kind.is_boosted)])
+@pytest.mark.parametrize("model", [name for name, kind in TABLE_KINDS.items() if not (kind.is_trained or kind.is_boosted)])
 def test_non_iid_peers_match_pooled_model(model: str, rows: Any) -> None:
-    make, method = ESTIMATORS[KINDS[model].does]
-    timeout_s = 600.0 if KINDS[model].does == "clusters" else 60.0
+    make, method = ESTIMATORS[TABLE_KINDS[model].does]
+    timeout_s = 600.0 if TABLE_KINDS[model].does == "clusters" else 60.0
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         fitted_model = make(model, timeout_s=timeout_s, network=Network.local(5, partition="dirichlet", alpha=0.1)).fit(*rows)

@@ -38,6 +38,7 @@ from protocol.connection import MAY_SEND, MEMBER_MESSAGES, TRANSITIONS, Connecti
 from protocol.custom_models import app_steps
 from protocol.custom_models import messages as custom_messages
 from protocol.custom_models import task_definition as custom_cards
+from protocol.forecasts import Forecast
 from protocol.messages import MESSAGES, OPTIONAL, CloseCode, Message
 from protocol.release_rule import statements
 from protocol.secagg import attendance, group_run_messages
@@ -89,7 +90,7 @@ STRUCTURES: dict[str, type[Structure]] = {
     "CertificateChain": messages.CertificateChain,
     **{name: getattr(membership_messages, name) for name in ("InviterOffer", "InviterKey", "InviterGrant", "FormerRevocation")},
     "InviterBroker": joining.InviterBroker,
-    **{s.__name__: s for s in (tasks.Task, tasks.Column, tasks.Target, tasks.Settings, tasks.Thresholds)},
+    **{s.__name__: s for s in (tasks.Task, tasks.Column, tasks.Target, tasks.Settings, tasks.Thresholds, Forecast)},
 }
 
 
@@ -286,7 +287,9 @@ def test_array_table_matches_statistics_layouts() -> None:
     rules = set(re.findall(r"`(\w+)` (?:is|it is) `(min|max|union)`", section("7.3")))
     assert len(rules) == 3
     table = [(label.replace("`", "").partition(" by the "), arrays) for label, arrays in table]
-    assert [*dict.fromkeys(label[0] for label, _ in table)] == [name for name, kind in model_registry.KINDS.items() if not kind.is_boosted]
+    assert [*dict.fromkeys(label[0] for label, _ in table)] == [
+        name for name, kind in model_registry.TABLE_KINDS.items() if not kind.is_boosted
+    ]
     for (model, _, strategy), arrays in table:
         kind = model_registry.KINDS[model]
         target = tasks.Target("y" if kind.has_target else "", ("p", "q", "r", "s") if model in model_registry.CLASSIFIERS else ())

@@ -27,7 +27,7 @@ def format_row_preview(
     from ...tabular.loader import read_rows
     from ...tabular.row_display import decode_row
 
-    rows = read_rows(task, source, mapping, on_progress=on_progress)
+    rows = read_rows(task, source, mapping, allow_missing=task.forecast is not None, on_progress=on_progress)
     indices = sorted({0, len(rows) // 2, len(rows) - 1})[:PREVIEW_ROWS]
     samples = [decode_row(task, rows, i) for i in indices]
     origins = list(dict.fromkeys(column.origin for column in task.columns))
@@ -39,6 +39,7 @@ def format_row_preview(
 
 def draft_from_card(card: Mapping[str, Any]) -> Task:
     """Build an unsigned `Task` from a task definition returned by the REST API."""
+    from protocol.forecasts import Forecast
     from protocol.task_drafts import draft_task
     from protocol.tasks import Column, Settings, Target
 
@@ -49,6 +50,8 @@ def draft_from_card(card: Mapping[str, Any]) -> Task:
     if card.get("extra_targets"):  # A file may lack any of the targets, so preview only the features.
         return draft_task(columns, Target("", ()), "standard-scaling", name=card["name"], **_build_secagg_fields(card))
     settings = Settings(**lists_to_tuples(card["settings"])) if card.get("settings") else None
+    if "forecast" in card:
+        return draft_task(columns, Target("", ()), card["model"], name=card["name"], forecast=Forecast(**card["forecast"]))
     target = Target(card["target"], tuple(card["classes"]), *card.get("target_range", ()))
     return draft_task(columns, target, card["model"], card["alpha"], name=card["name"], settings=settings, **_build_secagg_fields(card))
 

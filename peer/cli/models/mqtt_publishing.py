@@ -23,7 +23,7 @@ DELIVERY_TIMEOUT_S: Final = 6.0
 @click.option("--stop", is_flag=True, help="Stop publishing for TASK.")
 def publish(task: str | None, topic: str | None, broker: str | None, listen: bool, stop: bool) -> None:
     """Publish the prediction of TASK for the newest row of the local file to the MQTT broker that `chinwag relay` shows. Home Assistant
-    discovers it automatically as a device with sensors.
+    discovers it automatically as a device with sensors. A forecast task publishes its forecast, and whether the latest reading is unusual.
 
     Anyone with access to the broker can read the predictions, so publishing is off by default and subject to the terms of `chinwag
     grant`. Without TASK, list the current publications.
@@ -38,6 +38,9 @@ def publish(task: str | None, topic: str | None, broker: str | None, listen: boo
         return
     if (before := fetch_grant(control, task)) is None:
         raise ControlError(f"This device takes part in no task {task}.", "chinwag task list", Exit.USAGE)
+    is_forecast = "forecast" in next((card for card in control.get("/tasks")["tasks"] if card["id"] == before["id"]), {})
+    if is_forecast and listen:
+        raise ControlError("A forecast continues this device's own log, so it answers no rows.", "leave out --listen", Exit.USAGE)
     try:
         url = parse_broker_url(broker).url if broker else None
     except BadUrl as error:
@@ -63,10 +66,13 @@ def publish(task: str | None, topic: str | None, broker: str | None, listen: boo
         out.note(f"warning: {warning}")
     where = f"{publisher['topic']} at {publisher['broker']}"
     what = f"for rows that arrive under {publisher['topic']}/rows" if listen else "for the newest row of your file"
-    out.print_result(
-        {"task": before["name"], "publish": publisher},
-        f"Publishing {before['name']} predictions {what} to {where}. Anyone with access to the broker can read them.",
-    )
+    message = f"Publishing {before['name']} predictions {what} to {where}. Anyone with access to the broker can read them."
+    if is_forecast:
+        message = (
+            f"Publishing the forecast of {before['name']}, and whether the latest reading is unusual, to {where}. Anyone with access to "
+            "the broker can read them, and a forecast reveals the recent readings."
+        )
+    out.print_result({"task": before["name"], "publish": publisher}, message)
     out.next("chinwag publish", "to check the connection")
 
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Any, Final
 
 import click
 import msgspec
 from click.core import ParameterSource
 
+from protocol.forecasts import FORECAST_MODEL
 from protocol.identity import PeerId, format_short_id
 from protocol.model_registry import KINDS
 from protocol.tasks import PER_SITE, Settings, Task
@@ -32,6 +33,7 @@ from ...learning.trees.privacy_limits import suggest_tree_model
 from ...tabular.new_task_request import propose_card, with_secure_aggregation
 from ..output import CommandOutput
 from .evaluation_options import get_evaluation_fields
+from .forecast_options import check_forecast_options, infer_forecast_schema
 from .schema import TableSchema, add_saved_choices, group_values, infer_extra_target, infer_schema, list_targets, parse_ranges, split_values
 from .tree_options import check_own_tree_limits, recommend_trees
 
@@ -55,11 +57,16 @@ class CardDraft:
 
 def draft_card(out: CommandOutput, control: Control, name: str, source: str, chosen: Mapping[str, Any]) -> CardDraft:
     """Build and validate a task definition from the command options in `chosen` and the columns of the data file `source`."""
+    check_forecast_options(chosen)
     with _convert_draft_errors(out):
         options = replace(_read_options(chosen), is_interactive=out.is_terminal and not chosen["is_sure"])
         apply_rules(options, FLAGS)  # Report contradictions before a large file is read.
     chosen = add_saved_choices(out, source, chosen)
-    table = infer_schema(out, source, chosen)
+    forecast = None
+    if chosen["forecast"] is not None:
+        table, forecast = infer_forecast_schema(out, source, chosen)
+    else:
+        table = infer_schema(out, source, chosen)
     if options.model is None:
         out.print_info(*table.profile.notes)
     out.print_info(*table.fields.notes)
@@ -70,6 +77,8 @@ def draft_card(out: CommandOutput, control: Control, name: str, source: str, cho
     if chosen["expect"]:
         options = replace(options, expected=tuple(_find_device(network, reference) for reference in chosen["expect"]))
     schema = {"name": name, **propose_card(table.fields, units=dict(chosen["units"]))}
+    if forecast is not None:
+        schema["forecast"] = asdict(forecast)
     try:
         draft = _build(out, schema, table, options, network)
     except ControlError:
@@ -131,7 +140,7 @@ def _read_options(chosen: Mapping[str, Any]) -> TaskOptions:
     has_min_rows = click.get_current_context().get_parameter_source("min_rows") is ParameterSource.COMMANDLINE
     evaluation = get_evaluation_fields()
     return TaskOptions(
-        model=chosen["model"],
+        model=FORECAST_MODEL if chosen["forecast"] is not None else chosen["model"],
         alpha=chosen["alpha"],
         settings=normalize_settings(_read_settings(chosen)),
         is_robust=chosen["protocol"] == "robust",

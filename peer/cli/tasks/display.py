@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from protocol.forecasts import format_span
 from protocol.model_registry import KINDS
 
 from ..consent.short_form import format_request
@@ -214,6 +215,8 @@ def _format_options(task: Mapping[str, Any]) -> list[str]:
 
 def _describe_model(task: dict[str, Any]) -> str:
     """Describe a task's target, model and hyperparameters."""
+    if "forecast" in task:
+        return _describe_forecast(task)
     model = task["model"]
     kind = f"one of {len(task['classes'])} classes ({format_names(task['classes'])})" if task["classes"] else "a number"
     clauses = [f"{task['target']}: {kind}, by {MODEL_TITLES.get(model, model)}" if task["target"] else MODEL_TITLES.get(model, model)]
@@ -221,6 +224,16 @@ def _describe_model(task: dict[str, Any]) -> str:
         clauses.append(f"{word} {task['alpha']:g}")
     clauses += [f"{name} {_format_setting(value)}" for name, value in (task.get("settings") or {}).items()]
     return ", ".join(clauses)
+
+
+def _describe_forecast(task: Mapping[str, Any]) -> str:
+    settings = task["forecast"]
+    subject = task["columns"][1]["name"]
+    if settings["is_counter"]:
+        subject = f"the increase of {subject}"
+    return (
+        f"a forecast of {subject}, {format_span(settings['step'] * settings['horizon'])} ahead in steps of {format_span(settings['step'])}"
+    )
 
 
 def get_alpha_label(task: Mapping[str, Any]) -> str | None:
@@ -234,6 +247,8 @@ def _format_setting(value: Any) -> str:
 
 def _format_inputs(task: dict[str, Any]) -> list[str]:
     """List the task's input columns, with a separate line for each categorical or date column."""
+    if "forecast" in task:
+        return [f"{_format_column(task['columns'][1])}, with the times in {task['columns'][0]['source']}"]
     ranges = get_secagg_ranges(task)  # These are listed separately.
     direct = [_format_column(c | {"low": None, "high": None} if ranges else c) for c in task["columns"] if not c.get("source")]
     value_type = "text" if any(c.get("is_category") for c in task["columns"]) else "numbers"

@@ -16,6 +16,7 @@ from ..vertical.handlers import create_vertical_task
 from ..vertical.options import VERTICAL_NEW_OPTIONS, reject_vertical_options
 from .accept import require_source
 from .display import format_acceptance, format_model_summary, format_names, format_task_card, get_secagg_ranges, require_consent
+from .forecast_options import FORECAST_OPTIONS
 from .local_choices import add_local_choices
 from .options import COLUMN_OPTIONS, DEVICE_OPTIONS, GENERAL_OPTIONS, MODEL_OPTIONS, PRIVACY_OPTIONS, SITE_OPTIONS, TREE_OPTIONS
 
@@ -41,6 +42,7 @@ Models:
 @add_section("General", *GENERAL_OPTIONS, moving=["--yes"])
 @add_section("Data", *COLUMN_OPTIONS, moving=["--data", *(f"--{name}" for name in LAYOUT_OPTIONS)])
 @add_section("Model", *MODEL_OPTIONS)
+@add_section("Forecasts", *FORECAST_OPTIONS)
 @add_section("Boosted trees", *TREE_OPTIONS)
 @add_section("Privacy", *PRIVACY_OPTIONS)
 @add_section("Sites", *SITE_OPTIONS)
@@ -58,6 +60,7 @@ def new(name: str, **chosen: Any) -> None:
       chinwag task new species --data penguins.csv --target species
       chinwag task new risk --target died --model logistic --drop patient_id
       chinwag task new risk --model boosted-classifier --rounds 100 --dry-run
+      chinwag task new load --forecast kwh --horizon 24h
     """
     out = get_output()
     if chosen["join_on"] or chosen["partners"]:

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import click
 
-from protocol.model_registry import KINDS
+from protocol.model_registry import MODELS
 
 from ..duration_option import DurationOption
 
@@ -25,11 +25,13 @@ class ModelParam(click.Choice):  # type: ignore[type-arg]  # generic only in cli
     """A click parameter type for the name of a model, which suggests the closest one after a mistake."""
 
     def __init__(self) -> None:
-        super().__init__(list(KINDS))
+        super().__init__(MODELS)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        if value in KINDS:
+        if value in MODELS:
             return str(value)
+        if "forecast" in value.lower():
+            self.fail("create a forecast with --forecast COLUMN instead", param, ctx)
         suggestion = suggest_model(value)
         if suggestion is None:
             self.fail(f"there is no model {value!r}; chinwag task new --help lists them", param, ctx)
@@ -41,7 +43,7 @@ def suggest_model(name: str) -> str | None:
     import difflib
 
     name = name.lower().replace("_", "-")
-    for match in difflib.get_close_matches(name, KINDS, n=1, cutoff=0.8):
+    for match in difflib.get_close_matches(name, MODELS, n=1, cutoff=0.8):
         return match
     for models, words in MODEL_SUGGESTIONS.items():
         if any(word in name for word in words):

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ...formatting import format_bytes
+from ..models.forecast_display import describe_scoring, format_errors, list_warnings
 from ..models.metric_display import describe_serving, list_advice
 from ..output import CommandOutput, format_score, plural
 from ..status_blocks import StatusBlock
@@ -20,7 +21,10 @@ def build_task_block(out: CommandOutput, task: Mapping[str, Any], served: Mappin
     details = [task.get("why")]
     if task.get("submodels"):
         details += task["submodels"]["summary"]
-    result, score_details = _describe_scores(task, served)
+    if task.get("forecast"):
+        result, score_details = _describe_forecast(out, task["forecast"])
+    else:
+        result, score_details = _describe_scores(task, served)
     details += [*score_details, *_list_notices(out, task), _describe_rows(task)]
     if task.get("coverage"):
         details.append(task["coverage"]["summary"])
@@ -28,6 +32,14 @@ def build_task_block(out: CommandOutput, task: Mapping[str, Any], served: Mappin
         details.append(f"all devices together: {format_evaluation(task, task['evaluation'])}")
     details.append(_describe_traffic(task))
     return StatusBlock("task", task["name"], qualifier, task["state"], result, details, [task.get("next")])
+
+
+def _describe_forecast(out: CommandOutput, summary: Mapping[str, Any]) -> tuple[str, list[str]]:
+    """Return a forecast's errors as the headline, and the lines that qualify them."""
+    details = [summary["explanation"]]
+    if summary["errors"]:
+        details.append(f"errors are measured {describe_scoring(summary)}")
+    return format_errors(summary), details + [f"{out.bad('warning')}: {warning}" for warning in list_warnings(summary)]
 
 
 def _describe_scores(task: Mapping[str, Any], served: Mapping[str, Any] | None) -> tuple[str, list[str]]:
@@ -45,6 +57,8 @@ def _describe_scores(task: Mapping[str, Any], served: Mapping[str, Any] | None) 
 
 def format_task_scores(task: Mapping[str, Any]) -> str:
     """Format the federated model's score next to the local baseline."""
+    if "forecast" in task:
+        return format_errors(task["forecast"]) if task["forecast"] else "no score yet"
     metric = task["metric"]
     if task["now"] is None and task["alone"] is None:
         is_unscored = metric is None and task["rows"] is not None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from dataclasses import asdict, dataclass, fields
 from typing import Any, Final
 
 from protocol.model_registry import KINDS
@@ -164,6 +164,7 @@ def describe(task_id: bytes, task: Task) -> dict[str, Any]:
         "epsilon": task.epsilon,
         "min_version": task.min_version,
         **({"structure": describe_structure(task)} if task.has_submodels or task.cluster_names else {}),
+        **({"forecast": asdict(task.forecast)} if task.forecast else {}),
         **({"optional_columns": True} if task.optional_columns else {}),
         **({"cluster_names": list(task.cluster_names)} if task.cluster_names else {}),
         **({"cluster": task.cluster} if task.cluster else {}),

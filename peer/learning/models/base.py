@@ -19,7 +19,7 @@ from ..encoded_dataset import Rows
 from ..fitted_models import Model
 from ..learners.layers import Learner
 from ..secagg.multi_step_algorithm import Algorithm
-from ..stats.sufficient_statistics import Floats, describe_unlisted_categories
+from ..stats.sufficient_statistics import BLOCK_ROWS, Floats, augment_rows, describe_unlisted_categories
 
 Shapes = dict[str, tuple[int, ...]]
 
@@ -106,6 +106,13 @@ class Kind(ABC):
     def shows(self, task: Task) -> str | None:
         """Return a privacy warning if this model reveals values of individual rows, or None if it reveals only sums."""
         return None
+
+    def add_rows(self, task: Task, found: dict[str, Floats], rows: Rows) -> None:
+        """Add all of a device's rows to the sufficient statistics `found`, in place. By default, `add` receives them in batches."""
+        weight = rows.weights
+        for start in range(0, len(rows), BLOCK_ROWS):
+            block = slice(start, start + BLOCK_ROWS)
+            self.add(task, found, augment_rows(task, rows.X[block], found), rows.y[block], weight[block])
 
     @abstractmethod
     def add(self, task: Task, found: dict[str, Floats], z: Floats, y: NDArray[Any], weight: Floats) -> None:

@@ -57,6 +57,8 @@ def list_standardized(task: Task) -> list[int]:
 
     The target counts as the last column.
     """
+    if task.forecast is not None:
+        return []  # Each device scales its own rows, so the level of its readings is never shared.
     columns = [k for k, c in enumerate(task.columns) if c.low is None and (c.source is None or c.part == "years")]
     return [*columns, len(task.columns)] if task.does == "estimates" and task.target.low is None else columns
 

@@ -6,6 +6,7 @@ from typing import Literal
 
 from msgspec import UNSET, UnsetType
 
+from ...learning.forecasting.report import ForecastSummary
 from .base import Number, ResponseModel
 
 
@@ -242,4 +243,5 @@ class TaskStatus(ResponseModel, frozen=True):
     joined: list[tuple[float, str]]
     custom: CustomProgress | UnsetType = UNSET
     cluster: str | UnsetType = UNSET
+    forecast: ForecastSummary | UnsetType | None = UNSET
     submodels: Submodels | UnsetType | None = UNSET

@@ -106,6 +106,14 @@ class Leaving(ResponseModel, frozen=True):
     is_exact: bool
 
 
+class ForecastSettings(ResponseModel, frozen=True):
+    """The `step` of a forecast task in seconds and its `horizon` in steps. If `is_counter` is null, each device detects running totals."""
+
+    step: int
+    horizon: int
+    is_counter: bool | None
+
+
 class Task(ResponseModel, frozen=True, kw_only=True):
     """A learning task's definition, with the owner's decision on whether this device takes part.
 
@@ -137,6 +145,7 @@ class Task(ResponseModel, frozen=True, kw_only=True):
     cluster: str | UnsetType = UNSET
     extra_targets: list[str] | UnsetType = UNSET
     optional_columns: bool | UnsetType = UNSET
+    forecast: ForecastSettings | UnsetType = UNSET
     custom: CustomModel | UnsetType = UNSET
     privacy: str
     author: str

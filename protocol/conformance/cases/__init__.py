@@ -17,6 +17,7 @@ from . import (  # noqa: F401
     dialing,
     discovery,
     encoding,
+    forecasts,
     forward_compat,
     framing,
     handshake,

@@ -14,7 +14,7 @@ from peer.drafting.feature_matrix import list_modes
 from peer.privacy.device_level import compute_epsilon
 from protocol.custom_models.task_builder import draft_custom_task
 from protocol.custom_models.task_definition import SharedTensor
-from protocol.model_registry import KINDS
+from protocol.model_registry import TABLE_KINDS
 from protocol.studies.study_definition import StudyCard
 from protocol.task_drafts import draft_private_task, replace_task
 from protocol.tasks import UPDATE_POLICIES, Target, Task, UnsupportedTask
@@ -48,7 +48,7 @@ OTHER_TASK_FIELDS = {
     "model", "privacy", "updates", "epsilon",
     # These say what is read, by whom and when. They send nothing further.
     "name", "about", "columns", "target", "alpha", "protocol", "encoding", "thresholds", "network", "author", "created", "ends", "settings",
-    "needs", "expected", "amends", "min_version", "prunes_clusters", "cluster",
+    "needs", "expected", "amends", "min_version", "prunes_clusters", "cluster", "forecast",
 }  # fmt: skip
 
 STUDY_OPTIONS = {
@@ -93,7 +93,7 @@ def test_every_card_field_is_accounted_for():
     assert {field.name for field in fields(StudyCard)} == OTHER_STUDY_FIELDS | set(STUDY_OPTIONS)
 
 
-@pytest.mark.parametrize("model", KINDS)
+@pytest.mark.parametrize("model", TABLE_KINDS)
 def test_task_details_name_everything_that_is_sent(model):
     tasks = list(list_tasks(model))
     assert tasks

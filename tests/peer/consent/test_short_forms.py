@@ -23,7 +23,7 @@ from peer.core.vertical import task_summary
 from peer.core.vertical.stored_state import TableSettings, VerticalTask
 from protocol.custom_models.task_builder import draft_custom_task
 from protocol.custom_models.task_definition import AppSettings, SharedTensor
-from protocol.model_registry import KINDS
+from protocol.model_registry import TABLE_KINDS
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import StudyCard
 from protocol.task_drafts import draft_private_task, draft_task, replace_task
@@ -35,7 +35,7 @@ LONG_ABOUT = "We would like to find out " + "a lot more and " * 30 + "the end."
 
 
 def make_task(model="lda", updates=None, about="", names=COLUMNS):
-    kind = KINDS[model]
+    kind = TABLE_KINDS[model]
     columns = tuple(Column(name, False, is_category=kind.has_texts or None) for name in names)
     target = Target("death" if kind.has_target else "", ("no", "yes") if kind.does == "classifies" else ())
     privacy = {"privacy": "sums", "updates": updates, "thresholds": Thresholds(1, 3), "needs": (LEDGER,)} if updates else {}
@@ -262,7 +262,7 @@ def test_wide_table_fits_a_small_terminal_and_shows_its_target(updates):
 
 
 def test_every_model_that_shows_values_names_them_as_its_risk():
-    for model, kind in KINDS.items():
+    for model, kind in TABLE_KINDS.items():
         task = make_task(model, "batched" if kind.is_boosted else None)
         description, _ = describe_task(task)
         if description["leaving"]["shows"]:

@@ -11,12 +11,12 @@ from peer.drafting.network_view import Member, NetworkView
 from peer.drafting.options import DraftError, TaskOptions, normalize_settings, parse_clusters
 from peer.drafting.rules import FLAGS, apply_rules
 from peer.drafting.task_request import NewColumn, NewTarget, NewTask
-from protocol.model_registry import KINDS
+from protocol.model_registry import TABLE_KINDS
 from protocol.tasks import ABILITIES
 
 
 def build(model="lda", devices=6, **options):
-    kind = KINDS[model]
+    kind = TABLE_KINDS[model]
     target = {"classifies": NewTarget("y", ("no", "yes")), "estimates": NewTarget("y")}.get(kind.does, NewTarget())
     columns = tuple(NewColumn(name, is_category=kind.has_texts or None) for name in "ab")
     members = tuple(Member(f"{k:02}" * 32, f"site {k}", capabilities=ABILITIES) for k in range(1, devices))
@@ -24,7 +24,7 @@ def build(model="lda", devices=6, **options):
     return build_task(NewTask("risk", columns, model, target), options, NetworkView("00" * 32, "site 0", members), now=1)
 
 
-@pytest.mark.parametrize("model", KINDS)
+@pytest.mark.parametrize("model", TABLE_KINDS)
 def test_rules_allow_exactly_the_cards_that_peers_accept(model, monkeypatch):
     monkeypatch.setattr("peer.drafting.rules.CONFLICTS", ())
     monkeypatch.setattr("peer.drafting.rules.REQUIREMENTS", ())

@@ -7,12 +7,12 @@ import pytest
 
 from peer.cli.sectioned_help import DEFAULT_HEADING
 from peer.cli.tasks.new import MODEL_GUIDE, new
-from protocol.model_registry import KINDS
+from protocol.model_registry import TABLE_KINDS
 
 
 def test_every_option_has_a_section_and_every_model_a_use():
     assert [option.name for option in new.group_options()[DEFAULT_HEADING] if not option.hidden] == []
-    assert set(KINDS) <= set(MODEL_GUIDE.replace(",", " ").split())
+    assert set(TABLE_KINDS) <= set(MODEL_GUIDE.replace(",", " ").split())
 
 
 @pytest.mark.parametrize(

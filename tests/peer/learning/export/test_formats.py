@@ -23,6 +23,7 @@ from peer.learning.models import KINDS, Kind, fit
 from peer.learning.training.local_baseline import fit_local_baseline
 from peer.tabular.column_types import make_date_columns, make_one_hot_columns
 from peer.tabular.loader import read_features
+from protocol.model_registry import MODELS
 from protocol.tasks import Column, Task
 
 CLASSES = ("low", "middle", "high", "never seen")
@@ -40,7 +41,7 @@ FORM_NAMES = {
 """The `form` name in each model's files. Existing files contain these names, so they must not change. New models use their class name."""
 
 
-@pytest.fixture(scope="module", params=sorted(KINDS))
+@pytest.fixture(scope="module", params=sorted(MODELS))
 def model(request: pytest.FixtureRequest, make_task: Callable[..., Task]) -> Model:
     """Fit each model family on data with missing values and an absent class."""
     kind: str = request.param

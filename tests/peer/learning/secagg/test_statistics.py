@@ -17,12 +17,12 @@ from peer.learning.local_statistics import StateRefused, compute_statistics, sec
 from peer.learning.models import fit, learner_of
 from peer.learning.secagg.lbfgs import local_loss_and_gradient
 from peer.tabular.loader import read_to_predict
-from protocol.model_registry import KINDS
+from protocol.model_registry import TABLE_KINDS
 from protocol.secagg.masking import MAX_ROW_CONTRIBUTION
 from protocol.task_drafts import draft_task
 from protocol.tasks import Column, Settings, Target, Task, Thresholds
 
-SECAGG_MODELS = [name for name, kind in KINDS.items() if kind.is_summed and not kind.is_boosted]
+SECAGG_MODELS = [name for name, kind in TABLE_KINDS.items() if kind.is_summed and not kind.is_boosted]
 
 COLUMNS = (
     Column("temp", True, "°C", -20.0, 50.0),
@@ -37,7 +37,7 @@ RANGE = (0.0, 200_000.0)
 
 def make_task_pair(model: str, **settings: Any) -> tuple[Task, Task]:
     """Build the same task with and without secure aggregation."""
-    kind, columns = KINDS[model], COLUMNS
+    kind, columns = TABLE_KINDS[model], COLUMNS
     if settings.get("strategy", "mean") != "mean" or not kind.has_negatives:
         columns = (replace(COLUMNS[0], low=0.0), COLUMNS[1])
     columns = tuple(replace(c, is_gappy=c.is_gappy and kind.has_gaps) for c in columns)
@@ -70,7 +70,7 @@ def generate_rows(task: Task, count: int = 100) -> Rows:
 def fit_model(task: Task, rows: Rows) -> Model:
     """Fit a model on the rows, using random weights for gradient-trained families."""
     random, statistics = np.random.default_rng(6), compute_statistics(task, rows) | {"starter": np.array(1.0)}
-    if not KINDS[task.model].is_trained:
+    if not TABLE_KINDS[task.model].is_trained:
         return fit(task, statistics)
     return fit(task, statistics, {name: random.normal(size=shape) for name, shape in learner_of(task).shapes(task).items()})
 
@@ -109,7 +109,7 @@ def test_model_is_unchanged_by_secagg(model: str, settings: dict[str, Any]) -> N
         np.testing.assert_allclose(mine.arrays()[name], array, rtol=1e-7, atol=1e-9, err_msg=name)
 
 
-@pytest.mark.parametrize("model", [name for name in SECAGG_MODELS if KINDS[name].is_trained])
+@pytest.mark.parametrize("model", [name for name in SECAGG_MODELS if TABLE_KINDS[name].is_trained])
 def test_gradient_is_unchanged_by_secagg(model: str) -> None:
     found = []
     for task in make_task_pair(model):

@@ -1,0 +1,66 @@
+"""The wording of a forecast's scores and warnings in the terminal. `summary` is a `ForecastSummary` as JSON values."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from protocol.forecasts import DAY_S, format_span
+
+from ..output import plural
+
+if TYPE_CHECKING:
+    from protocol.tasks import Task
+
+
+def reject_forecast(task: Task) -> None:
+    """Raise ControlError for a forecast task, in a command that applies to independent rows."""
+    from ...api_client import ControlError, Exit
+
+    if task.forecast is not None:
+        problem = f"{task.name} forecasts a log of readings, so it neither predicts nor scores single rows."
+        raise ControlError(problem, shlex.join(["chinwag", "forecast", task.name]), Exit.USAGE)
+
+
+def format_errors(summary: Mapping[str, Any]) -> str:
+    """Format the mean absolute errors of the model and the naive forecasts."""
+    errors = summary["errors"]
+    if not errors:
+        return "no score yet"
+    cycle = "previous week" if summary["step_s"] == DAY_S else "previous day"
+    labels = {"model": "model", "last_value": "last value", "previous_cycle": cycle}
+    unit = f" in {summary['unit']}" if summary["unit"] else ""
+    return f"mean error{unit}: " + ", ".join(f"{label} {errors[method]:,.4g}" for method, label in labels.items() if method in errors)
+
+
+def describe_forecast(summary: Mapping[str, Any]) -> list[str]:
+    """Return the served method, the scores and any warnings."""
+    lines = [summary["explanation"]]
+    if summary["errors"]:
+        lines.append(f"{format_errors(summary)} ({describe_scoring(summary)})")
+    if summary["is_counter"]:
+        lines.append(f"The values are the increase of {summary['column']} in the {format_span(summary['step_s'])} up to each time.")
+    return lines + [f"warning: {warning}" for warning in list_warnings(summary)]
+
+
+def describe_scoring(summary: Mapping[str, Any]) -> str:
+    """Say on which readings the errors were measured."""
+    horizon = format_span(summary["step_s"] * summary["horizon"])
+    return f"up to {horizon} ahead, on the latest {plural(summary['scored_steps'], 'step')}, which are held out from training"
+
+
+def list_warnings(summary: Mapping[str, Any]) -> list[str]:
+    """Return the warnings about stale and unusual readings."""
+    warnings = []
+    if summary["is_stale"]:
+        warnings.append(f"the readings are stale: the last one is from {summary['last_reading']}, and the forecast starts there")
+    if not summary["unusual"]:
+        return warnings
+    latest = summary["unusual"][-1]
+    detail = f"{latest['value']:.4g} where about {latest['expected']:.4g} was expected"
+    if latest["kind"] == "stuck":
+        detail = f"stuck at {latest['value']:.4g}"
+    subject = "the latest reading is unusual" if summary["is_unusual"] else "a recent reading was unusual"
+    warnings.append(f"{subject}: {detail}, at {latest['time']}")
+    return warnings

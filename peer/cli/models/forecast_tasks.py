@@ -1,0 +1,65 @@
+"""Lookup of a forecast task in the local store, and of its forecast in the running daemon."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+
+from protocol.tasks import Task
+from protocol.tensors import Arrays
+
+from ...api_client import READ_TIMEOUT_S, Control, ControlError, Exit
+from ...core.events import TaskId
+from ...core.tasks.revisions import TaskLineage
+from ...daemon.data_sources import DataSources
+from ...home.config import Home, TaskTable, load_config
+from ...home.store import read_saved
+from ...learning.forecasting.report import ForecastReport
+from ..tasks.display import load_saved_task, open_task
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class StoredForecastTask:
+    """A forecast task with this device's data settings, and the fleet's statistics if it has received any."""
+
+    task_id: TaskId
+    task: Task
+    table: TaskTable
+    statistics: Arrays | None
+
+
+def load_forecast_task(home: Path, name: str | None) -> StoredForecastTask:
+    """Load a forecast task by name or id prefix. Without a name, there must be only one. Raises ControlError."""
+    task_id, task, saved = load_saved_task(home, name or _find_only_name(home), for_model=True)
+    if task.forecast is None:
+        remedy = shlex.join(["chinwag", "predict", "FILE", "--task", task.name])
+        raise ControlError(f"{task.name} is not a forecast task.", remedy, Exit.USAGE)
+    if saved.tasks[task_id].decision == "offered":
+        remedy = shlex.join(["chinwag", "task", "accept", task.name])
+        raise ControlError(f"This device does not take part in {task.name} yet.", remedy, Exit.FAILED)
+    table = DataSources(Home(home), load_config(Home(home)), TaskLineage(saved).list_former).table(task_id, task.name)
+    result = saved.results.get((task_id, "statistics"))
+    return StoredForecastTask(task_id, task, table, result.arrays if result is not None else None)
+
+
+def fetch_forecast(home: Path, task_id: TaskId) -> ForecastReport | None:
+    """Return the daemon's current forecast, or None if the daemon is not running or has none."""
+    try:
+        answer = Control.of(home).get(f"/forecast/{task_id.hex()}", timeout_s=READ_TIMEOUT_S)
+    except ControlError:
+        return None
+    return msgspec.convert(answer, ForecastReport)
+
+
+def _find_only_name(home: Path) -> str:
+    load_config(Home(home))  # This explains a missing home folder.
+    cards = [open_task(stored.card) for stored in read_saved(home).tasks.values()]
+    names = sorted({card.name for card in cards if isinstance(card, Task) and card.forecast is not None})
+    if not names:
+        raise ControlError("This device knows no forecast task.", "chinwag task new NAME --forecast COLUMN", Exit.FAILED)
+    if len(names) > 1:
+        raise ControlError(f"There are several forecast tasks: {', '.join(names)}.", "chinwag forecast TASK", Exit.USAGE)
+    return names[0]

@@ -1,0 +1,70 @@
+"""The options of `chinwag task new` that define a forecast, and the schema that they yield."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+from click.core import ParameterSource
+
+from ..duration_option import DurationOption
+from ..output import CommandOutput
+
+if TYPE_CHECKING:
+    from protocol.forecasts import Forecast
+
+    from .schema import TableSchema
+
+FORECAST_OPTIONS: Final = (
+    click.option("--forecast", metavar="COLUMN", help="Forecast this column of a log of readings. See `chinwag forecast`."),
+    click.option("--horizon", type=DurationOption(), help="How far ahead to forecast (default: 24h, or 7d for daily readings)."),
+    click.option("--step", type=DurationOption(), help="Time between forecast values, from 1m to 1d (default: that of the readings)."),
+    click.option("--time", "time_column", metavar="COLUMN", help="Column with the time of each reading (default: detected)."),
+    click.option(
+        "--counter/--no-counter",
+        "is_counter",
+        default=None,
+        help="Whether the column is a running total, of which the increase per step is forecast (default: detected).",
+    ),
+)
+
+FORECAST_PARAMETERS: Final = ("horizon", "step", "time_column", "is_counter")
+
+TABLE_ONLY_PARAMETERS: Final = (
+    "target", "model", "drop", "ranges", "classes", "texts", "parts", "propose", "has_gaps", "test", "holdout", "split_by", "split_time",
+    "sample_weight",
+)  # fmt: skip
+"""The parameters that concern independent rows. The rules in `peer/drafting/` cover the others that a forecast does not support."""
+
+
+def check_forecast_options(chosen: Mapping[str, Any]) -> None:
+    """Raise UsageError if options for forecasts are given without --forecast, or options for other tasks with it."""
+    context = click.get_current_context()
+    for parameter in context.command.params:
+        if context.get_parameter_source(str(parameter.name)) is not ParameterSource.COMMANDLINE:
+            continue
+        if chosen["forecast"] is None and parameter.name in FORECAST_PARAMETERS:
+            raise click.UsageError(f"{parameter.opts[0]} needs --forecast COLUMN.")
+        if chosen["forecast"] is not None and parameter.name in TABLE_ONLY_PARAMETERS:
+            raise click.UsageError(f"{parameter.opts[0]} does not apply to a forecast, which reads only a time and one column.")
+    if chosen["forecast"] is not None and any(column != chosen["forecast"] for column, _ in chosen["units"]):
+        raise click.UsageError("--unit applies only to the column that is forecast.")
+
+
+def infer_forecast_schema(out: CommandOutput, source: str, chosen: Mapping[str, Any]) -> tuple[TableSchema, Forecast]:
+    """Read the log `source`, and infer the columns, step and horizon of a forecast task. Raises DataError."""
+    from ...tabular.forecast_proposal import ForecastChoices, propose_forecast
+    from ...tabular.unit_conversion import UNIT_KEY_SUFFIX
+    from ..datasets.profile_cache import load_profile
+    from .schema import TableSchema
+
+    choices = ForecastChoices(chosen["forecast"], chosen["time_column"], chosen["step"], chosen["horizon"], chosen["is_counter"])
+    meanings = dict(chosen["meanings"])
+    profile = load_profile(out, source, None, dict(chosen["kinds"]), meanings)
+    fields, settings = propose_forecast(profile, choices, meanings)
+    unit = dict(chosen["units"]).get(choices.column)
+    if unit is not None and fields.columns[1].unit not in (None, unit):
+        # This corrects the unit in the file's header, so the values must not be converted.
+        meanings[choices.column + UNIT_KEY_SUFFIX] = unit
+    return TableSchema(profile, fields, frozenset(), meanings), settings

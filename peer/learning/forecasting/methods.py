@@ -1,0 +1,127 @@
+"""The three ways to forecast, and their comparison on readings that the model was not fitted to.
+
+A device withholds its latest periods from training. They enter it later, as newer readings take their place.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, Literal
+
+import numpy as np
+
+from protocol.forecasts import DAY_S, Forecast
+
+from ..stats.sufficient_statistics import Floats
+from .features import History, count_cycle_periods, gather
+from .regression import interpolate_leads
+from .series import Integers, Series
+
+Method = Literal["model", "last_value", "previous_cycle"]
+
+HELD_OUT_CYCLES: Final = 7
+"""The held-out periods span at most a week, or seven weeks of daily readings. A shorter log holds out half of its periods."""
+
+MIN_SCORED_PERIODS: Final = 5
+"""Fewer held-out periods cannot show that one method is better than another."""
+
+MAX_SCORED_PERIODS: Final = 700
+"""More targets than this are thinned out evenly, because close ones have nearly the same errors."""
+
+
+def count_training_periods(series: Series) -> int:
+    """Return the number of leading periods that are trained on. It never falls when readings are appended."""
+    if not len(series):
+        return 0
+    newest = series.periods[-1] - HELD_OUT_CYCLES * count_cycle_periods(series.step_s)
+    return max(len(series) // 2, int(np.searchsorted(series.periods, newest, side="right")))
+
+
+def name_method(method: Method, step_s: int) -> str:
+    """Return the name of a method for use in a sentence."""
+    if method == "model":
+        return "the model"
+    if method == "last_value":
+        return "the last value"
+    if step_s == DAY_S:
+        return "the previous week"
+    return "the previous day"
+
+
+class Predictor:
+    """Forecasts of one device's history by any method. `coefficients` (leads, N_FEATURES) is None while there is no model.
+
+    If `floor` is given, the model forecasts no lower value.
+    """
+
+    def __init__(self, history: History, settings: Forecast, coefficients: Floats | None, floor: float | None = None) -> None:
+        self.history = history
+        self.leads = np.array(settings.leads)
+        self.floor = floor
+        self._coefficients = coefficients
+
+    @property
+    def methods(self) -> list[Method]:
+        """The available methods. The simplest comes first, so that it wins a tie."""
+        if self._coefficients is None:
+            return ["last_value", "previous_cycle"]
+        return ["last_value", "previous_cycle", "model"]
+
+    def predict(self, method: Method, origins: Integers, leads: Integers) -> Floats:
+        """Forecast `leads` periods after the positions `origins`. `leads` must be broadcastable to their shape."""
+        latest = gather(self.history.filled, origins)
+        if method == "last_value":
+            return latest
+        if method == "previous_cycle":
+            return self.history.repeat_cycle(origins, leads)
+        assert self._coefficients is not None
+        coefficients = interpolate_leads(self._coefficients, self.leads, leads)
+        forecasts: Floats = latest + (self.history.build_features(origins, leads) * coefficients).sum(axis=-1)
+        if self.floor is None:
+            return forecasts
+        return np.maximum(forecasts, self.floor)
+
+    def compute_errors(self, method: Method, targets: Integers, leads: Integers) -> Floats:
+        """Return reading minus forecast (len(leads), len(targets)) at the positions `targets`, or NaN where there was no origin."""
+        forecasts = self.predict(method, targets - leads[:, None], leads[:, None])
+        return self.history.observed[targets] - forecasts
+
+    def list_targets(self, start: int) -> Integers:
+        """Return the positions from `start` on that have a reading, but at most `MAX_SCORED_PERIODS`."""
+        positions = np.flatnonzero(~np.isnan(self.history.observed))
+        positions = positions[positions >= max(start, 1)]
+        if len(positions) <= MAX_SCORED_PERIODS:
+            return positions
+        return positions[np.linspace(0, len(positions) - 1, MAX_SCORED_PERIODS).astype(np.int64)]
+
+
+@dataclass(frozen=True, slots=True)
+class Scores:
+    """The mean absolute error of each method over the whole horizon, in the unit of the readings. It is empty if too few are held out."""
+
+    errors: dict[Method, float]
+    n_periods: int
+
+    @property
+    def best(self) -> Method:
+        """The method to serve."""
+        return min(self.errors, key=self.errors.__getitem__, default="last_value")
+
+
+def score_methods(predictor: Predictor, first_held_out: int) -> Scores:
+    """Compare the methods on the readings from the position `first_held_out` on. All are scored on the same origins and targets."""
+    targets = predictor.list_targets(first_held_out)
+    n_periods = int(np.count_nonzero(~np.isnan(predictor.history.observed[max(first_held_out, 0) :])))
+    has_origin = ~np.isnan(predictor.compute_errors("last_value", targets, predictor.leads))
+    # A forecast from the first cycle of a log lacks the seasonal features, so it says little about the later ones.
+    has_origin &= targets - predictor.leads[:, None] >= predictor.history.cycle
+    if np.count_nonzero(has_origin.any(axis=0)) < MIN_SCORED_PERIODS:
+        return Scores({}, n_periods)
+
+    # Each fitted lead stands for the leads since the previous one.
+    weights = has_origin * np.diff(predictor.leads, prepend=0)[:, None]
+    errors = {}
+    for method in predictor.methods:
+        absolute_errors = np.abs(predictor.compute_errors(method, targets, predictor.leads))
+        errors[method] = float(np.average(absolute_errors[has_origin], weights=weights[has_origin]))
+    return Scores(errors, n_periods)

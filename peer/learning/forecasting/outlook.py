@@ -1,0 +1,71 @@
+"""A device's forecast with its interval, the scores that chose its method, and its unusual readings."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from protocol.forecasts import Forecast
+
+from ..stats.sufficient_statistics import Floats
+from .features import History, count_cycle_periods, count_lookback_periods
+from .intervals import ERROR_CYCLES, estimate_margins
+from .methods import Predictor, Scores, count_training_periods, score_methods
+from .series import Integers, Series
+from .unusual import UnusualReading, find_unusual_readings
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Outlook:
+    """The forecasts (n,) by the best method of `scores`, and the ends (n,) of their intervals, which are NaN if the log is too short."""
+
+    forecast: Floats
+    low: Floats
+    high: Floats
+    scores: Scores
+    unusual: list[UnusualReading]
+
+
+def build_predictor(series: Series, settings: Forecast, coefficients: Floats | None) -> Predictor:
+    """Prepare the forecasts from the recent periods of a series that is not empty."""
+    lookback = count_lookback_periods(series.step_s) + ERROR_CYCLES * count_cycle_periods(series.step_s) + settings.horizon
+    last = int(series.periods[-1])
+    recent = series.between(last - lookback, last)
+    return Predictor(History(recent), settings, coefficients, _find_floor(recent.values))
+
+
+def compute_outlook(series: Series, settings: Forecast, coefficients: Floats | None, leads: Integers) -> Outlook:
+    """Forecast a series that is not empty.
+
+    Parameters
+    ----------
+    coefficients : ndarray of shape (len(settings.leads), N_FEATURES), or None
+        The fleet's model, if there is one yet.
+    leads : ndarray of shape (n,)
+        The numbers of periods after the last one for which to forecast.
+    """
+    predictor = build_predictor(series, settings, coefficients)
+    history = predictor.history
+    first_held_out = int(series.periods[count_training_periods(series)]) - history.first
+    scores = score_methods(predictor, first_held_out)
+
+    forecast = predictor.predict(scores.best, np.full(len(leads), len(history) - 1), leads)
+    margins = estimate_margins(predictor, scores.best, leads)
+    low = forecast + margins[:, 0]
+    if predictor.floor is not None:
+        low = np.maximum(low, predictor.floor)
+    return Outlook(forecast, low, forecast + margins[:, 1], scores, find_unusual_readings(predictor, scores.best))
+
+
+def _find_floor(values: Floats) -> float | None:
+    """Return zero if the readings look like an amount that cannot be negative, and otherwise None.
+
+    Such readings crowd towards zero. A temperature that merely has not been below zero yet does not.
+    """
+    if values.min() < 0.0:
+        return None
+    median = np.median(values)
+    is_often_zero = np.count_nonzero(values == 0.0) >= 0.05 * len(values)
+    is_skewed = values.max() - median > 2.0 * (median - values.min())
+    return 0.0 if is_often_zero or is_skewed else None

@@ -1,0 +1,123 @@
+"""Detection of unusual readings, by comparison with the device's own earlier errors and runs of equal values.
+
+A threshold pooled over devices would flag the noisiest device all the time and miss the faults of the quietest.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, Literal
+
+import numpy as np
+
+from ..stats.sufficient_statistics import Floats
+from .features import RESOLUTION, gather
+from .methods import Method, Predictor
+from .series import Integers
+
+CHECKED_CYCLES: Final = 7
+"""Number of recent cycles whose readings are checked."""
+
+REFERENCE_CYCLES: Final = 28
+"""Number of cycles before a reading that show what is usual."""
+
+MIN_REFERENCE_PERIODS: Final = 14
+"""A reading is checked only if this many periods, and two cycles, precede it."""
+
+THRESHOLD_UPDATES: Final = 4
+"""Number of times per cycle that the thresholds are renewed."""
+
+SPIKE_FACTOR: Final = 1.75
+"""A spike's error is this many times the size that errors reach about once in `SPIKE_CYCLES` cycles."""
+
+SPIKE_CYCLES: Final = 3
+
+STUCK_FACTOR: Final = 2
+MIN_STUCK_PERIODS: Final = 6
+"""A value is stuck once it has repeated `STUCK_FACTOR` times as long as it usually does at most, and for this many periods."""
+
+
+@dataclass(frozen=True, slots=True)
+class UnusualReading:
+    """A reading far from its forecast for one step ahead ("spike"), or one that has not changed for too long ("stuck")."""
+
+    period: int
+    kind: Literal["spike", "stuck"]
+    value: float
+    expected: float
+
+
+def find_unusual_readings(predictor: Predictor, method: Method) -> list[UnusualReading]:
+    """Return the unusual readings of the last `CHECKED_CYCLES` cycles, oldest first. Each is judged only by earlier readings."""
+    history = predictor.history
+    positions = np.flatnonzero(~np.isnan(history.observed))
+    values = history.observed[positions]
+    errors, expected = _measure_surprise(predictor, method, positions)
+    run_lengths = _count_repeats(values)
+
+    block_length = max(history.cycle // THRESHOLD_UPDATES, 1)
+    blocks = (history.first + positions) // block_length
+    is_checked = positions >= len(history) - CHECKED_CYCLES * history.cycle
+    found = []
+    for block in np.unique(blocks[is_checked]):
+        start, end = np.searchsorted(blocks, [block, block + 1])
+        first = np.searchsorted(positions, positions[start] - REFERENCE_CYCLES * history.cycle)
+        n_cycles = (positions[start] - positions[first]) / history.cycle
+        if start - first < MIN_REFERENCE_PERIODS or n_cycles < 2:
+            continue
+        max_error = SPIKE_FACTOR * _find_large_value(errors[first:start], int(n_cycles // SPIKE_CYCLES))
+        max_error = max(max_error, _find_smallest_change(values[first:start]) * SPIKE_FACTOR)
+        max_run = _compute_run_limit(run_lengths[first:start], int(n_cycles // (2 * CHECKED_CYCLES)))
+        is_spike = errors[start:end] > np.maximum(max_error, RESOLUTION * np.abs(values[start:end]))
+        is_stuck = run_lengths[start:end] >= max_run
+        for k in start + np.flatnonzero((is_spike | is_stuck) & is_checked[start:end]):
+            kind: Literal["spike", "stuck"] = "spike" if is_spike[k - start] else "stuck"
+            found.append(UnusualReading(history.first + int(positions[k]), kind, float(values[k]), float(expected[k])))
+    return found
+
+
+def _measure_surprise(predictor: Predictor, method: Method, positions: Integers) -> tuple[Floats, Floats]:
+    """Return each reading's absolute error, which is zero if it has no forecast, and its forecast for one step ahead.
+
+    The forecast from before the previous reading counts too. Otherwise the return to normal after a spike would be another spike.
+    """
+    if method == "previous_cycle":
+        method = "last_value"  # Every spike would have an echo one cycle later.
+    values = predictor.history.observed[positions]
+    expected = predictor.predict(method, positions - 1, np.array([1]))
+    earlier_origins = np.concatenate([[-1, -1], positions])[: len(positions)]
+    earlier = predictor.predict(method, earlier_origins, np.minimum(positions - earlier_origins, predictor.history.cycle))
+    errors = np.fmin(np.abs(values - expected), np.abs(values - earlier))
+    errors[np.isnan(gather(predictor.history.filled, positions - 1))] = 0.0
+    return errors, np.where(np.isnan(expected), values, expected)
+
+
+def _count_repeats(values: Floats) -> Integers:
+    """Return the length of the run of equal values that ends at each value."""
+    indices = np.arange(len(values))
+    # The increases of a counter that has stopped are exactly zero, but means of equal readings can differ by rounding.
+    is_new = np.abs(np.diff(values, prepend=np.inf)) > RESOLUTION * np.abs(values)
+    return indices - np.maximum.accumulate(np.where(is_new, indices, 0)) + 1
+
+
+def _compute_run_limit(run_lengths: Integers, n_ignored: int) -> float:
+    """Return the length from which a run is unusual. Only finished runs count, so that a stuck value does not become usual by lasting."""
+    finished = run_lengths[:-1][run_lengths[1:] == 1]
+    if not len(finished):
+        return np.inf
+    return max(STUCK_FACTOR * _find_large_value(finished.astype(np.float64), n_ignored), MIN_STUCK_PERIODS)
+
+
+def _find_large_value(values: Floats, n_ignored: int) -> float:
+    """Return the largest value after the `n_ignored` largest, which may be earlier faults."""
+    rank = max(len(values) - 1 - n_ignored, 0)
+    return float(np.partition(values, rank)[rank])
+
+
+def _find_smallest_change(values: Floats) -> float:
+    """Return the resolution of a sensor. A change by one digit is never a spike, however rarely the value changes."""
+    changes = np.abs(np.diff(values))
+    changes = changes[changes > 0.0]
+    if not len(changes):
+        return 0.0
+    return float(changes.min())

@@ -1,0 +1,93 @@
+"""The model family of forecasts, which connects `peer/learning/forecasting/` to aggregation (SPEC 22.3).
+
+    forecast    products (leads, (f + 1)(f + 2) / 2)        per lead, the sum of the products of f features and the target
+
+The rows of such a task are the device's periods, with a time and a value each. The training rows are derived from them here, so the
+release rule counts an edited reading as one changed row, although it enters the features of many.
+"""
+
+from __future__ import annotations
+
+from dataclasses import asdict, dataclass
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from protocol.forecasts import Forecast
+from protocol.tasks import Task
+from protocol.tensors import Arrays
+
+from ..encoded_dataset import Rows
+from ..errors import DataError
+from ..fitted_models import Model
+from ..forecasting.features import N_FEATURES
+from ..forecasting.regression import solve_coefficients, sum_products
+from ..forecasting.series import Series
+from ..stats.pooled_moments import mean_row_count
+from ..stats.sufficient_statistics import Floats, pack_triangle, unpack_triangle
+from .base import Kind, Shapes
+
+N_PRODUCTS: Final = (N_FEATURES + 1) * (N_FEATURES + 2) // 2
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ForecastModel(Model):
+    """A fleet's forecast model, with `coef` (leads, N_FEATURES)."""
+
+    coef: Floats
+
+    def __post_init__(self) -> None:
+        if self.coef.shape != (len(get_settings(self.task).leads), N_FEATURES):
+            raise ValueError("the coefficients do not fit the horizon")
+
+    def predict(self, X: Floats) -> NDArray[Any]:
+        raise DataError(f"{self.task.name} forecasts a log of readings and does not predict single rows.", "chinwag forecast --help")
+
+    def arrays(self) -> dict[str, Floats]:
+        return {"coef": self.coef}
+
+    def describe(self) -> dict[str, Any]:
+        return Model.describe(self) | {"forecast": asdict(get_settings(self.task))}
+
+
+class Forecasting(Kind):
+    """Forecasts of readings (`forecast`)."""
+
+    def shapes(self, task: Task) -> Shapes:
+        return {"products": (len(get_settings(task).leads), N_PRODUCTS)}
+
+    def bounds(self, task: Task, value: float) -> dict[str, float]:
+        return {"products": 1.0}
+
+    def add_rows(self, task: Task, found: dict[str, Floats], rows: Rows) -> None:
+        products = sum_products(to_series(task, rows), get_settings(task))
+        found["products"] += np.array([pack_triangle(square) for square in products])
+
+    def add(self, task: Task, found: dict[str, Floats], z: Floats, y: NDArray[Any], weight: Floats) -> None:
+        raise NotImplementedError("the periods of a series depend on each other, so they cannot be added in batches")
+
+    def fit(self, task: Task, statistics: Arrays, weights: Arrays | None, about: dict[str, Any]) -> ForecastModel:
+        mean_row_count(statistics)  # This raises NothingLearned if there are no rows.
+        # The statistics are means over the devices, but the penalty applies to their sum.
+        n_devices = about["peers"] or 1.0
+        products = n_devices * np.array([unpack_triangle(triangle) for triangle in statistics["products"]])
+        about = {**about, "predicts": "the latest reading + coef @ features, for each lead (SPEC 22)"}
+        return ForecastModel(task, np.zeros(len(task.columns)), about, solve_coefficients(products, task.alpha))
+
+
+def get_settings(task: Task) -> Forecast:
+    """Return the step and horizon of a forecast task."""
+    assert task.forecast is not None
+    return task.forecast
+
+
+def to_rows(series: Series) -> Rows:
+    """Represent a series as the rows of a forecast task: the number and the value of each period."""
+    return Rows(np.column_stack([series.periods, series.values]), np.zeros(len(series)), positions=np.arange(len(series)))
+
+
+def to_series(task: Task, rows: Rows) -> Series:
+    """Convert the result of `to_rows`, or a selection of it in any order, back to a series."""
+    X = rows.X[np.argsort(rows.X[:, 0], kind="stable")]
+    return Series(get_settings(task).step, X[:, 0].astype(np.int64), X[:, 1])

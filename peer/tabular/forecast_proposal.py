@@ -1,0 +1,136 @@
+"""The card of a new forecast task, inferred from the author's log."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from difflib import get_close_matches
+
+from protocol.forecasts import DAY_S, FORECAST_MODEL, MAX_HORIZON_S, MAX_HORIZON_STEPS, MINUTE_S, Forecast, format_span
+from protocol.model_registry import KINDS
+from protocol.task_drafts import NO_TARGET, draft_task
+from protocol.tasks import Column
+
+from ..learning.errors import DataError
+from ..learning.forecasting.series import choose_step, detect_counter, measure_interval
+from .column_types import DATE, make_date_columns
+from .dataset_profile import CardFields, DataReport
+from .dates import TIME_NAME
+from .io.file_validation import source_label
+from .readings import TimedValues, read_timed_values
+
+
+@dataclass(frozen=True, slots=True)
+class ForecastChoices:
+    """The author's choices. Those that are None are inferred, and the default horizon is a day, or a week of daily readings."""
+
+    column: str
+    time_column: str | None = None
+    step_s: int | None = None
+    horizon_s: int | None = None
+    is_counter: bool | None = None
+
+
+def propose_forecast(profile: DataReport, choices: ForecastChoices, mapping: Mapping[str, str]) -> tuple[CardFields, Forecast]:
+    """Return the columns of a forecast task, with notes on what was chosen, and its step and horizon. Raises DataError."""
+    _check_value_column(profile, choices.column)
+    candidates = _list_time_columns(profile, choices)
+    time_name, timed = _read_with_first_usable(profile.source, candidates, choices.column, mapping)
+    rivals = [name for name in candidates if name != time_name]
+    columns = build_columns(time_name, choices.column, profile.units.get(choices.column))
+    settings = choose_settings(timed, choices)
+
+    notes = [f"The times are in the column {time_name}."]
+    if rivals:
+        notes = [f"The times are in the column {time_name}, not in {', '.join(rivals)} (change this with --time)."]
+    notes.append(_describe_step(timed, settings))
+    if settings.is_counter:
+        notes.append(f"{choices.column} is a running total, so its increase per step is forecast (change this with --no-counter).")
+    return CardFields(columns, NO_TARGET, FORECAST_MODEL, KINDS[FORECAST_MODEL].alpha, tuple(notes)), settings
+
+
+def build_columns(time_name: str, value_name: str, unit: str | None = None) -> tuple[Column, ...]:
+    """Return the two columns of a forecast's card."""
+    return *make_date_columns(time_name, ["years"], [time_name, value_name], is_gappy=True), Column(value_name, True, unit)
+
+
+def choose_settings(timed: TimedValues, choices: ForecastChoices) -> Forecast:
+    """Complete the author's choices from the readings. Raises DataError if they give no valid step and horizon."""
+    step_s = choices.step_s if choices.step_s is not None else _infer_step(timed, choices.horizon_s)
+    if not MINUTE_S <= step_s <= DAY_S or step_s % MINUTE_S or DAY_S % step_s:
+        raise DataError(f"The step cannot be {format_span(step_s)}.", "choose whole minutes that divide a day, such as 1m, 15m, 1h or 1d")
+    horizon_s = choices.horizon_s
+    if horizon_s is None:
+        horizon_s = 7 * DAY_S if step_s == DAY_S else DAY_S
+    if horizon_s < step_s or horizon_s % step_s:
+        problem = f"The horizon of {format_span(horizon_s)} is not a whole number of steps of {format_span(step_s)}."
+        raise DataError(problem, "choose another horizon or step")
+    if horizon_s > min(MAX_HORIZON_S, MAX_HORIZON_STEPS * step_s):
+        problem = f"The horizon can be at most {format_span(MAX_HORIZON_S)} and at most {MAX_HORIZON_STEPS:,} steps."
+        raise DataError(problem, "choose a shorter horizon or a longer step")
+    is_counter = choices.is_counter
+    if is_counter is None and detect_counter(timed.times_s, timed.values):
+        is_counter = True
+    return Forecast(step_s, horizon_s // step_s, is_counter)
+
+
+def _infer_step(timed: TimedValues, horizon_s: int | None) -> int:
+    interval_s = measure_interval(timed.times_s)
+    if interval_s is None:
+        raise DataError("All readings have the same time, so the step is unknown.", "wait for more readings, or give the step")
+    if interval_s > 1.5 * DAY_S:
+        problem = f"The readings are {format_span(interval_s)} apart, but a forecast needs about one a day or more."
+        raise DataError(problem, "check the column of times, or predict the column with an ordinary task")
+    return choose_step(max(interval_s, (horizon_s or 0) / MAX_HORIZON_STEPS * 1.1))
+
+
+def _describe_step(timed: TimedValues, settings: Forecast) -> str:
+    interval_s = measure_interval(timed.times_s)
+    sentence = f"The step is {format_span(settings.step)}"
+    if interval_s is not None:
+        sentence += f", for readings about every {format_span(interval_s)}"
+    horizon = format_span(settings.step * settings.horizon)
+    return f"{sentence}, and the horizon is {horizon} (change them with --step and --horizon)."
+
+
+def _check_value_column(profile: DataReport, name: str) -> None:
+    _require_column(profile, name)
+    column = next(column for column in profile.columns if column.name == name)
+    if column.holds == DATE or (column.kind == "text" and column.low is None):
+        raise DataError(f"{name} does not hold numbers, so it cannot be forecast.", "chinwag data check")
+
+
+def _read_with_first_usable(source: str, time_names: list[str], value_name: str, mapping: Mapping[str, str]) -> tuple[str, TimedValues]:
+    """Read the log with the first of `time_names` that has dates, and not only times of day. Return that name and the readings."""
+    errors = []
+    for name in time_names:
+        probe = draft_task(build_columns(name, value_name), NO_TARGET, FORECAST_MODEL, name="NAME", forecast=Forecast(DAY_S, 1))
+        try:
+            return name, read_timed_values(probe, source, mapping)
+        except DataError as error:
+            errors.append(error)
+    raise errors[0]
+
+
+def _list_time_columns(profile: DataReport, choices: ForecastChoices) -> list[str]:
+    """Return the names of the columns that may hold the times of the readings, the most likely first."""
+    if choices.time_column == choices.column:
+        raise DataError(f"{choices.column} cannot be both the time and the reading.", "name another column")
+    if choices.time_column is not None:
+        _require_column(profile, choices.time_column)
+        return [choices.time_column]
+    dated = [column for column in profile.columns if column.holds == DATE]
+    if not dated:
+        problem = f"{source_label(profile.source)} has no column of times, which a forecast needs."
+        raise DataError(problem, "add times such as 2026-03-01 14:05, or name a column of Unix timestamps with --time")
+    dated.sort(key=lambda column: ("hour" not in column.parts, column.missing, TIME_NAME.search(column.name) is None))
+    return [column.name for column in dated]
+
+
+def _require_column(profile: DataReport, name: str) -> None:
+    names = [column.name for column in profile.columns]
+    if name in names:
+        return
+    near = get_close_matches(name, names, 1)
+    hint = f"did you mean {near[0]!r}?" if near else f"it has {', '.join(names[:12])}."
+    raise DataError(f"{source_label(profile.source)} has no column {name!r}; {hint}", "chinwag data check")

@@ -1,0 +1,169 @@
+"""A device's forecast from its log and the fleet's model.
+
+    job                  input                                                  output
+    forecasts.compute    card, source, map; statistics/… if there is a model    report, duration_s
+
+The job reads the file by itself, so it does not wait for the task's rows to be opened, and it also works while sharing is paused.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any, Final
+
+import msgspec
+import numpy as np
+
+from protocol.forecasts import DAY_S, format_span
+from protocol.tasks import Task, open_task
+from protocol.tensors import Arrays
+
+from ..learning.errors import DataError
+from ..learning.forecasting.features import count_cycle_periods
+from ..learning.forecasting.methods import Scores, name_method
+from ..learning.forecasting.outlook import Outlook, compute_outlook
+from ..learning.forecasting.report import FlaggedReading, ForecastReport, ForecastStep, ForecastSummary, RecentReading
+from ..learning.models import fit
+from ..learning.models.forecast import ForecastModel, get_settings
+from ..learning.stats.pooled_moments import NothingLearned
+from ..learning.stats.sufficient_statistics import Floats
+from ..tabular.readings import Readings, read_readings
+
+STALE_INTERVALS: Final = 3
+MIN_STALE_S: Final = 900
+"""Readings are stale once this many of them are overdue, and the last one is at least `MIN_STALE_S` old."""
+
+RECENT_CYCLES: Final = 3
+MAX_RECENT_POINTS: Final = 900
+"""A report holds this many cycles of readings for a plot. Beyond `MAX_RECENT_POINTS`, neighbouring steps are averaged."""
+
+MAX_LISTED_UNUSUAL: Final = 50
+
+SIGNIFICANT_DIGITS: Final = 9
+
+
+def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) -> tuple[dict[str, Any], dict[str, Any]]:
+    began = time.process_time()
+    _, card = open_task(settings["card"])
+    assert isinstance(card, Task)
+    statistics = {name.removeprefix("statistics/"): array for name, array in arrays.items()}
+    readings = read_readings(card, settings["source"], settings["map"])
+    report = build_report(card, readings, fit_coefficients(card, statistics))
+    return {}, {"report": msgspec.to_builtins(report), "duration_s": time.process_time() - began}
+
+
+def fit_coefficients(task: Task, statistics: Arrays | None) -> Floats | None:
+    """Return the coefficients of a forecast task's model, or None if there are no statistics or they cover no rows."""
+    if not statistics:
+        return None
+    try:
+        model = fit(task, statistics)
+    except NothingLearned:
+        return None
+    assert isinstance(model, ForecastModel)
+    return model.coef
+
+
+def forecast_readings(task: Task, readings: Readings, coefficients: Floats | None) -> tuple[list[datetime], Outlook]:
+    """Return the times of the steps after the last reading, and their forecasts. Raises DataError if no period is complete."""
+    settings = get_settings(task)
+    if not len(readings.series):
+        raise DataError(f"The readings do not cover one whole step of {format_span(settings.step)} yet.", "wait for more readings")
+    times, leads = readings.list_next_steps(settings.horizon)
+    return times, compute_outlook(readings.series, settings, coefficients, leads)
+
+
+def build_report(task: Task, readings: Readings, coefficients: Floats | None) -> ForecastReport:
+    """Forecast a device's readings with the fleet's model, if there is one. Raises DataError if no period is complete."""
+    settings = get_settings(task)
+    times, outlook = forecast_readings(task, readings, coefficients)
+    steps = [
+        ForecastStep(_format_time(moment, settings.step), _round(forecast), _round_or_none(low), _round_or_none(high))
+        for moment, forecast, low, high in zip(times, outlook.forecast, outlook.low, outlook.high, strict=True)
+    ]
+    unusual = [
+        FlaggedReading(_format_period(readings, each.period), each.kind, _round(each.value), _round(each.expected))
+        for each in outlook.unusual[-MAX_LISTED_UNUSUAL:]
+    ]
+    last_time = readings.to_datetime(readings.last_time_s)
+    summary = ForecastSummary(
+        column=task.columns[1].name,
+        unit=task.columns[1].unit,
+        step_s=settings.step,
+        horizon=settings.horizon,
+        is_counter=readings.is_counter,
+        method=outlook.scores.best,
+        explanation=explain_method(outlook.scores, settings.step, has_model=coefficients is not None),
+        errors={method: _round(error) for method, error in outlook.scores.errors.items()},
+        scored_steps=outlook.scores.n_periods,
+        last_reading=_format_time(last_time, settings.step),
+        stale_at=_to_unix_time(last_time) + max(STALE_INTERVALS * max(readings.interval_s, settings.step), MIN_STALE_S),
+        is_unusual=bool(outlook.unusual) and outlook.unusual[-1].period == int(readings.series.periods[-1]),
+        unusual=unusual,
+    )
+    return ForecastReport(task=task.name, summary=summary, steps=steps, recent=_list_recent(readings), notes=list(readings.notes))
+
+
+def explain_method(scores: Scores, step_s: int, *, has_model: bool) -> str:
+    """Return a sentence that says which method a device serves, and why."""
+    if scores.best == "model":
+        return "This device serves the model, which beats both naive forecasts on its latest readings."
+    naive = f"This device serves a naive forecast, {name_method(scores.best, step_s)}"
+    if not has_model:
+        return f"{naive}, because there is no model yet."
+    if not scores.errors:
+        return f"{naive}, until it has enough readings to score the model."
+    return f"{naive}, until the model beats it on the latest readings."
+
+
+def _list_recent(readings: Readings) -> list[RecentReading]:
+    series = readings.series
+    last = int(series.periods[-1])
+    length = RECENT_CYCLES * count_cycle_periods(series.step_s)
+    width = -(-length // MAX_RECENT_POINTS)
+    recent = series.between(last - length + 1, last)
+    # Bins are counted back from the last period, and carry the time of their own last period.
+    bins = (last - recent.periods) // width
+    counts = np.bincount(bins)
+    sums = np.bincount(bins, recent.values)
+    max_gap = STALE_INTERVALS * max(readings.interval_s, width * series.step_s)
+    points = []
+    previous = None
+    for number in np.flatnonzero(counts)[::-1].tolist():
+        period = last - number * width
+        if previous is not None and (period - previous) * series.step_s > max_gap:
+            points.append(RecentReading(_format_period(readings, previous + 1), None))
+        points.append(RecentReading(_format_period(readings, period), _round(sums[number] / counts[number])))
+        previous = period
+    return points
+
+
+def _to_unix_time(moment: datetime) -> float:
+    """Convert a time to a Unix time. One without a time zone is in that of this device."""
+    try:
+        return moment.timestamp()
+    except OSError:  # Windows cannot convert local times before 1970.
+        return 0.0
+
+
+def _format_period(readings: Readings, period: int) -> str:
+    step_s = readings.series.step_s
+    return _format_time(readings.to_datetime(period * step_s), step_s)
+
+
+def _format_time(moment: datetime, step_s: int) -> str:
+    if step_s == DAY_S:
+        return moment.date().isoformat()
+    return moment.isoformat()
+
+
+def _round(value: float) -> float:
+    return float(f"{value:.{SIGNIFICANT_DIGITS}g}")
+
+
+def _round_or_none(value: float) -> float | None:
+    if np.isnan(value):
+        return None
+    return _round(value)

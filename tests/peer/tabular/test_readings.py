@@ -1,0 +1,161 @@
+"""Reading of logs for forecast tasks, and the proposal of such a task."""
+
+import random
+from datetime import UTC, datetime, timedelta
+from zoneinfo import ZoneInfo
+
+import numpy as np
+import pytest
+
+from peer.learning.errors import DataError
+from peer.tabular.dataset_profile import profile_source
+from peer.tabular.forecast_proposal import ForecastChoices, build_columns, propose_forecast
+from peer.tabular.readings import read_readings
+from peer.worker.forecasts import build_report
+from protocol.forecasts import DAY_S, HOUR_S, Forecast
+from protocol.task_drafts import NO_TARGET, draft_task
+
+START = datetime(2026, 3, 1)
+BERLIN = ZoneInfo("Europe/Berlin")
+
+
+def make_task(step_s=HOUR_S, horizon=24, is_counter=None):
+    return draft_task(build_columns("time", "kwh"), NO_TARGET, "forecast", forecast=Forecast(step_s, horizon, is_counter))
+
+
+@pytest.fixture
+def write_log(tmp_path):
+    def write(rows, header="time,kwh"):
+        path = tmp_path / "log.csv"
+        path.write_text("".join(f"{line}\n" for line in [header, *(",".join(map(str, row)) for row in rows)]))
+        return str(path)
+
+    return write
+
+
+def list_rows(values, interval_s=HOUR_S):
+    return [(START + timedelta(seconds=k * interval_s), value) for k, value in enumerate(values)]
+
+
+def propose(source, **choices):
+    return propose_forecast(profile_source(source), ForecastChoices("kwh", **choices), {})
+
+
+def test_unsorted_repeated_and_blank_readings_are_averaged_into_periods(write_log):
+    rows = [*list_rows([1, 3, 5, 7, "", "unavailable", 2, 4], 1800), (START, 2), ("", 9)]
+    random.Random(0).shuffle(rows)
+    series = read_readings(make_task(), write_log(rows), {}).series
+    assert list(series.periods - series.periods[0]) == [0, 1, 3]
+    assert list(series.values) == [2.0, 6.0, 3.0]
+
+
+def test_unfinished_period_is_left_out_and_the_forecast_starts_after_it(write_log):
+    readings = read_readings(make_task(), write_log(list_rows([1] * 6 + [9, 9], 600)), {})
+    assert list(readings.series.values) == [1.0]
+    assert build_report(make_task(), readings, None).steps[0].time == "2026-03-01T02:00:00"
+
+
+def test_slower_device_gets_a_forecast_for_every_step(write_log):
+    task = make_task(900, 96)
+    day = [k % 24 * (24 - k % 24) for k in range(120)]
+    report = build_report(task, read_readings(task, write_log(list_rows(day)), {}), None)
+    assert report.summary.method == "previous_cycle"
+    assert [step.forecast for step in report.steps[3::4]] == day[:24]
+    assert all(step.low is not None for step in report.steps)
+    assert "less often than the step" in report.notes[-1]
+
+
+def test_counter_is_differenced_across_a_reset_a_dropout_and_a_glitch(write_log):
+    totals = [1000 + 2 * k for k in range(30)] + [2 + 2 * k for k in range(30)]
+    totals[10] = 0
+    readings = read_readings(make_task(), write_log(list_rows(totals)), {})
+    assert readings.is_counter
+    assert list(readings.series.values) == [2.0] * 9 + [0.0, 4.0] + [2.0] * 48
+    totals[20] -= 5
+    assert read_readings(make_task(is_counter=True), write_log(list_rows(totals)), {}).series.values.sum() == 118.0
+
+
+def test_counter_that_restarts_every_day_keeps_its_nights(write_log):
+    hourly = [1.0 if 9 <= k % 24 < 17 else 0.0 for k in range(96)]
+    totals = np.cumsum(np.reshape(hourly, (4, 24)), axis=1).ravel()
+    readings = read_readings(make_task(), write_log(list_rows(totals)), {})
+    assert readings.is_counter
+    assert list(readings.series.values) == hourly[1:]
+
+
+def test_outage_of_a_counter_stays_a_gap(write_log):
+    rows = list_rows(range(100, 160))
+    assert len(read_readings(make_task(), write_log(rows[:20] + rows[40:]), {}).series) == 38
+
+
+def test_counter_choice_is_followed_or_explained(write_log):
+    assert not read_readings(make_task(is_counter=False), write_log(list_rows(range(5, 65))), {}).is_counter
+    readings = read_readings(make_task(is_counter=True), write_log(list_rows([5, 6] * 30)), {})
+    assert not readings.is_counter
+    assert "often falls" in readings.notes[0]
+
+
+@pytest.mark.parametrize("mapping", [{}, {"time: zone": "Europe/Berlin"}])
+@pytest.mark.parametrize("first_day", [datetime(2026, 3, 20, tzinfo=UTC), datetime(2026, 10, 16, tzinfo=UTC)])
+def test_daily_pattern_follows_the_wall_clock_across_summer_time(write_log, first_day, mapping):
+    instants = [first_day + timedelta(hours=k) for k in range(11 * 24)]
+    rows = [((time if mapping else time.astimezone(BERLIN)).isoformat(), abs(time.astimezone(BERLIN).hour - 12)) for time in instants]
+    report = build_report(make_task(), read_readings(make_task(), write_log(rows), mapping), None)
+    assert report.steps[0].time == (instants[-1] + timedelta(hours=1)).astimezone(BERLIN).isoformat()
+    assert [step.forecast for step in report.steps] == [abs(datetime.fromisoformat(step.time).hour - 12) for step in report.steps]
+
+
+def test_forecast_in_a_named_zone_skips_the_missing_hour(write_log):
+    rows = [((datetime(2026, 3, 28, tzinfo=UTC) + timedelta(hours=k)).isoformat(), k % 5) for k in range(24)]
+    report = build_report(make_task(), read_readings(make_task(), write_log(rows), {"time: zone": "Europe/Berlin"}), None)
+    assert [step.time for step in report.steps[:2]] == ["2026-03-29T01:00:00+01:00", "2026-03-29T03:00:00+02:00"]
+
+
+def test_times_of_an_unset_clock_are_ignored(write_log):
+    rows = [("1970-01-01 00:00:12", 4), *list_rows([1, 2, 3] * 20), ("2099-01-01 00:00:00", 4)]
+    readings = read_readings(make_task(), write_log(rows), {})
+    assert len(readings.series) == 60
+    assert "ignored 2 of the times" in readings.notes[-1]
+
+
+def test_report_says_when_the_readings_become_stale(write_log):
+    rows = [(f"{time}Z", value) for time, value in list_rows([1, 2, 3] * 20)]
+    report = build_report(make_task(), read_readings(make_task(), write_log(rows), {}), None)
+    last = (START + timedelta(hours=59)).replace(tzinfo=UTC).timestamp()
+    assert not report.as_of(last + HOUR_S).summary.is_stale
+    assert report.as_of(last + 3 * HOUR_S).summary.is_stale
+
+
+@pytest.mark.parametrize(
+    ("interval_s", "step_s", "horizon"), [(10, 60, 1440), (61, 60, 1440), (300, 300, 288), (HOUR_S, HOUR_S, 24), (DAY_S, DAY_S, 7)]
+)
+def test_proposal_finds_the_step(write_log, interval_s, step_s, horizon):
+    fields, settings = propose(write_log(list_rows([1.5, 2.5, 0.5] * 20, interval_s)))
+    assert settings == Forecast(step_s, horizon)
+    assert [column.origin for column in fields.columns] == ["time", "kwh"]
+
+
+def test_proposal_finds_unix_times_and_a_counter(write_log):
+    fields, settings = propose(write_log([(1_772_323_200 + 900 * k, 50 + k / 4) for k in range(200)], "timestamp,kwh"))
+    assert settings == Forecast(900, 96, is_counter=True)
+    assert fields.notes[0] == "The times are in the column timestamp."
+    assert "running total" in fields.notes[2]
+
+
+@pytest.mark.parametrize(
+    ("rows", "choices", "message"),
+    [
+        ([(f"row {k}", k % 7) for k in range(50)], {}, "no column of times"),
+        ([(f"row {k}", k % 7) for k in range(50)], {"time_column": "time"}, "no usable times"),
+        ([(f"{k % 24:02}:00", k % 7) for k in range(50)], {"time_column": "time"}, "no usable times"),
+        ([(START, k % 7) for k in range(50)], {}, "same time"),
+        (list_rows([1, 5, 3] * 9, 7 * DAY_S), {}, "7 d apart"),
+        (list_rows(["on", "off"] * 20), {}, "does not hold numbers"),
+        (list_rows([1, 5, 3] * 9), {"step_s": 420}, "cannot be 7 min"),
+        (list_rows([1, 5, 3] * 9), {"horizon_s": 5400}, "not a whole number of steps"),
+        (list_rows([1, 5, 3] * 9), {"horizon_s": 40 * DAY_S}, "at most 28 d"),
+    ],
+)
+def test_unusable_logs_and_choices_are_explained(write_log, rows, choices, message):
+    with pytest.raises(DataError, match=message):
+        propose(write_log(rows), **choices)
