@@ -28,8 +28,9 @@ if TYPE_CHECKING:
     from ..release_rule.coordinator import LedgerCoordinator
 
 
-READ_RETRY_S: Final = 10.0
-"""Seconds after which a file that could not be used is read again, for as long as a refresh waits for it."""
+MIN_RETRY_S: Final = 10.0
+MAX_RETRY_S: Final = 120.0
+"""Bounds on the pause between reads of a file that cannot be used. It doubles for as long as a refresh waits for that file."""
 
 
 class Member:
@@ -52,7 +53,8 @@ class Member:
         self._read_for: int | None = None
         """The discovery question for which the file was last read."""
         self._reads = 0
-        self._failed_at = 0.0
+        self._retry_at = 0.0
+        self._retry_delay_s = MIN_RETRY_S
         self._view: str | None = None
         card = log.card
         policy = POLICIES[card.update_policy]
@@ -153,8 +155,7 @@ class Member:
             self._view = result.facts.get("view")
             self.read_error = result.error
             self.is_dirty = True
-            if result.error is not None:
-                self._failed_at = now
+            self._retry_at = now + self._retry_delay_s
         return self.session.on_job_done(result, now) if self.session is not None else []
 
     def advance(self, now: Seconds) -> list[Action]:
@@ -175,8 +176,10 @@ class Member:
         if needs_rows and self._read_for != number:
             self._read_for = number
             self.read_error = None
+            self._retry_delay_s = MIN_RETRY_S
             actions.append(self._start_read())
-        elif readiness == "unreadable" and not self._reads and now >= self._failed_at + READ_RETRY_S:
+        elif readiness == "unreadable" and not self._reads and now >= self._retry_at:
+            self._retry_delay_s = min(2 * self._retry_delay_s, MAX_RETRY_S)
             actions.append(self._start_read())
 
         # A private study is protected by noise, so it never enters the ledger.

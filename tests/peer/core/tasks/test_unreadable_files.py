@@ -3,7 +3,11 @@
 import pytest
 
 from peer.core import events as ev
+from peer.core.studies.coordinator import Studies
+from peer.web.study_reports import StudyReporter
 from scenarios.sim.logger_fleet import LoggerFleet
+from scenarios.sim.secagg_test_network import Consortium
+from scenarios.sim.studies import SimulatedStudy
 from scenarios.sim.unattended_fleet import TREES
 
 pytestmark = pytest.mark.slow
@@ -61,3 +65,23 @@ def test_device_without_a_copy_is_named_as_missing():
     status = others[0].get_status(task)
     assert (status["peers"], status["coverage"]["missing"]) == (3, ["logger-3"])
     assert locked.get_status(task)["state"] == "failed"
+
+
+def test_refresh_of_a_study_names_a_site_until_its_file_can_be_read_again():
+    world = Consortium(3)
+    study = SimulatedStudy(world, updates="per-site")
+    study.accept(world.devices)
+    study.wait(study.start())
+    site = world.devices[2]
+    run_job = site.trainer.run
+    site.trainer.run = lambda job, now: ev.Trained(job.task, job.job, error="locked") if job.job == "studies.read" else run_job(job, now)
+    world.edit(site, add=30)
+    refresh = study.start()
+    assert study.wait(refresh, 40) is None
+    for device in world.devices:
+        status = StudyReporter(device.node.extensions.get(Studies), study.id, device.now()).describe()
+        assert ("locked" if device is site else "The data file on c cannot be read.") in status["why"]
+
+    site.trainer.run = run_job
+    assert study.wait(refresh, 60).kind == "discover"
+    assert study.wait(study.ask(kind="mean", columns=["u"])).table[0][1] == 90
