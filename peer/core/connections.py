@@ -10,6 +10,7 @@ from protocol.backward_compat import LATER_CARDS
 from protocol.connection import Connection
 from protocol.custom_models.app_steps import APPS
 from protocol.exchange import PLANS
+from protocol.forecasts import FORECASTS
 from protocol.identity import MemberCertificate
 from protocol.messages import (
     VERSION,
@@ -187,7 +188,7 @@ class ConnectionManager:
 
     def request_renewal(self, link: Link, hello: Hello, now: Seconds) -> list[Action]:
         """Ask a neighbour that can issue certificates to renew this peer's membership certificate, if it is nearing expiry."""
-        if INVITER not in hello.capabilities or not self._membership.wants_renewal(now):
+        if INVITER not in hello.capabilities or not self._membership.wants_renewal(link.peer, now):
             return []
         self._membership.note_renewal_request(now)
         return [self._links.send_message(link, Renew())]
@@ -259,6 +260,7 @@ class ConnectionManager:
             SUBMODEL_OPTIONS,
             AUTO_BINS,
             SITE_VALIDATION,
+            FORECASTS,
             *self.extension_capabilities,
         )
         return Hello(versions=(VERSION,), agent=self._agent, capabilities=advertised, revocations=revocations, tasks=tasks)

@@ -52,11 +52,10 @@ from ..consent.grants import DeviceConditions
 from . import events as ev
 from .audit_witnesses import AuditWitnesses
 from .connections import MAX_ANSWERED, MAX_LINKS, TARGET_LINKS, ConnectionManager
-from .disclosure_ledger.aggregation_permits import LedgerCoordinator
 from .egress import EgressGate
 from .events import Action, Address, Disconnect, Event, LinkId, Notify, Persist, Seconds, Send, TaskId, Trained
 from .exchange_coordinator import ExchangeCoordinator
-from .extension_registry import ExtensionRouter
+from .extension_registry import ExtensionRouter, create_extensions
 from .overlay.connection_table import Link, Links
 from .overlay.dissemination import Dissemination
 from .overlay.membership import Membership
@@ -65,6 +64,7 @@ from .overlay.reputation import Reputation
 from .owner_commands import OwnerCommands
 from .persisted_records import DeferredWrites, KeepGuest, Saved
 from .protocol_extension import NodeContext
+from .release_rule.coordinator import LedgerCoordinator
 from .signed_document_sync import MAX_TASKS, CardSync
 from .status import StatusReporter
 from .tasks.summary import decode_stored_task
@@ -144,7 +144,9 @@ class Node:
         self._commands = OwnerCommands(*shared, self._connections, self._exchanges, self._cards)
         self._status = StatusReporter(*shared, self._connections, self._exchanges, config.name)
         self._saved_records = dict(saved.records)
-        self.extensions = ExtensionRouter(NodeContext(self._me, *shared, self._exchanges, self._commands, self.reputation, random), saved)
+        grouping = self._exchanges.secagg.grouping
+        context = NodeContext(self._me, *shared, self._exchanges.sums, grouping, self.reputation, random)
+        self.extensions = ExtensionRouter(context, create_extensions(context, saved, self._exchanges, self._commands))
         self.ledger = self.extensions.get(LedgerCoordinator)
         self._exchanges.is_pinned = self.extensions.is_pinned
         self._connections.extension_capabilities = self.extensions.capabilities
@@ -171,8 +173,8 @@ class Node:
         return self._gate.attach_audit_entries(actions)
 
     def take_pending_writes(self) -> tuple[Any, ...]:
-        """Remove and return the audit entries that must still be persisted at shutdown."""
-        return self._gate.take_audit_entries()
+        """Remove and return the audit entries and the neighbours' records and certificates that must still be persisted at shutdown."""
+        return (*self._deferred.flush(()), *self._gate.take_audit_entries())
 
     def next_deadline(self) -> Seconds:
         """Return the time of the earliest pending timer, at which the caller must pass a Tick event to `handle`."""
@@ -278,8 +280,8 @@ class Node:
                 return (
                     [ev.PublishToBroker(task, topic, message) for topic, message in messages.items()] if isinstance(messages, dict) else []
                 )
-            case ev.OpenInvite(token, expires, may_invite, is_compared):
-                return self._membership.open_invite(token, expires, may_invite=may_invite, is_compared=is_compared)
+            case ev.OpenInvite(token, expires, may_invite, is_compared, devices):
+                return self._membership.open_invite(token, expires, may_invite=may_invite, is_compared=is_compared, devices=devices)
             case ev.ConfirmMember(peer, is_same):
                 return self._commands.confirm_member(peer, is_same, now)
             case ev.RevokePeer(peer):
@@ -484,6 +486,11 @@ class Node:
     def get_model_arrays(self, task: TaskId) -> Arrays | None:
         """Return the arrays of a task's current model for local prediction, or None if there is no model yet."""
         return self._tasks[task].get_model_arrays() if task in self._tasks else None
+
+    @property
+    def membership(self) -> Membership:
+        """This peer's invites, and the certificates and revocations that it knows. Callers must only read from it."""
+        return self._membership
 
     @property
     def record(self) -> bytes:

@@ -6,20 +6,21 @@ from typing import Any
 
 from protocol.identity import PeerId, format_short_id
 
+from ..consent.short_forms import describe_participants
 from .connections import ConnectionManager
-from .custom_models.training_run import CustomRun
 from .egress import EgressGate
 from .events import Seconds
 from .exchange_coordinator import ExchangeCoordinator
 from .overlay.connection_table import Links
 from .overlay.membership import Membership
 from .overlay.partial_view import View
-from .secagg.differencing_checks import NO_LEDGER_STATUS
+from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .secagg.sessions import supports_secagg
 from .secagg.training_status import describe_training
-from .tasks.participation import Participation
+from .tasks.participation_status import describe_status
 from .tasks.stored_coverage import describe_stored_coverage
 from .tasks.table import TaskTable
+from .tasks.unreadable_files import describe_unreadable_files
 
 
 class StatusReporter:
@@ -43,13 +44,19 @@ class StatusReporter:
     def describe_node(self, now: Seconds) -> dict[str, Any]:
         """Return the peer and task status shown by `chinwag status`, as JSON values."""
         tasks = []
-        for p in (known for known in self._table.list_newest() if isinstance(known, Participation)):
+        for p in self._table.supported.values():
+            if self._table.lineage.is_superseded(p.task_id):
+                continue
             in_doubt = self._exchanges.in_doubt(p.task_id)
-            task_status = p.status(self._view.count_present(p.task_id), in_doubt, now)
+            task_status = describe_status(p, self._view.count_present(p.task_id), in_doubt, now)
             task_status |= describe_training(p, self._exchanges.secagg.get_run(p.task_id), task_status)
             task_status = self._exchanges.secagg.describe(p, task_status, now)
-            tasks.append(task_status | describe_stored_coverage(p, self._me, self._view, now))
-        tasks += [{**NO_LEDGER_STATUS, **known.status()} for known in (*self._table.custom.values(), *self._table.unsupported.values())]
+            task_status |= describe_stored_coverage(p, self._me, self._view, now)
+            task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
+            tasks.append(task_status)
+        empty_fields: dict[str, Any] = {**NO_LEDGER_STATUS, "unreadable": []}
+        tasks += [empty_fields | run.status() for run in self._table.custom.values()]
+        tasks += [empty_fields | offer.status() for offer in self._table.unsupported.values()]
         last = self._exchanges.last
         return {
             "name": self._name,
@@ -75,9 +82,14 @@ class StatusReporter:
     def describe_tasks(self) -> list[dict[str, Any]]:
         """Return each known task's definition and consent terms as JSON values, for `chinwag task list` and `chinwag task show`."""
         descriptions = []
+        participants = describe_participants([self._view.name(peer) for peer in self._view.neighbours])
         for known in self._table.list_newest():
-            grant = self._gate.describe_grant(known) if isinstance(known, Participation | CustomRun) else None
+            description = known.describe()
+            if description["form"] is not None:
+                description["form"]["who"] = participants
+            runnable = self._table.get_runnable(known.task_id)
+            grant = None if runnable is None else self._gate.describe_grant(runnable)
             details = {"author_name": self._view.name(PeerId(known.task.author)), "grant": grant}
             former = [task.hex() for task in self._table.lineage.list_former(known.task_id)]
-            descriptions.append({**known.describe(), **details, "former_ids": former, "is_closed": known.task_id in self._table.closed})
+            descriptions.append({**description, **details, "former_ids": former, "is_closed": known.task_id in self._table.closed})
         return descriptions

@@ -39,7 +39,7 @@ from ..core.events import (
     Trained,
 )
 from ..core.node import Node, NodeConfig
-from ..core.persisted_records import KeepLeaf, Saved
+from ..core.persisted_records import KeepAuthority, KeepLeaf, Saved
 from ..core.software_distribution import Releases
 from ..discovery.interfaces import choose_interfaces, list_advertised_addresses, read_interfaces
 from ..discovery.mdns import Discovery
@@ -52,6 +52,8 @@ from ..verification_words import derive_verification_words
 from .core_event_loop import Driver, MonotonicWallClock
 from .data_sources import POLL_S, DataFileWatcher, DataSources, build_open_settings, read_file_stamp
 from .device_conditions import DeviceConditionMonitor
+from .forecast_cache import ForecastCache, ForecastInputs
+from .model_update_times import ModelUpdateTimes
 from .software_updater import UpdateAgent
 from .trainer import Trainer
 
@@ -95,6 +97,7 @@ class PeerRuntime:
         self.port = 0
         self.identity: Identity
         self.node: Node
+        self.model_updates: ModelUpdateTimes
         self._driver: Driver
         self._hosts: tuple[str, ...] = ()
         self._has_sent = True
@@ -108,6 +111,7 @@ class PeerRuntime:
         """Tasks that run the MQTT broker hosted by this device, if any."""
         self._transport: Transport
         self._trainer: Trainer
+        self.forecasts = ForecastCache(self._get_forecast_inputs, lambda job: self._trainer.run(job))
 
     async def start(self, port: int) -> None:
         """Open the database, listen on `port` and start the peer's components. On ConfigError or ControlError, nothing is left open."""
@@ -158,7 +162,7 @@ class PeerRuntime:
 
         The result is reused if the task then starts with the same settings, so a large file is read only once.
         """
-        result = await self._open_rows(task, table)
+        result = await self._open_rows(task, table, is_trial=True)
         if result.error is None:
             self._tried[task] = (table, result)
         return result
@@ -175,6 +179,11 @@ class PeerRuntime:
     async def read_file(self, job: str, settings: Mapping[str, Any]) -> Trained:
         """Inspect a local data file in the worker process and return the result. `job` names the operation, such as "preview"."""
         return await self._trainer.run(Train(NO_TASK, job, {}, settings))
+
+    def _get_forecast_inputs(self, task: TaskId) -> ForecastInputs:
+        table = self._sources.table(task, self._name(task))
+        settings = {"card": self.node.card(task), "source": table.source or "", "map": dict(table.map)}
+        return ForecastInputs(settings, self.node.get_model_arrays(task) or {})
 
     # Startup
 
@@ -202,6 +211,7 @@ class PeerRuntime:
         limits = self._sources.config.peer
         self._trainer = Trainer(on_progress=self._publish_read_progress, memory_mb=limits.trainer_memory_mb, threads=limits.trainer_threads)
         self._components.append((self._trainer.close, "trainer"))
+        self._components.append((self.forecasts.close, "forecasts"))
 
         statics = (
             tuple(_parse_configured_address("static", text) for text in config.peer.static) if "static" in config.peer.discovery else ()
@@ -216,10 +226,11 @@ class PeerRuntime:
         stack.push_async_callback(loop.run_in_executor, writer, self._flush_pending_writes, store)
         self._sources.list_former = self.node.lineage.list_former
         self._transport.is_banned = lambda peer: self.node.reputation.is_banned(peer, "", self._clock.now())
+        self.model_updates = ModelUpdateTimes(saved)
         self._driver = Driver(
             self.node,
             self._transport,
-            commit=store.commit,
+            commit=lambda records: store.commit((*records, *self.model_updates.stamp(records, time.time()))),
             writer=writer,
             train=self._train,
             publish=self._on_notification,
@@ -307,6 +318,7 @@ class PeerRuntime:
                 self.ask_model,
                 self._state,
                 self._source,
+                self.forecasts.peek,
             )
         if self._publishers is not None:
             await self._publishers.reconcile(cards, self._brokers)
@@ -325,7 +337,8 @@ class PeerRuntime:
     def _source(self, task: TaskId) -> tuple[dict[str, Any], object]:
         """Return a task's data settings (file and column mapping), and a token for detecting changes to the file or prediction settings."""
         table = self._sources.table(task, self._name(task))
-        return {"source": table.source, "map": dict(table.map)}, (read_file_stamp(table.source or ""), table.serving)
+        settings = {"source": table.source, "map": dict(table.map), "home": str(self._home.path)}
+        return settings, (read_file_stamp(table.source or ""), table.serving)
 
     # Driver callbacks
 
@@ -348,8 +361,11 @@ class PeerRuntime:
         if "." in job.job:  # The jobs of extensions may keep files in the home folder, which the core does not know.
             job = replace(job, settings={**job.settings, "home": str(self._home.path)})
         result = await (self._trainer.run(job) if job.job != "open" else self._open_unless_superseded(job))
-        if result.facts.get("is_memory_short"):
+        has_open_failed = job.job == "open" and result.error is not None
+        if has_open_failed or result.facts.get("file_problem") or result.facts.get("is_memory_short"):
             self._watch.schedule_retry(job.task)
+        elif job.job == "open":
+            self._watch.cancel_retry(job.task)
         return result
 
     async def _open_unless_superseded(self, job: Train) -> Trained:
@@ -367,11 +383,12 @@ class PeerRuntime:
             if table == self._sources.table(job.task, self._name(job.task)):
                 return result
 
-    async def _open_rows(self, task: TaskId, table: TaskTable) -> Trained:
+    async def _open_rows(self, task: TaskId, table: TaskTable, *, is_trial: bool = False) -> Trained:
         is_growing = await asyncio.to_thread(self._watch.begin_read, task, table)
         settings = {
             "card": self.node.card(task),
             "is_growing": is_growing,
+            "is_trial": is_trial,
             **build_open_settings(table, self.identity.peer, [task, *self.node.lineage.list_former(task)][-1], self._home.path),
         }
         settings["tree_limits"] = list(self._sources.load_tree_limits().values())
@@ -393,6 +410,9 @@ class PeerRuntime:
             self._has_sent |= isinstance(record, AuditEntry)
             if isinstance(record, KeepLeaf):
                 self.identity = replace(self.identity, leaf=record.leaf, inviter=record.inviter)
+                self._transport.replace_identity(self.identity)
+            elif isinstance(record, KeepAuthority):
+                self.identity = replace(self.identity, authority_key=record.key, authority=record.authority)
                 self._transport.replace_identity(self.identity)
 
     def _own_addresses(self) -> tuple[str, ...]:
@@ -434,6 +454,7 @@ class PeerRuntime:
         for task in await asyncio.to_thread(self._watch.poll, tables):
             self._tried.pop(task, None)
             self._driver.enqueue(RowsChanged(task))
+        self.forecasts.poll(TaskId(bytes.fromhex(task["id"])) for task in tasks if "forecast" in task)
         await self._update_publishers()
         if self._has_sent:
             self._has_sent = False

@@ -13,15 +13,17 @@ from protocol.identity import PeerId
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import MAX_DEVICES, MAX_SITES, Question, Site, StudyCard
 
-from ..analytics.consent_text import OPTIONAL_WARNING, list_disclosures
 from ..analytics.display import format_display
-from ..analytics.query_results import OTHER, Answer
-from ..analytics.query_text import format_query
+from ..analytics.query_results import Answer
 from ..analytics.titles import format_title
 from ..consent.short_forms import ShortForm, build_question_form, build_study_form
+from ..consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
 from ..core.events import Seconds
 from ..core.studies.analyst import Wait
 from ..core.studies.coordinator import Studies
+from ..core.studies.question_revisions import get_revision
+from ..expressions.local_table import OTHER
+from ..expressions.query_text import format_query
 from ..privacy.accounting import epsilon_to_rho, rho_to_epsilon
 from .study_provenance import add_provenance, join_names
 
@@ -60,11 +62,14 @@ class StudyReporter:
 
     @property
     def disclosure(self) -> list[str]:
-        return list_disclosures(self.log.card, self._context.view.name(self.log.analyst))
+        return derive_study_record(self.log.card, self._context.view.name(self.log.analyst)).list_details()
 
     @property
     def form(self) -> ShortForm:
-        return build_study_form(self.log.card, self._context.view.name(self.log.analyst), self.disclosure)
+        view = self._context.view
+        analyst = view.name(self.log.analyst)
+        members = [view.name(peer) for peer in view.neighbours]
+        return build_study_form(self.log.card, analyst, derive_study_record(self.log.card, analyst), members)
 
     def get_answer(self, number: int) -> Answer | None:
         """Return the stored result of the study's query with this sequence number, or None if it is missing or malformed."""
@@ -88,10 +93,12 @@ class StudyReporter:
         sites = [Site(peer, name if counts[name.casefold()] == 1 else f"{name}-{peer.hex()[:6]}") for peer, name in names.items()]
         return sorted(sites, key=lambda site: site.name)
 
-    def list_outdated(self) -> list[str]:
-        """Return the names of the participants that are not known to answer questions of revision 2."""
-        participants = {*self.log.cohort, *(self.analyst.enrolled if self.analyst else ())}
-        return self._list_names(participants - self.log.record.upgraded - {self._context.me})
+    def list_revisions(self) -> dict[str, int]:
+        """Return the newest revision of questions that each other participant is known to answer, by its name."""
+        participants = {*self.log.cohort, *(self.analyst.enrolled if self.analyst else ())} - {self._context.me}
+        # Of two devices with the same name, the older must count.
+        newest_first = sorted(participants, key=lambda peer: get_revision(self.log, peer), reverse=True)
+        return {self._context.view.name(PeerId(peer)): get_revision(self.log, peer) for peer in newest_first}
 
     def get_spent_share(self) -> float:
         """Return the fraction of the study's differential privacy budget that has been spent, from 0 to 1."""

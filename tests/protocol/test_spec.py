@@ -21,6 +21,7 @@ from peer.learning.models import LEARNERS
 from protocol import (
     audit_checkpoints,
     joining,
+    membership_messages,
     messages,
     model_registry,
     peer_records,
@@ -37,8 +38,10 @@ from protocol.connection import MAY_SEND, MEMBER_MESSAGES, TRANSITIONS, Connecti
 from protocol.custom_models import app_steps
 from protocol.custom_models import messages as custom_messages
 from protocol.custom_models import task_definition as custom_cards
+from protocol.forecasts import Forecast
 from protocol.messages import MESSAGES, OPTIONAL, CloseCode, Message
-from protocol.secagg import attendance, group_run_messages, participation_records
+from protocol.release_rule import statements
+from protocol.secagg import attendance, group_run_messages
 from protocol.secagg.fixed_cohort_sessions import SumKey
 from protocol.studies import circuits, credentials, queries, star_sum
 from protocol.studies import messages as study_messages
@@ -72,7 +75,7 @@ STRUCTURES: dict[str, type[Structure]] = {
     **{name: getattr(study_messages, name) for name in ("Attempt", "Readiness")},
     **{s.__name__: s for s in (circuits.Cells, circuits.Cell, circuits.StudyPiece, credentials.Credential)},
     **{s.__name__: s for s in (star_sum.StudyKeys, star_sum.StudySum)},
-    **{name: getattr(participation_records, name) for name in ("Statements", "Statement", "Account", "Version", "Offer", "Request")},
+    **{name: getattr(statements, name) for name in ("Statements", "Statement", "Account", "Version", "Offer", "Request")},
     **{name: getattr(custom_cards, name) for name in ("CustomTask", "SharedTensor", "RoundSettings", "AppSettings")},
     **{s.__name__: s for s in (custom_messages.StepOffer, app_steps.StepRequest, app_steps.StepRecord)},
     **{name: getattr(custom_messages, name) for name in ("RunStatus", "RunWithdrawal", "ModelRequest", "ModelRefusal")},
@@ -84,8 +87,10 @@ STRUCTURES: dict[str, type[Structure]] = {
     "RevocationBody": revocations.RevocationBody,
     "LogHead": audit_checkpoints.LogHead,
     "Invite": joining.Invite,
+    "CertificateChain": messages.CertificateChain,
+    **{name: getattr(membership_messages, name) for name in ("InviterOffer", "InviterKey", "InviterGrant", "FormerRevocation")},
     "InviterBroker": joining.InviterBroker,
-    **{s.__name__: s for s in (tasks.Task, tasks.Column, tasks.Target, tasks.Settings, tasks.Thresholds)},
+    **{s.__name__: s for s in (tasks.Task, tasks.Column, tasks.Target, tasks.Settings, tasks.Thresholds, Forecast)},
 }
 
 
@@ -282,7 +287,9 @@ def test_array_table_matches_statistics_layouts() -> None:
     rules = set(re.findall(r"`(\w+)` (?:is|it is) `(min|max|union)`", section("7.3")))
     assert len(rules) == 3
     table = [(label.replace("`", "").partition(" by the "), arrays) for label, arrays in table]
-    assert [*dict.fromkeys(label[0] for label, _ in table)] == [name for name, kind in model_registry.KINDS.items() if not kind.is_boosted]
+    assert [*dict.fromkeys(label[0] for label, _ in table)] == [
+        name for name, kind in model_registry.TABLE_KINDS.items() if not kind.is_boosted
+    ]
     for (model, _, strategy), arrays in table:
         kind = model_registry.KINDS[model]
         target = tasks.Target("y" if kind.has_target else "", ("p", "q", "r", "s") if model in model_registry.CLASSIFIERS else ())

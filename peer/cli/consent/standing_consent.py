@@ -12,10 +12,10 @@ import click
 from ...api_client import READ_TIMEOUT_S, Control, ControlError, Exit
 from ...formatting import escape_unprintable
 from ..datasets.options import resolve_storable_source
-from ..output import CommandOutput, get_output
+from ..output import CommandOutput, format_time, get_output
 from ..root_command import Command
 from ..tasks.display import require_consent
-from .grants import DeadlineOption, fetch_standing_grants, format_standing_requests
+from .deadline_option import DeadlineOption
 from .short_form import format_request
 
 
@@ -28,8 +28,9 @@ from .short_form import format_request
     type=click.Choice(["batched", "per-site", "immediate"]),
     help="The least protective update policy to accept (default: this device's default).",
 )
-@click.option("--trees", is_flag=True, help="Also accept boosted trees without noise, whose totals can reveal single rows.")
+@click.option("--trees", is_flag=True, help="Also accept boosted trees and k-means without noise, which often reveal single rows.")
 @click.option("--exact-answers", is_flag=True, help="Also accept studies without noise, whose answers can reveal single rows.")
+@click.option("--exact-times", is_flag=True, help="With --exact-answers, also accept studies that show the time of each event.")
 @click.option("--epsilon", type=click.FloatRange(0.1, 100), help="Also accept differentially private requests up to this cost each.")
 @click.option("--noisy-only", is_flag=True, help="With --epsilon, accept nothing without noise.")
 @click.option("--until", type=DeadlineOption(["%Y-%m-%d"]), help="The last day of the consent (default: in 90 days).")
@@ -42,6 +43,7 @@ def allow(
     updates: str | None,
     trees: bool,
     exact_answers: bool,
+    exact_times: bool,
     epsilon: float | None,
     noisy_only: bool,
     until: datetime | None,
@@ -61,6 +63,8 @@ def allow(
     if noisy_only and updates is not None:
         raise click.UsageError("--noisy-only excludes --updates, which applies to requests without noise.")
     body: dict[str, Any] = {"device": device, "trees": trees, "exact_answers": exact_answers, "epsilon": epsilon}
+    if exact_times:
+        body["exact_times"] = True
     if source is not None:
         body["source"] = resolve_storable_source(source)
     if columns:
@@ -91,7 +95,10 @@ def allow(
 def disallow(device: str, dataset: str | None, leave: bool) -> None:
     """Revoke the standing consent of DEVICE, so that its requests ask again."""
     out = get_output()
-    revoked = revoke_grants(Control.of(out.home), device, dataset, leave=leave)
+    _print_revocation(out, device, revoke_grants(Control.of(out.home), device, dataset, leave=leave))
+
+
+def _print_revocation(out: CommandOutput, device: str, revoked: list[dict[str, Any]]) -> None:
     lines = [f"Requests from {revoked[0]['terms']['device_name']} ask again."]
     running = [name for grant in revoked for name in grant["running"]]
     if running:
@@ -103,18 +110,40 @@ def disallow(device: str, dataset: str | None, leave: bool) -> None:
 
 def revoke_grants(control: Control, device: str, dataset: str | None, *, leave: bool) -> list[dict[str, Any]]:
     """Revoke the standing grants of a device, given its name or id, and return them. Raises ControlError if it has none."""
-    ids = {peer["id"] for peer in control.get("/peers")["peers"] if device in (peer["name"], peer["short"])}
     revoked = []
-    for grant in fetch_standing_grants(control):
+    for grant in _find_grants(control, device):
         terms = grant["terms"]
-        is_named = device in (terms["device"], terms["device_name"]) or terms["device"] in ids
         has_effect = grant["state"] != "revoked" or bool(grant["running"])
-        if is_named and has_effect and dataset in (None, terms["dataset"], terms["dataset_name"]):
+        if has_effect and dataset in (None, terms["dataset"], terms["dataset_name"]):
             revoked.append(control.post(f"/standing-grants/{grant['id']}/revoke", {"leave": leave}))
     if not revoked:
         scope = f" for {dataset}" if dataset else ""
         raise ControlError(f"{device} has no standing consent{scope}.", "chinwag grants", Exit.USAGE)
     return revoked
+
+
+def _find_grants(control: Control, device: str) -> list[dict[str, Any]]:
+    """Return the standing grants of a device, given its name or id."""
+    grants = fetch_standing_grants(control)
+    if not grants:
+        return []
+    references = {peer["id"] for peer in control.get("/peers")["peers"] if device in (peer["name"], peer["short"])}
+    references.add(device)
+    return [grant for grant in grants if grant["terms"]["device"] in references or grant["terms"]["device_name"] == device]
+
+
+def offer_to_end_standing_consent(out: CommandOutput, author: str, *, is_sure: bool) -> None:
+    """Tell an owner who has left a request that its author still has standing consent, and offer to revoke that at a prompt."""
+    control = Control.of(out.home)
+    active = [grant for grant in _find_grants(control, author) if grant["state"] == "active"]
+    if not active:
+        return
+    datasets = ", ".join(grant["terms"]["dataset_name"] for grant in active)
+    out.print_info(f"{author} still has your standing consent for {datasets}, so its other requests are accepted without asking.")
+    if is_sure or not out.is_terminal or not click.confirm("End that standing consent too?", default=False):
+        out.next(shlex.join(["chinwag", "disallow", author]), "to end it")
+        return
+    _print_revocation(out, author, revoke_grants(control, author, None, leave=False))
 
 
 def offer_standing_consent(out: CommandOutput, request_id: str, *, is_sure: bool) -> None:
@@ -137,7 +166,7 @@ def offer_standing_consent(out: CommandOutput, request_id: str, *, is_sure: bool
         return
     body: dict[str, Any] = {"like": request_id}
     if terms["updates"] is not None and not terms["trees"]:
-        body["trees"] = click.confirm("Also boosted trees, whose totals can reveal single rows?", default=False)
+        body["trees"] = click.confirm("Also boosted trees and k-means, which often reveal single rows?", default=False)
     draft = control.post("/standing-grants", body | {"dry_run": True}, READ_TIMEOUT_S)
     out.print_info(*format_request(out, draft, dataset=terms["dataset_name"], details="afterwards, chinwag grants --details"), "")
     if click.confirm("Give this standing consent?", default=False):
@@ -154,3 +183,20 @@ def _is_first_request(control: Control, terms: Mapping[str, Any]) -> bool:
 def _format_outcome(out: CommandOutput, grant: Mapping[str, Any]) -> list[str]:
     terms = grant["terms"]
     return [f"{out.strong(terms['device_name'])} has standing consent for {terms['dataset_name']}.", *format_standing_requests(grant)]
+
+
+def fetch_standing_grants(control: Control) -> list[dict[str, Any]]:
+    """Fetch all standing grants. The daemon of a release without standing consent has none."""
+    try:
+        standing: list[dict[str, Any]] = control.get("/standing-grants")["grants"]
+    except ControlError as error:
+        if error.exit != Exit.USAGE:
+            raise
+        return []
+    return standing
+
+
+def format_standing_requests(grant: Mapping[str, Any]) -> list[str]:
+    """List the requests that a standing grant has accepted, and those that wait for the owner."""
+    lines = [f"  {'joined':<8}{request['name']} ({request['kind']}), {format_time(request['at'])}" for request in grant["accepted"]]
+    return lines + [f"  {'asks':<8}{request['name']} is not covered. {request['why']}" for request in grant["waiting"]]

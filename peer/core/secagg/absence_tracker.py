@@ -1,4 +1,4 @@
-"""The local inputs with which one task's planner treats absent and surplus devices (`protocol/secagg/absence_planning.py`)."""
+"""The local inputs with which one task's planner treats absent and surplus devices (`protocol/release_rule/absence_planner.py`)."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from protocol.identity import PeerId
-from protocol.secagg.absence_planning import ABSENT, rank_devices
+from protocol.release_rule.absence_planner import rank_devices
+from protocol.release_rule.plans import ACTIVE, Cause, Decision
+from protocol.release_rule.statements import Status
 from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S, AbsenceTerms, Attendance, Carry, Wait
-from protocol.secagg.differencing_protection import ACTIVE, Decision
 from protocol.secagg.session import Effect, SecureAggregation
 
 from ..overlay.neighbour import is_unresponsive
@@ -19,7 +20,7 @@ from .snapshot_subtraction import SnapshotSubtraction
 from .statistics import SecureStatistics
 
 if TYPE_CHECKING:
-    from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
+    from ..release_rule.coordinator import LedgerCoordinator
 
 RANKING_INTERVAL_S: Final = 0.5
 """Seconds for which the choice of a cohort's candidates is cached, because the planner's inputs are rebuilt after every event."""
@@ -128,14 +129,14 @@ class AbsenceTracker:
         """Begin the wait when an update first lacks absent devices, and adopt the earliest beginning that any member reports."""
         state = self._ledger.scopes[self._scope]
         wait = self.get_wait()
-        if state.decision.cause == ABSENT:
+        if state.decision.cause == Cause.ABSENT:
             beginnings = [wait.since if wait is not None else int(now)]
             for offer in self._ledger.offers[self._scope].values():
                 reported = offer.attendance.wait if offer.attendance is not None else None
                 if reported is not None and reported.after == state.latest:
                     beginnings.append(reported.since)
             return self._part.attendance.set_wait(Wait(state.latest, min(beginnings)))
-        if wait is not None and state.decision == Decision() and state.status == "ready":
+        if wait is not None and state.decision == Decision() and state.status == Status.READY:
             return self._part.attendance.set_wait(None)  # No update is due any more, so the next one gets its full wait.
         return []
 

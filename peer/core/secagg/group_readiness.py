@@ -6,12 +6,14 @@ import math
 from typing import Final
 
 from protocol.identity import PeerId
-from protocol.secagg.differencing_protection import OFFLINE_GRACE_S
+from protocol.release_rule.plans import OFFLINE_GRACE_S, Cause
+from protocol.release_rule.statements import Status
 from protocol.secagg.group_run_messages import READY, UNABLE, URGENT
 from protocol.secagg.groups import is_in_group
 
 from ..overlay.neighbour import is_unresponsive
 from ..protocol_extension import NodeContext
+from ..release_rule.coordinator import LedgerCoordinator
 from ..tasks.participation import Participation
 from .statistics import SecureStatistics
 
@@ -21,19 +23,19 @@ SETTLE_S: Final = 2.0
 The first sums bind their members to each other, and a device that misses them must wait for others to join with it.
 """
 
-TRANSIENT_CAUSES: Final = ("loading", "waiving")
+TRANSIENT_CAUSES: Final = (Cause.LOADING, Cause.WAIVING)
 """The reasons for which a group waits that end by themselves within seconds."""
 
 
 class GroupReadiness:
     """Derives the state of this device's group in one task from the release ledger and the known participants."""
 
-    def __init__(self, context: NodeContext, participation: Participation, part: SecureStatistics) -> None:
+    def __init__(self, context: NodeContext, ledger: LedgerCoordinator, participation: Participation, part: SecureStatistics) -> None:
         self._context = context
         self._participation = participation
         self._part = part
         self._task = participation.task_id
-        self._ledger = context.exchanges.secagg.ledger
+        self._ledger = ledger
         self._partner_count = 0
         self._unheard_since: dict[PeerId, float] = {}
         self.settled_at = -math.inf
@@ -42,7 +44,7 @@ class GroupReadiness:
     def observe_participants(self, now: float) -> None:
         view = self._context.view
         count = len(view.partners(self._task, with_lost=True))
-        is_large = len(view.neighbours) >= self._context.exchanges.secagg.grouping.max_cohort_size
+        is_large = len(view.neighbours) >= self._context.grouping.max_cohort_size
         if count > self._partner_count and is_large:
             self.settled_at = now + SETTLE_S
         self._partner_count = count
@@ -55,13 +57,15 @@ class GroupReadiness:
     def is_leader(self) -> bool:
         """Return True if this device speaks for its group: it has the lowest id in the planned cohort, or else among those online."""
         state = self._ledger.scopes.get(self._task)
-        if state is None or state.status != "ready":
+        if state is None or state.status != Status.READY:
             return False
         if state.decision.plan is not None:
             return min(state.decision.plan.roles) == self._context.me
         online = self._ledger.graph.online
         lower = (
-            peer for peer, offer in self._ledger.offers.get(self._task, {}).items() if peer < self._context.me and offer.status == "ready"
+            peer
+            for peer, offer in self._ledger.offers.get(self._task, {}).items()
+            if peer < self._context.me and offer.status == Status.READY
         )
         return not any(peer in online and is_in_group(self._part.group, peer) for peer in lower)
 
@@ -73,7 +77,7 @@ class GroupReadiness:
         if state.permit is not None:
             return URGENT if self._has_departure() else READY
         decision = state.decision
-        is_in_grace = decision.cause == "offline" and not self._ledger.absences.awaited.isdisjoint(decision.peers)
+        is_in_grace = decision.cause == Cause.OFFLINE and not self._ledger.absences.awaited.isdisjoint(decision.peers)
         if decision.plan is not None or decision.cause in TRANSIENT_CAUSES or is_in_grace:
             return None
         return UNABLE
@@ -100,5 +104,5 @@ class GroupReadiness:
         """Return True if a device in the group's latest aggregate has left the task or was revoked."""
         offers = self._ledger.offers.get(self._task, {})
         _, members = self._ledger.get_latest(self._task)
-        left = {peer for peer, offer in offers.items() if offer.status == "left"}
+        left = {peer for peer, offer in offers.items() if offer.status == Status.LEFT}
         return not left.isdisjoint(members) or not self._ledger.absences.revoked.isdisjoint(members)

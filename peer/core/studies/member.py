@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from protocol.identity import PeerId
-from protocol.secagg.differencing_protection import Terms
+from protocol.release_rule.plans import Permit, Role, Terms
+from protocol.release_rule.policies import POLICIES
+from protocol.release_rule.statements import Status
 from protocol.studies.messages import Attempt, Readiness, StudyReport, StudyState
 from protocol.tasks import DEFAULT_MIN_ROWS
 
@@ -23,8 +25,12 @@ from .star_sum_runner import StarSumRunner
 from .stored_state import TAKING_PART, Checkpoint, StudyLog
 
 if TYPE_CHECKING:
-    from ..disclosure_ledger.aggregation_permits import LedgerCoordinator
-    from ..disclosure_ledger.task_state import Permit
+    from ..release_rule.coordinator import LedgerCoordinator
+
+
+MIN_RETRY_S: Final = 10.0
+MAX_RETRY_S: Final = 120.0
+"""Bounds on the pause between reads of a file that cannot be used. It doubles for as long as a refresh waits for that file."""
 
 
 class Member:
@@ -33,8 +39,9 @@ class Member:
     Setting `is_dirty` requests a call of `advance`. Persistent state is in `log`.
     """
 
-    def __init__(self, context: NodeContext, log: StudyLog, sums: SumRunner | StarSumRunner) -> None:
+    def __init__(self, context: NodeContext, ledger: LedgerCoordinator, log: StudyLog, sums: SumRunner | StarSumRunner) -> None:
         self.context = context
+        self.ledger = ledger
         self.log = log
         self.sums = sums
         self.is_dirty = True
@@ -46,17 +53,16 @@ class Member:
         self._read_for: int | None = None
         """The discovery question for which the file was last read."""
         self._reads = 0
+        self._retry_at = 0.0
+        self._retry_delay_s = MIN_RETRY_S
         self._view: str | None = None
         card = log.card
-        self._terms = Terms(log.id, card.name, card.colluders + 2, card.quorum, DEFAULT_MIN_ROWS, updates=card.update_policy, noun="study")
+        policy = POLICIES[card.update_policy]
+        self._terms = Terms(log.id, card.name, card.colluders + 2, card.quorum, DEFAULT_MIN_ROWS, policy, noun="study")
         self.partners: list[PeerId] = []
         """The other devices of this one's release group while a discovery is being formed. Connections to them must stay open."""
         if card.is_large and card.is_per_site:
             self._terms = replace(self._terms, group=find_release_group(card, context.me, ()), floor=1)
-
-    @property
-    def ledger(self) -> LedgerCoordinator:
-        return self.context.exchanges.secagg.ledger
 
     @property
     def has_data(self) -> bool:
@@ -145,23 +151,55 @@ class Member:
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
         if result.job == "studies.read":
-            self._reads, self._view, self.read_error, self.is_dirty = self._reads - 1, result.facts.get("view"), result.error, True
+            self._reads -= 1
+            self._view = result.facts.get("view")
+            self.read_error = result.error
+            self.is_dirty = True
+            self._retry_at = now + self._retry_delay_s
         return self.session.on_job_done(result, now) if self.session is not None else []
 
     def advance(self, now: Seconds) -> list[Action]:
-        """Return any job that is due to load the study's local data, and report the data's readiness to the differencing attack check."""
-        number, jobs = self.discovery, list[Action]()
-        readiness = self.get_readiness(number) if number is not None and self.has_data else None
-        is_forming = readiness == "ready" and self.state.is_forming and not self.log.card.epsilon
-        if not (is_forming or self.read_error or self.log.card.epsilon):
-            self._read_for = None  # The ledger compares rows in the trainer, which does not outlive a long wait.
-        if (is_forming or readiness == "loading") and self._read_for != number:
-            self._read_for, self._reads = number, self._reads + 1
-            jobs.append(Train(self.log.id, "studies.read", {}, self.describe_dataset()))
-        if not self.log.card.epsilon and self.log.record.grant_name:
-            status = "ready" if is_forming and not self._reads else "loading" if readiness == "ready" else "frozen"
-            self.ledger.update(self._terms, status if self.has_data else "left", self._view, self.consent)
-        return jobs + self._approve_few_rows(now)
+        """Return any job that is due to load the study's local data, and report the data's readiness to the ledger."""
+        number = self.discovery
+        readiness = None
+        if number is not None and self.has_data:
+            readiness = self.get_readiness(number)
+        is_exact = not self.log.card.epsilon
+        is_forming = is_exact and readiness == "ready" and self.state.is_forming
+
+        if is_exact and not is_forming and not self.read_error:
+            # The ledger compares rows in the trainer, which exits during a long wait, so they must be read again.
+            self._read_for = None
+
+        actions: list[Action] = []
+        needs_rows = is_forming or readiness == "loading"
+        if needs_rows and self._read_for != number:
+            self._read_for = number
+            self.read_error = None
+            self._retry_delay_s = MIN_RETRY_S
+            actions.append(self._start_read())
+        elif readiness == "unreadable" and not self._reads and now >= self._retry_at:
+            self._retry_delay_s = min(2 * self._retry_delay_s, MAX_RETRY_S)
+            actions.append(self._start_read())
+
+        # A private study is protected by noise, so it never enters the ledger.
+        if is_exact and self.log.record.grant_name:
+            status = self._get_ledger_status(readiness, is_forming)
+            self.ledger.update(self._terms, status, self._view, self.consent)
+        return actions + self._approve_few_rows(now)
+
+    def _start_read(self) -> Train:
+        self._reads += 1
+        return Train(self.log.id, "studies.read", {}, self.describe_dataset())
+
+    def _get_ledger_status(self, readiness: str | None, is_forming: bool) -> Status:
+        if not self.has_data:
+            return Status.LEFT
+        if readiness != "ready":
+            return Status.FROZEN
+        if is_forming and not self._reads:
+            return Status.READY
+        return Status.LOADING
 
     def _approve_few_rows(self, now: Seconds) -> list[Action]:
         """Approve a dataset's first release of very few rows, if the owner accepted the study in the knowledge of their number."""
@@ -212,7 +250,8 @@ class Member:
             is_read = self._read_for == number and not self._reads
             if self.log.card.epsilon and not is_read:
                 return "loading"
-            if is_read and self.read_error and not self.log.card.epsilon:  # A private study silently keeps its earlier copy.
+            # A private study silently keeps its earlier copy.
+            if self._read_for == number and self.read_error and not self.log.card.epsilon:
                 return "unreadable"
         return "budget" if self.find_budget_problem(self.get_cost(number)) else "ready"
 
@@ -245,7 +284,7 @@ class Member:
         Return the data snapshot's id and the actions to run before sending, or None if the permit for `attempt` is no longer valid.
         """
         permit = self.permit = self._find_permit(attempt)
-        if permit is None or (actions := self.ledger.commit(self.log.id, permit.digest)) is None:
+        if permit is None or (actions := self.ledger.commit(self.log.id, permit.digest, attempt.members)) is None:
             return None
         self.ledger.abort(self.log.id)  # The ledger then offers a repeat of this version to every retry.
         return permit.view, actions
@@ -266,10 +305,10 @@ class Member:
     def _find_substitute_rows(self) -> str | None:
         """Return "earlier" or "none" if the per-site rule keeps the current rows out of the queued discovery, and otherwise None."""
         scope = self.ledger.scopes.get(self.log.id)
-        if scope is None or not self.log.card.is_per_site or scope.status != "ready" or not scope.is_compared:
+        if scope is None or not self.log.card.is_per_site or scope.status != Status.READY or not scope.is_compared:
             return None
         offer = self.ledger.offers.get(self.log.id, {}).get(self.context.me)
-        if offer is None or offer.status == "paused":
+        if offer is None or offer.status == Status.PAUSED:
             return None  # The egress gate has not allowed the device to say whether its rows have changed.
         if scope.choice.view is None:
             return "none"
@@ -279,7 +318,7 @@ class Member:
 
     def _suits_policy(self, permit: Permit) -> bool:
         """Return False if a per-site study would take in rows that are still protected, since its answers reveal each site's totals."""
-        return not self.log.card.is_per_site or permit.role == "waived"
+        return not self.log.card.is_per_site or permit.role == Role.WAIVED
 
     def _may_join(self, attempt: Attempt) -> bool:
         log, members = self.log, set(attempt.members)

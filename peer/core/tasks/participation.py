@@ -24,7 +24,6 @@ from ..model_state.gossip_average import EPOCH_S
 from ..persisted_records import Saved
 from ..secagg.statistics import SecureStatistics
 from .consent_text import has_exact_unlearning
-from .participation_status import describe_state, describe_status
 from .score_history import HISTORY_PART
 from .score_tracker import ScoreTracker
 from .state_factory import create_parts
@@ -93,6 +92,10 @@ class Participation:
         self.facts: dict[str, Any] = {}
         self.problem: str | None = None
         self.problem_next: str | None = None
+        self.file_problem: str | None = None
+        """The reason why the last read could not use the data file. Unless `problem` is set too, earlier rows stand in for it."""
+        self.unreadable: frozenset[PeerId] = frozenset()
+        """The participants that have announced such a problem."""
         self.restart_at: float | None = None
         self._is_own = False
         """True if this peer must start the pending epoch itself, even if another peer starts one first."""
@@ -159,6 +162,11 @@ class Participation:
 
     # Participation state
 
+    @property
+    def original_id(self) -> TaskId:
+        """The id that the task had when it was created, before members added categories or split it into clusters."""
+        return TaskId(self.task.amends or self.task_id)
+
     def has_ended(self, now: float) -> bool:
         return self.is_closed or (self.task.ends is not None and now >= self.task.ends)
 
@@ -184,10 +192,6 @@ class Participation:
 
     def is_contributing(self, partners: int, now: float) -> bool:
         return self.would_contribute and not self.has_ended(now) and partners + 1 >= self.task.thresholds.min_peers
-
-    def state(self, partners: int, now: float) -> tuple[str, str | None, str | None]:
-        """Return the task's state name, a user-facing explanation and a suggested next command."""
-        return describe_state(self, partners, now)
 
     # Validation
 
@@ -309,9 +313,24 @@ class Participation:
         return [Persist(tuple(records))] if records else []
 
     def _on_data_loaded(self, event: Trained, now: float) -> list[Action]:
+        # A file that cannot be used is read again from time to time, which must not repeat the same notification.
         if event.error is not None:
-            self.problem, self.problem_next = event.error, event.facts.get("next")
-            return [self._notify("task.failed", error=event.error, next=self.problem_next)]
+            is_known = self.problem == event.error
+            self.file_problem = event.error
+            self.problem = event.error
+            self.problem_next = event.facts.get("next")
+            return [] if is_known else [self._notify("task.failed", error=event.error, next=self.problem_next)]
+        earlier_problem = self.file_problem
+        self.file_problem = event.facts.get("file_problem")
+        is_unchanged = self.problem is None and self.statistics.is_taking_part and self.facts.get("view") == event.facts.get("view")
+        if self.file_problem is None:
+            return self._adopt_rows(event, now)
+        actions = [] if is_unchanged else self._adopt_rows(event, now)
+        if earlier_problem is None:
+            actions.append(self._notify("task.failed", error=self.file_problem, next=None))
+        return actions
+
+    def _adopt_rows(self, event: Trained, now: float) -> list[Action]:
         self.problem = None
         self.facts = dict(event.facts)
         self.scoring.is_due = True
@@ -471,10 +490,6 @@ class Participation:
         return [self._notify("task.forgotten")] if self._unlearning.observe_epoch(epoch) else []
 
     # Status
-
-    def status(self, partners: int, in_doubt: int, now: float) -> dict[str, Any]:
-        """Return the task's state, progress and scores as JSON values."""
-        return describe_status(self, partners, in_doubt, now)
 
     def get_model_arrays(self) -> Arrays | None:
         """Return the current model's arrays for a prediction job, or None if there is no model yet."""

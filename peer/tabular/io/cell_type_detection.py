@@ -8,7 +8,8 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import Final
 
-from .number_formats import FLAGS, NUMERIC_MISSING, parse_formatted_number, unwrap_cell
+from ...cell_text import unwrap_cell
+from .number_formats import FLAGS, NUMERIC_MISSING, parse_formatted_number
 
 
 class CellKind(IntEnum):
@@ -35,7 +36,7 @@ TIME_SHAPE: Final = re.compile(
 MAX_VALUE_CHARACTERS: Final = 48
 """Cells longer than this are text."""
 
-COMMENT: Final = re.compile(r"(#|%|//|\*|!)+(\s|$)|##")
+COMMENT: Final = re.compile(r"(#|%|//|\*|!|;)+(\s|$)|##")
 
 TOTAL_LABEL: Final = re.compile(
     r"((grand |sub)?total(s|e|es)?|totaal|sum|(zwischen)?summe|gesamt(summe|ergebnis)?|insgesamt|合计|合計|итого) ?:?", re.IGNORECASE

@@ -7,9 +7,11 @@ import os
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
+from msgspec import UNSET, UnsetType
 from starlette.requests import Request
 from starlette.responses import Response
 
@@ -19,19 +21,21 @@ from protocol.studies.study_definition import STUDY, Question, StudyCard
 from protocol.tasks import DEFAULT_MIN_ROWS, PER_SITE
 from protocol.wire import decode
 
-from ...analytics.consent_text import OPTIONAL_WARNING, list_disclosures
 from ...analytics.display import format_csv
 from ...analytics.plots import is_drawable, render_svg
-from ...analytics.query_results import Answer, StudyError
+from ...analytics.query_results import Answer
 from ...analytics.request_schemas import StudyOptions
 from ...api_client import ControlError, Exit, match_tasks
 from ...consent.short_forms import build_study_form
+from ...consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
 from ...core.events import ExtensionCommand, Seconds
 from ...core.studies.commands import find_repeat
 from ...core.studies.coordinator import Studies
 from ...core.studies.stored_state import Enrolment
+from ...daemon.dataset_catalog import list_study_columns
+from ...expressions.errors import StudyError
 from ...home.config import load_config
-from ...home.dataset_mappings import UNIT, WantedColumn, describe_saved_mapping
+from ...home.dataset_mappings import describe_saved_mapping
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
@@ -39,7 +43,7 @@ from ..routing import ApiRoute, json_route, parse_query, read_json_body, submit_
 from ..static import HEADERS
 from ..study_reports import StudyReporter, describe_answer, describe_columns, describe_size
 from . import study_schemas as schemas
-from .datasets import UnmatchedValue
+from .datasets import UnitQuestion, UnmatchedValue
 from .default_updates import read_default_updates
 
 if TYPE_CHECKING:
@@ -56,6 +60,12 @@ SPELLINGS_NOTE: Final = (
 )
 
 
+class ReportOptions(RequestModel, frozen=True):
+    """Query parameters of a study's report. `rounded` rounds counts and estimates for publication."""
+
+    rounded: bool = False
+
+
 class StudyCheckRequest(RequestModel, frozen=True):
     """A request to read a dataset as a study would, without accepting the study."""
 
@@ -64,13 +74,19 @@ class StudyCheckRequest(RequestModel, frozen=True):
 
 
 class StudyCheck(ResponseModel, frozen=True):
-    """How a study would read a dataset. `map` includes the dataset's saved entries, and `unmatched` lists values that the study lacks."""
+    """How a study would read a dataset. `map` includes the dataset's saved entries, and `unmatched` lists values that the study lacks.
+
+    If the dataset is in other units than the study, `units` lists those that need confirming, and `error` and `next` say so in words.
+    """
 
     source: str
     rows: int
     notes: list[str]
     map: dict[str, str]
     unmatched: list[UnmatchedValue]
+    units: list[UnitQuestion] | UnsetType = UNSET
+    error: str | UnsetType = UNSET
+    next: str | UnsetType = UNSET
 
 
 def routes(daemon: Daemon) -> list[ApiRoute]:
@@ -90,7 +106,7 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         json_route("GET", one, api.get_question, entry, query=schemas.AnswerWait, command="chinwag study log"),
         json_route("POST", one + "/review", api.review, entry, takes=schemas.QuestionReview, command="chinwag study review"),
         json_route("POST", one + "/cancel", api.cancel, entry, command="chinwag study cancel"),
-        json_route("GET", "/studies/{id}/report", api.export_report, "text/html", command="chinwag study report"),
+        json_route("GET", "/studies/{id}/report", api.export_report, "text/html", query=ReportOptions, command="chinwag study report"),
         json_route("GET", one + "/table", api.export_table, "text/csv", command="chinwag study log --output"),
         json_route("GET", one + "/plot", api.export_plot, "image/svg+xml", command="chinwag study log --output"),
     ]
@@ -167,9 +183,11 @@ class StudyApi:
             notes.append(SPELLINGS_NOTE.format(min_cell=card.min_cell))
         notes += describe_size(card, 1 + len(self._studies.context.view.neighbours))
         fields |= {"updates": card.update_policy, "notes": notes}
-        analyst = self._studies.context.view.name(identity.peer)
-        disclosure = list_disclosures(card, analyst)
-        return fields | {"disclosure": disclosure, "form": build_study_form(card, analyst, disclosure).to_dict()}
+        view = self._studies.context.view
+        analyst = view.name(identity.peer)
+        record = derive_study_record(card, analyst)
+        form = build_study_form(card, analyst, record, [view.name(peer) for peer in view.neighbours])
+        return fields | {"disclosure": record.list_details(), "form": form.to_dict()}
 
     async def check(self, request: Request) -> Mapping[str, Any]:
         """Read a dataset as a study would, and list the values that the analyst spells differently. This shares nothing."""
@@ -180,6 +198,8 @@ class StudyApi:
         spellings = study.log.record.spellings if study.analyst is None else {}
         settings = {"card": study.log.card.encode(), "source": source, "map": mapping, "spellings": spellings}
         report = await self._daemon.read_file("studies.preview", settings)
+        if "units" in report:
+            return {"source": source, "rows": 0, "notes": [], "map": mapping, "unmatched": [], **report}
         notes = [*describe_saved_mapping(mapping, params.map), *report["notes"], *_warn_of_few_rows(study.log.card, report["rows"])]
         return {"source": source, "rows": report["rows"], "notes": notes, "map": mapping, "unmatched": report["unmatched"]}
 
@@ -195,7 +215,7 @@ class StudyApi:
         warnings = _warn_of_few_rows(log.card, report["rows"])
         few_rows = report["rows"] if warnings else 0
         enrolment = Enrolment(source, mapping, report["origin"], report["label"], params.review, report["dataset"], few_rows=few_rows)
-        self._daemon.datasets.remember_mapping(source, params.map | mapping, [column.name for column in log.card.columns])
+        self._daemon.datasets.remember_mapping(source, params.map | mapping | report.get("units", {}), list_study_columns(log.card))
         disclosure = study.disclosure + [OPTIONAL_WARNING] * (params.optional and not log.card.epsilon and not log.card.is_per_site)
         disclosure += warnings
         spellings = report["spellings"] if study.analyst is not None else None
@@ -235,15 +255,16 @@ class StudyApi:
 
     async def ask(self, request: Request) -> Mapping[str, Any]:
         """Queue a statistical query in a study, or return an identical earlier query. A dry run only estimates the error of the result."""
-        from ...analytics.query_builder import build_question, predict_error
+        from ...analytics.query_builder import Asked, build_question, predict_error
 
         params, study = await read_json_body(request, schemas.NewQuestion), self._find_own_study(request)
         log = study.log
         if log.record.version is None:
             raise ControlError("The study has not started yet.", f"chinwag study start {study.reference}", Exit.REFUSED)
         snapshot = log.snapshot
-        earlier = [log.questions[number].query for number, entry in log.entries.items() if entry.error is None]
-        arguments = log.id, log.card, study.get_schema(), params.question, earlier, study.list_sites(), study.list_outdated()
+        numbers = [number for number, entry in log.entries.items() if entry.error is None]
+        earlier = [Asked(number, log.questions[number].query, partial(study.get_answer, number)) for number in numbers]
+        arguments = log.id, log.card, study.get_schema(), params.question, earlier, study.list_sites(), study.list_revisions()
         with _convert_study_errors():
             question = await asyncio.to_thread(build_question, *arguments)
             if params.dry_run:
@@ -287,7 +308,8 @@ class StudyApi:
 
         study = self._find_study(request)
         entries = [study.describe_question(number) for number in study.log.entries]
-        page = await asyncio.to_thread(render_report, study.describe(), entries)
+        options = parse_query(request, ReportOptions)
+        page = await asyncio.to_thread(render_report, study.describe(), entries, is_rounded=options.rounded)
         return Response(page, media_type="text/html", headers={**HEADERS, "Content-Disposition": 'attachment; filename="report.html"'})
 
     async def export_plot(self, request: Request) -> Response:
@@ -357,11 +379,7 @@ class StudyApi:
 
     def _complete_mapping(self, study: StudyReporter, source: str, given: Mapping[str, str]) -> dict[str, str]:
         """Return the owner's mapping for a study, completed with the entries that the dataset has saved."""
-        wanted = [
-            WantedColumn(column.name, column.is_numeric and not column.is_date, column.levels or ()) for column in study.log.card.columns
-        ]
-        mapping = self._daemon.datasets.complete_mapping(source, wanted, given)
-        return {key: value for key, value in mapping.items() if not key.endswith(f":{UNIT}") or key in given}
+        return self._daemon.datasets.complete_mapping(source, list_study_columns(study.log.card), given)
 
     async def _submit(self, study: StudyReporter, verb: str, **arguments: Any) -> None:
         await submit_command(self._daemon, ExtensionCommand(Studies.name, verb, {"study": study.log.id, **arguments}))

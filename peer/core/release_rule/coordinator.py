@@ -1,0 +1,464 @@
+"""The extension that tells tasks and studies when, with whom and with which rows they may aggregate (SPEC 10).
+
+A client reports its state with `update` and forms a session when `get_permit` returns a permit. It calls `commit` before its first masked
+input leaves, and `complete` or `abort` afterwards. Every change to the ledger is persisted before it is announced.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Collection, Iterable
+from typing import Any, Final, Protocol
+
+from protocol.identity import PeerId
+from protocol.release_rule.absence_planner import plan_aggregate
+from protocol.release_rule.check import ReleaseRefused, may_omit
+from protocol.release_rule.comparison import Comparison
+from protocol.release_rule.plans import ACTIVE, Cause, Decision, Permit, Terms
+from protocol.release_rule.policies import PER_SITE
+from protocol.release_rule.statements import Account, Offer, Statement, Status, Version, get_scope
+
+from ...consent.audit_log import AuditEntry
+from ..egress import Consent
+from ..events import Action, ExtensionCommand, Notify, Persist, Seconds, TaskId, Train, Trained
+from ..persisted_records import Saved
+from ..protocol_extension import NodeContext
+from . import accounts
+from .approval_notices import ApprovalNotices
+from .blocking_reasons import LedgerReporter
+from .checked_release import check_and_record
+from .interrupted_versions import InterruptedVersions
+from .ledger import DatasetLedger
+from .ledger_state import LedgerState
+from .owner_approvals import ApprovalKind, PendingApproval
+from .restored_backups import recover_releases
+from .scope_state import ComparisonKey, ScopeState
+
+RESERVATION_S: Final = 20.0
+"""Seconds for which one scope has the sole right to put a new snapshot of a dataset into a version."""
+
+RETRY_S: Final = 30.0
+"""Seconds after which a failed comparison of rows is repeated."""
+
+GATE_RETRY_S: Final = 1.0
+"""Seconds after which an offer that the egress gate denied is checked again."""
+
+REFUSED: Final = "the release rule refused the input"
+"""The beginning of the reason with which a session is aborted if the check refuses it."""
+
+
+class HistoryMigration(Protocol):
+    """Imports the contributions that release 0.2.0 recorded. No rows are compared before it has finished."""
+
+    @property
+    def is_migrated(self) -> bool: ...
+
+    def start_migration(self) -> list[Action]: ...
+
+    def import_history(self, opened: Trained) -> list[Action]: ...
+
+
+class LedgerCoordinator(LedgerState):
+    """Runs the planner for each task and study, issues its permits, and commits them through the check.
+
+    A `scope` is the id of a task or study, and a `view` identifies the rows that it reads from one snapshot of the data.
+    """
+
+    def __init__(self, context: NodeContext, saved: Saved) -> None:
+        super().__init__(context, saved)
+        self._due = math.inf
+        self._now = Seconds(0.0)
+        self._conditions: object = None
+        self._wanted: set[PeerId] = set()
+        self._reporter = LedgerReporter(self)
+        self._notices = ApprovalNotices(self)
+        self._interrupted = InterruptedVersions(self)
+
+    def attach_migration(self, migration: HistoryMigration) -> None:
+        """Set the component that imports the history of release 0.2.0. Call this before the first event."""
+        self._migration = migration
+
+    # Interface for tasks and studies
+
+    def update(self, terms: Terms, status: Status, view: str | None, consent: Consent | None = None) -> ScopeState:
+        """Store a scope's terms, this device's readiness and its current rows. Return the scope's state."""
+        if terms.scope not in self.scopes:
+            self.scopes[terms.scope] = ScopeState(self.context.me, terms, self.datasets)
+            self.is_dirty = True
+        state = self.scopes[terms.scope]
+        state.consent = consent or state.consent
+        if state.terms != terms:
+            state.terms = terms
+            self.is_dirty = True
+        view = view or ""
+        if state.status != status or state.view != view:
+            if state.is_reloading:
+                state.is_reloading = False
+                state.comparing = None
+            state.withdraw_permits()
+            state.status = status
+            state.view = view
+            self.is_dirty = True
+        return state
+
+    def get_permit(self, scope: bytes) -> Permit | None:
+        """Return the permit for a scope's next aggregate, or None if this device must wait."""
+        if scope not in self.scopes:
+            return None
+        return self.scopes[scope].permit
+
+    def commit(self, scope: bytes, digest: bytes, session: Collection[bytes]) -> list[Action] | None:
+        """Check and record this device's contribution to a session among the devices `session`, under the permit `digest`.
+
+        Return the actions that must finish before any masked input leaves. Return None if nothing may be sent, because the permit was
+        withdrawn or the check refused it.
+        """
+        state = self.scopes[scope]
+        state.refusal = None
+        permit = state.find_valid_permit(digest)
+        if permit is None:
+            return None
+        try:
+            check_and_record(state, permit, session, self.graph, self.offers)
+        except ReleaseRefused as refusal:
+            state.refusal = f"{REFUSED}, because {refusal}"
+            return None
+        state.running = permit
+        state.withdraw_permits()
+        return self._refresh(self._now)
+
+    def get_refusal(self, scope: bytes) -> str | None:
+        """Return the reason why the check refused a scope's last permit, or None if it did not."""
+        if scope not in self.scopes:
+            return None
+        return self.scopes[scope].refusal
+
+    def complete(self, scope: bytes, number: int) -> None:
+        """Record that a scope's running session has produced the aggregate with this number."""
+        state = self.scopes[scope]
+        if state.running is not None:
+            state.record.number = number
+            state.record.members = state.running.contributors
+            state.record.view = state.running.view
+        self.abort(scope)
+
+    def abort(self, scope: bytes, reason: str | None = None) -> None:
+        """Mark a scope's session as no longer running. Rows that were committed to it still count as released."""
+        state = self.scopes[scope]
+        state.running = None
+        state.failure = reason
+        self.is_dirty = True
+
+    def record_unplanned(self, scope: bytes, view: str, version: Version, *, is_repeatable: bool) -> list[Action]:
+        """Record a contribution under the policy of release 0.2.0. `is_repeatable` is True if `view` holds exactly its rows."""
+        self.datasets.add_release(scope, view, version, is_repeatable=is_repeatable)
+        return self._refresh(self._now)
+
+    def may_omit(self, scope: bytes, peers: Iterable[bytes]) -> bool:
+        """Return True if a study may ask a further question of its frozen rows without `peers`."""
+        return may_omit(scope, peers, self.graph)
+
+    def describe(self, scope: bytes, now: Seconds) -> dict[str, Any]:
+        """Return why a task or study is blocked, any approval request and its contributors, as JSON values."""
+        return self._reporter.describe(scope, now)
+
+    # Owner commands
+
+    def approve_in_advance(self, scope: bytes, now: Seconds, *, is_eager: bool = False) -> list[Action]:
+        """Record that the owner accepts whatever a scope's next aggregate exposes.
+
+        The waiver normally begins only if that aggregate needs it. With `is_eager`, it begins in any case.
+        """
+        record = self.datasets.get_record(scope)
+        record.waiver_since, _ = self.get_latest(scope)
+        record.is_eager = is_eager
+        return self._log_approval(scope, ApprovalKind.WAIVER.value, b"a" + self.datasets.get(scope).id, now)
+
+    def approve(self, scope: bytes, now: Seconds, *, is_per_site: bool = False) -> list[Action]:
+        """Record that the owner accepts the risks that block a scope's next aggregate.
+
+        With `is_per_site`, a waiver moves the dataset to the per-site policy instead of exposing every edit.
+        """
+        scope = self.find_requester(scope)
+        pending = self.find_approval(scope)
+        if pending is None or pending.kind is None:
+            return [Notify("command.refused", {"reason": "nothing is waiting for this device's approval"})]
+        # The audit log holds the hash of the statement that announces the approval.
+        subject = b"o" + scope
+        if pending.is_correction:
+            self.datasets.get_record(scope).correctable_view = self.scopes[scope].view
+        for own, lost in sorted(pending.lost):
+            self.datasets.get(get_scope(own)).record.abandoned.append(lost)
+            subject = b"a" + get_scope(own)
+        for own in sorted(pending.waivers):
+            dataset = self.datasets.get(get_scope(own))
+            dataset.record.waivers[scope], _ = self.get_latest(scope)
+            dataset.set_local_rule(is_per_site=is_per_site, has_immediate_scope=dataset.has_immediate_scope)
+            subject = b"a" + get_scope(own)
+        if is_per_site and pending.waivers:
+            return self._log_approval(scope, PER_SITE.name, subject, now)
+        return self._log_approval(scope, pending.kind.value, subject, now)
+
+    def find_approval(self, scope: bytes) -> PendingApproval | None:
+        """Return what the owner can approve for a scope: a pending request, or else the early release of rows that wait for more."""
+        pending = self.pending.get(scope)
+        if pending is not None and pending.kind is not None:
+            return pending
+        state = self.scopes.get(scope)
+        if state is None or state.status == Status.LEFT or not state.choice.waiting_rows or state.choice.change is None:
+            return None
+        return PendingApproval(is_correction=True, change=state.choice.change)
+
+    def delete_copies(self, scope: bytes) -> list[Action]:
+        """Return the job that deletes the stored copies of a scope's data file. The hashes of released rows remain."""
+        dataset = self.datasets.by_scope.get(scope)
+        if dataset is None:
+            return []
+        # Comparisons and permits may name the copies.
+        dataset.revision += 1
+        dataset.generation += 1
+        dataset.record.has_copy = False
+        for state in self.list_scopes(dataset):
+            state.has_current_copy = False
+        self.is_dirty = True
+        return [Train(TaskId(scope), "ledger.delete", {}, {"scopes": list(dataset.record.scopes)})]
+
+    def _log_approval(self, scope: bytes, kind: str, subject: bytes, now: Seconds) -> list[Action]:
+        actions = self._refresh(now)
+        name = self._reporter.get_name(scope)
+        card = self.encode_declared(subject)
+        entry = AuditEntry(now, scope, name, f"{kind} approval", None, "", len(card), hashlib.sha256(card).digest())
+        self.context.gate.log_disclosure(entry)
+        return [*actions, Notify("approval.given", {"task": name, "kind": kind})]
+
+    # Extension handlers
+
+    def on_command(self, command: ExtensionCommand, now: Seconds) -> list[Action]:
+        """Answer a scope's request for a waiver by moving its dataset to the per-site policy."""
+        assert command.verb == PER_SITE.name, command.verb
+        return self.approve(command.arguments["scope"], now, is_per_site=True)
+
+    def on_own_statement(self, statement: Statement, now: Seconds) -> list[Action]:
+        offer = statement.offer
+        if offer is not None and offer.status != Status.LEFT and offer.scope not in self.scopes:
+            # The backup predates the acceptance of this scope. Unless the offer is withdrawn, the others wait for this device for ever.
+            self.is_dirty |= self.declare(Offer(offer.scope, Status.LEFT, 0, ()))
+        if not recover_releases(self.datasets, statement):
+            return []
+        return [*self._refresh(now), Notify("identity.restored", {})]
+
+    def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
+        if result.job == "ledger.open":
+            self.is_dirty = True
+            return self._migration.import_history(result)
+        if result.job == "ledger.compare":
+            self.is_dirty = True
+            return self._store_comparison(self.scopes[result.task], result, now)
+        return []
+
+    def advance(self, now: Seconds) -> list[Action]:
+        self._now = now
+        if not (self.datasets.all or self.offers or self.scopes):
+            return []
+        actions: list[Action] = []
+        conditions = (len(self.context.membership.revocations), self.context.gate.paused_since)
+        if self.is_dirty or now >= self._due or conditions != self._conditions:
+            self._conditions = conditions
+            actions += self._refresh(now)
+        return actions + self.save_if_due(now)
+
+    def next_deadline(self) -> float | None:
+        if self.is_dirty and self.scopes:
+            return self._now
+        return self._due
+
+    @property
+    def wanted(self) -> Collection[PeerId]:
+        return self._wanted
+
+    # Planning
+
+    def _refresh(self, now: Seconds) -> list[Action]:
+        """Plan all scopes again, and return the resulting writes, statements, jobs and notices."""
+        self.is_dirty = False
+        self.absences, self._due = self.get_absences(now)
+        before = [state.permit for state in self.scopes.values()]
+        planned = [state for _, state in sorted(self.scopes.items()) if state.status != Status.UNPLANNED]
+
+        # A request can begin a waiver, which changes an account and thereby the decisions.
+        has_changed = True
+        while has_changed:
+            self._update_accounts(planned, now)
+            has_changed = False
+            for state in planned:
+                has_changed |= self._decide(state, now)
+
+        self._issue_permits(planned, now)
+        if before != [state.permit for state in self.scopes.values()]:
+            self._due = now  # Clients that have already run for this event must see the new permit.
+        needed = {peer for state in planned for peer in self._list_needed(state)}
+        self._wanted = needed - self.graph.online - self.absences.revoked
+
+        # The writes come first, so that no statement or masked input is ever ahead of the stored ledger.
+        actions: list[Action] = []
+        writes = self.datasets.take_writes()
+        if writes:
+            actions.append(Persist(tuple(writes)))
+        actions += self.publish(now, self._release_account)
+        actions += self._request_comparisons(now)
+        return actions + self._notices.update()
+
+    def _wake_at(self, at: float, now: float) -> None:
+        """Plan again at the time `at`, unless it has passed."""
+        if now < at:
+            self._due = min(self._due, at)
+
+    def _update_accounts(self, planned: list[ScopeState], now: Seconds) -> None:
+        datasets = [state.dataset for state in planned]
+        datasets += [dataset for dataset in self.datasets.all if dataset.is_used]
+        for dataset in dict.fromkeys(datasets):
+            accounts.apply_policies(self, dataset)
+            accounts.expire_approvals(self, dataset)
+            self._wake_at(self._interrupted.resolve(dataset, now), now)
+            accounts.update_account(self, dataset)
+
+    def _decide(self, state: ScopeState, now: Seconds) -> bool:
+        """Run the planner for a scope. Return True if this changes the request in this device's offer."""
+        terms = state.terms
+        self._declare_offer(state, now)
+        basis = (self.graph, terms, self.absences, now < terms.start_by, *self.offers[terms.scope].values())
+        if state.basis != basis:
+            state.basis = basis
+            state.latest, _ = self.get_latest(terms.scope)
+            decision = Decision()
+            if state.status != Status.FROZEN:
+                decision = plan_aggregate(terms, self.offers, self.graph, self.absences, now)
+            state.set_decision(decision, now)
+
+        previous_request = state.request
+        if state.status in ACTIVE:
+            self._wake_at(state.update_request(now), now)
+            self._wake_at(terms.start_by, now)
+        else:
+            state.request = None
+        return state.request != previous_request and self._declare_offer(state, now)
+
+    def _issue_permits(self, states: list[ScopeState], now: Seconds) -> None:
+        """Turn each scope's plan into a permit. Only one scope at a time gets a permit for a dataset's new rows."""
+        reserved: set[DatasetLedger] = set()
+        for state in states:
+            permit = None
+            if state.decision.plan is not None:
+                permit = state.make_permit(state.decision.plan, state.latest)
+            if permit is not None and permit.revision is not None:
+                if state.dataset in reserved:
+                    permit = None
+                elif now < state.decided_at + RESERVATION_S:
+                    reserved.add(state.dataset)
+                    self._wake_at(state.decided_at + RESERVATION_S, now)
+            state.issue(self._find_begun_permit(state) or permit)
+
+    def _find_begun_permit(self, state: ScopeState) -> Permit | None:
+        """Return a permit of this device under which another member has already committed its rows."""
+        for peer, offer in self.offers[state.terms.scope].items():
+            permit = state.find_valid_permit(offer.permit)
+            if permit is not None and peer in self.graph.online:
+                return permit
+        return None
+
+    def _list_needed(self, state: ScopeState) -> Iterable[PeerId]:
+        """Return the devices to connect to for a scope's next aggregate."""
+        terms = state.terms
+        if state.decision.cause != Cause.START or terms.is_study or len(terms.expected) <= terms.max_members:
+            return state.decision.peers
+        # No device can stay connected to that many, so dialling those that have yet to accept would only evict other connections.
+        accepted = {partner.peer for partner in self.context.view.partners(terms.scope)}
+        return accepted.intersection(state.decision.peers)
+
+    # Statements, which pass the egress gate because they tell whether rows have changed
+
+    def _release_account(self, account: Account, now: Seconds) -> bool:
+        """Return True if an account may be announced now, and log any new disclosure."""
+        dataset = self.datasets.get(account.scopes[0])
+        consent = Consent(dataset.id, self._reporter.get_name(dataset.id), None)
+        for scope in account.scopes:
+            if scope in self.scopes:
+                consent = self.scopes[scope].consent  # The newest scope's consent applies.
+        has_new_facts = not account.row_facts <= dataset.disclosed
+        if not self.context.gate.release_ledger_account(consent, account.encode(), now, has_new_facts=has_new_facts):
+            return False
+        dataset.disclosed = account.row_facts
+        return True
+
+    def _declare_offer(self, state: ScopeState, now: Seconds) -> bool:
+        """Queue a scope's offer, and return True if it has changed. If the gate denies the offer, the device offers to be paused."""
+        offer = state.get_offer(self.graph)
+        is_sitting_out = state.status == Status.READY and state.is_compared and state.choice.view is None
+        describes_rows = (offer.status == Status.READY or is_sitting_out) and not state.terms.is_exempt
+        flags = (*offer.data_change_fields, is_sitting_out)
+        if describes_rows and flags != state.disclosed_flags:
+            if self.context.gate.release_ledger_offer(state.consent, offer.encode(), now):
+                state.disclosed_flags = flags
+            else:
+                offer = Offer(offer.scope, Status.PAUSED, offer.number, offer.members, attendance=offer.attendance)
+                self._wake_at(now + GATE_RETRY_S, now)
+        return self.declare(offer)
+
+    # Comparisons of rows
+
+    def _request_comparisons(self, now: Seconds) -> list[Action]:
+        """Return a trainer job for each scope whose rows have not been compared with the present ledger."""
+        if not self._migration.is_migrated and any(state.status == Status.READY for state in self.scopes.values()):
+            return self._migration.start_migration()
+        jobs: list[Action] = []
+        for scope, state in self.scopes.items():
+            self._wake_at(state.retry_at, now)
+            is_due = not state.is_compared or now >= state.retry_at
+            if state.view and state.status in (Status.READY, Status.UNPLANNED) and is_due and state.comparing is None:
+                state.comparing = ComparisonKey(state.view, state.dataset.revision)
+                jobs.append(Train(TaskId(scope), "ledger.compare", {}, self._describe_comparison(state)))
+        return jobs
+
+    def _describe_comparison(self, state: ScopeState) -> dict[str, Any]:
+        """Return the settings of a comparison job. It also deletes unused copies, so it must know the views of all scopes."""
+        in_use = []
+        idle = {}
+        for scope, other in self.scopes.items():
+            in_use += [permit.view for permit in (other.running, *other.issued.values()) if permit is not None]
+            if other.status in (Status.READY, Status.UNPLANNED):
+                in_use.append(other.view)
+            elif other.status in (Status.LEFT, Status.FROZEN) and other.compared is not None:
+                idle[scope] = other.compared.view
+        return {
+            "view": state.view,
+            "min_rows": state.terms.min_rows,
+            "scopes": list(state.dataset.record.scopes),
+            "releases": [release.describe(self.context.me) for release in state.dataset.releases],
+            "in_use": in_use,
+            "idle": idle,
+            "retired": [scope for scope, other in self.scopes.items() if other.status == Status.LEFT],
+            "is_per_site": state.dataset.wants_local_rule,
+        }
+
+    def _store_comparison(self, state: ScopeState, result: Trained, now: Seconds) -> list[Action]:
+        facts = result.facts
+        if facts.get("related"):
+            # Other scopes read the same rows. The comparison is repeated against the merged ledger.
+            self.datasets.merge([*facts["related"], result.task])
+        else:
+            state.comparison = Comparison.from_facts(facts)
+            state.compared = state.comparing
+            state.error = result.error
+            state.advice = facts.get("next")
+            state.has_current_copy = bool(facts.get("has_current_copy"))
+            state.dataset.record.has_copy = bool(facts.get("has_copy", state.dataset.record.has_copy))
+            self.datasets.forget_releases(state.dataset, facts.get("forgettable", ()))
+        state.comparing = None
+        state.retry_at = now + RETRY_S if result.error else math.inf
+        if not facts.get("must_reload"):
+            return []
+        state.compared = None
+        state.comparing = ComparisonKey(state.view, state.dataset.revision)  # The rows are about to change, so no job is requested.
+        state.is_reloading = True
+        return [Train(result.task, "open")]

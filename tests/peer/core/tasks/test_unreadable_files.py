@@ -1,0 +1,87 @@
+"""Devices whose log is short or locked, among simulated devices that run the real core."""
+
+import pytest
+
+from peer.core import events as ev
+from peer.core.studies.coordinator import Studies
+from peer.web.study_reports import StudyReporter
+from scenarios.sim.logger_fleet import LoggerFleet
+from scenarios.sim.secagg_test_network import Consortium
+from scenarios.sim.studies import SimulatedStudy
+from scenarios.sim.unattended_fleet import TREES
+
+pytestmark = pytest.mark.slow
+
+
+def start(size, updates, **fields):
+    fleet = LoggerFleet(size, 0, seed=0)
+    task = fleet.create_task(fleet.loggers, updates, wait_for_absent=3600, **fields)
+    fleet.run(6)
+    return fleet, task
+
+
+def append(fleet, *loggers):
+    for logger in loggers:
+        fleet.append(logger, 10)
+    fleet.run(20)
+
+
+@pytest.mark.parametrize("updates", ["batched", "immediate"])
+def test_rotated_log_keeps_its_device_and_the_sleeper_in_the_model(updates):
+    fleet, task = start(5, updates)
+    *others, rotated, sleeper = fleet.loggers
+    sleeper.power_off(is_silent=False)
+    fleet.rotate(rotated)
+    append(fleet, *others)
+    status = others[0].get_status(task)
+    assert (status["peers"], status["rows_total"], status["approval"]) == (5, 130, None)
+    assert status["unreadable"] == ["logger-3"]
+    assert status["warning"] == "The data file on logger-3 is short or cannot be read, so no new rows come from there."
+    assert rotated.get_status(task)["warning"].startswith("log.csv has shrunk to 1 usable rows, and 5 are needed. This device keeps")
+
+    append(fleet, rotated, *others)
+    status = others[0].get_status(task)
+    assert (status["rows_total"], status["unreadable"], status["warning"]) == (151, [], None)
+
+
+def test_trees_do_not_wait_for_a_locked_log():
+    fleet, task = start(4, "per-site", model="boosted-regressor", settings=TREES)
+    *others, locked = fleet.loggers
+    fleet.set_locked(locked, is_locked=True)
+    fleet.set_locked(locked, is_locked=True)
+    append(fleet, others[0])
+    status = others[0].get_status(task)
+    assert (status["peers"], status["rows_total"], status["blocked"], status["unreadable"]) == (4, 90, None, ["logger-3"])
+    assert [kind for _, _, kind, _ in fleet.events].count("task.failed") == 1
+
+
+def test_device_without_a_copy_is_named_as_missing():
+    fleet, task = start(4, "immediate")
+    *others, locked = fleet.loggers
+    locked.feed(ev.DeleteSnapshots(task))
+    fleet.run(1)
+    fleet.set_locked(locked, is_locked=True)
+    append(fleet, *others)
+    status = others[0].get_status(task)
+    assert (status["peers"], status["coverage"]["missing"]) == (3, ["logger-3"])
+    assert locked.get_status(task)["state"] == "failed"
+
+
+def test_refresh_of_a_study_names_a_site_until_its_file_can_be_read_again():
+    world = Consortium(3)
+    study = SimulatedStudy(world, updates="per-site")
+    study.accept(world.devices)
+    study.wait(study.start())
+    site = world.devices[2]
+    run_job = site.trainer.run
+    site.trainer.run = lambda job, now: ev.Trained(job.task, job.job, error="locked") if job.job == "studies.read" else run_job(job, now)
+    world.edit(site, add=30)
+    refresh = study.start()
+    assert study.wait(refresh, 40) is None
+    for device in world.devices:
+        status = StudyReporter(device.node.extensions.get(Studies), study.id, device.now()).describe()
+        assert ("locked" if device is site else "The data file on c cannot be read.") in status["why"]
+
+    site.trainer.run = run_job
+    assert study.wait(refresh, 60).kind == "discover"
+    assert study.wait(study.ask(kind="mean", columns=["u"])).table[0][1] == 90
