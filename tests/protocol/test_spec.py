@@ -65,7 +65,7 @@ STRUCTURES: dict[str, type[Structure]] = {
     **{name: getattr(stored_statistics, name) for name in ("StatisticsIndex", "StatisticsRequest", "StatisticsCard")},
     **{name: getattr(software_releases, name) for name in ("ReleaseKeys", "Release", "ReleaseTarget", "Wheel")},
     **{name: getattr(software_releases, name) for name in ("SoftwareStatus", "ReleaseCards", "WheelRequest", "WheelPart")},
-    **{name: getattr(study_cards, name) for name in ("StudyCard", "Question", "Filter", "Site")},
+    **{name: getattr(study_cards, name) for name in ("StudyCard", "Question", "Filter", "Site", "EarlierAnswer")},
     **{
         name: getattr(queries, name)
         for name in ("StudyColumn", "Query", "Term", "Variable", "Comparison", "Definition", "Node", "JointTest")
