@@ -82,6 +82,7 @@ TESTS = ("examples", "units", "test", "torch", "fuzz", "browser", "bench")
 @pytest.mark.slow
 def test_declared_dependencies_match_imports() -> None:
     imported = {"pyarrow", "pyreadstat"}  # peer/tabular/io/structured_file_readers.py imports these by name.
+    imported |= {"psycopg", "pymysql"}  # SQLAlchemy imports these drivers.
     for path in (path for name in SHIPPED for path in (ROOT / name).rglob("*.py")):
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
             if isinstance(node, ast.Import):
@@ -99,7 +100,8 @@ def test_requirements_have_only_lower_bounds() -> None:
     extras = METADATA["options.extras_require"]
     lines = [*METADATA["options"]["install_requires"].split(), *extras["units"].split(), *extras["test"].split()]
     # aiomqtt 3 drops MQTT 3.1.1.
-    assert [line for line in lines if line != "chinwag[units]" and not re.fullmatch(r"[a-z-]+>=[\d.]+", line)] == ["aiomqtt>=2.5.1,<3"]
+    lines = [line for line in lines if line not in ("chinwag[sql]", "chinwag[units]")]
+    assert [line for line in lines if not re.fullmatch(r"[a-z-]+>=[\d.]+", line)] == ["aiomqtt>=2.5.1,<3"]
 
 
 @pytest.mark.parametrize("command", [["-m", "chinwag"], ["-c", "import sys, chinwag; sys.exit(chinwag.main(['--version']))"]])

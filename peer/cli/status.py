@@ -9,6 +9,7 @@ import click
 
 from ..core.tasks.activity_kinds import list_activities
 from .activity_handlers import create_handler
+from .feed_status import format_feed
 from .membership_diagnostics import find_membership_problems
 from .output import CommandOutput, format_duration, format_time, get_output, plural, truncate_text
 from .relay import format_broker_status as format_relay
@@ -116,6 +117,8 @@ def _format_status(out: CommandOutput, response: dict[str, Any], now: float) -> 
     if (since := response.get("paused_since")) is not None:
         lines.append(f"  {out.bad('sharing is paused')} since {format_time(since, now)}: nothing derived from this device's rows leaves it")
     lines += [f"  broker {format_relay(out, relay)}" for relay in response.get("relays", [])]
+    for feed in response.get("feeds", []):
+        lines += format_feed(out, feed, f"feed {out.strong(feed['dataset'])}   ", now)
     return lines
 
 

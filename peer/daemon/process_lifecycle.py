@@ -18,7 +18,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from protocol.identity import Identity, PeerId, format_short_id
 from protocol.joining import Invite, read_link
@@ -35,6 +35,7 @@ from ..core.software_distribution import Releases
 from ..core.tasks.lifecycle import TaskLifecycle
 from ..core.vertical.coordinator import VerticalCoordinator
 from ..home.config import Config, ConfigError, Home, TaskTable, load_config, save_identity
+from ..home.datasets import FEEDS_FOLDER
 from ..home.declined_tasks import DeclinedRequests
 from ..home.mqtt_settings import load_brokers
 from ..links.join_client import join, parse_link, rejoin
@@ -50,6 +51,9 @@ from .logs import log_event
 from .membership_warnings import find_membership_warnings
 from .runtime import PeerRuntime
 from .sd_notify import SystemdNotifier
+
+if TYPE_CHECKING:
+    from ..feeds.supervisor import FeedSupervisor
 
 log = logging.getLogger(__name__)
 
@@ -88,6 +92,7 @@ class Daemon:
         self._running: asyncio.Task[None] | None = None
         self._reloading: asyncio.Task[None] | None = None
         self._migrating: asyncio.Task[None] | None = None
+        self._feeds: FeedSupervisor | None = None
         self._failure: ControlError | ConfigError | None = None
         self.clock = MonotonicWallClock()
         self.declined = DeclinedRequests(home.path)
@@ -104,6 +109,7 @@ class Daemon:
             watchdog = asyncio.create_task(self._supervisor.run_watchdog(), name="watchdog")
             try:
                 await self._start_runtime(self._sources.config.peer.port)
+                await self._synchronize_feeds()
                 url = await self._server.start(self)
                 if self._stop_with_stdin:
                     self._watch_stdin()
@@ -118,7 +124,7 @@ class Daemon:
                 if self._migrating is not None:
                     self._migrating.cancel()
                 self.ring.close()
-                await asyncio.gather(self._server.stop(), self._stop_runtime())
+                await asyncio.gather(self._server.stop(), self._stop_runtime(), self._stop_feeds())
 
     def stop(self) -> None:
         """Request a graceful shutdown."""
@@ -158,6 +164,8 @@ class Daemon:
             "published": self._active_runtime.published(),
             **self.node.extensions.get(VerticalCoordinator).describe_status(),
         }
+        if self._feeds is not None:
+            own["feeds"] = self._feeds.describe()
         result = self._active_runtime.node.status(self.clock.now())
         declined = {task["id"] for task in self.tasks() if task["declined"]} if self.declined else set()
         tasks = [task | DECLINED if task["id"] in declined else task for task in result["tasks"]]
@@ -346,7 +354,7 @@ class Daemon:
         await self._start_runtime_or_exit(port)
 
     async def reload(self) -> bool:
-        """Reload config.toml and relay.json, and return True if the [peer] section or the MQTT broker settings changed.
+        """Reload config.toml, relay.json and the feeds, and return True if the [peer] section or the MQTT broker settings changed.
 
         Data and task settings apply without a reload. Raises ControlError on failure, in which case the previous settings stay in
         effect.
@@ -356,6 +364,7 @@ class Daemon:
         async with self._restart_lock:
             self._supervisor.reloading()
             try:
+                await self._synchronize_feeds()
                 settings = load_config(self.home)
                 if settings.peer == self._sources.config.peer:
                     return await self._active_runtime.connect_brokers()
@@ -405,6 +414,19 @@ class Daemon:
                 await self.datasets.synchronize()
         except ControlError as error:
             log.error("the list of datasets is incomplete: %s", error.sentence)
+
+    async def _synchronize_feeds(self) -> None:
+        """Run the feeds that are stored in the home folder. A device without feeds does not load their code."""
+        if self._feeds is None and (self.home.path / FEEDS_FOLDER).is_dir():
+            from ..feeds.supervisor import FeedSupervisor
+
+            self._feeds = FeedSupervisor(self.home.path)
+        if self._feeds is not None:
+            await self._feeds.synchronize()
+
+    async def _stop_feeds(self) -> None:
+        if self._feeds is not None:
+            await self._feeds.close()
 
     async def _start_runtime(self, port: int) -> None:
         runtime = PeerRuntime(self.home, self._sources, self.clock, self.publish, f"chinwag/{self._version}")

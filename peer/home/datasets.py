@@ -25,6 +25,9 @@ from .dataset_mappings import SavedMapping
 FILE: Final = "datasets.json"
 LOCK_FILE: Final = "datasets.lock"
 
+FEEDS_FOLDER: Final = "feeds"
+"""The folder of the tables that `peer.feeds` keeps up to date. That package is loaded only if the folder exists."""
+
 LOCK_TIMEOUT_S: Final = 30.0
 """Seconds for which a writer waits for another one. No table is read while the lock is held, so waits are short."""
 

@@ -59,6 +59,7 @@ ENTRIES: Final = (
     HomeEntry("vertical", "the tables and models of vertical tasks", is_moved=True),
     # Data files. The settings name them by their absolute paths, so they stay in place like any other data file.
     HomeEntry("dropped", "data files that were uploaded on the web page", is_moved=False),
+    HomeEntry("feeds", "the tables that SQL and MQTT feeds write, with their settings and passwords", is_moved=False),
     HomeEntry("rows", "data files that estimators wrote", is_moved=False),
     # Relay settings depend on the local network and name certificate files outside the home folder.
     HomeEntry("relay.json", "MQTT brokers and their passwords", is_moved=False),

@@ -56,10 +56,13 @@ class MqttClient:
     """A connection to one MQTT broker.
 
     Assign `on_message(topic, payload)`, `on_connect()` and `on_disconnect()` to receive callbacks on the event loop. `will` returns the
-    topic and payload that the broker retains if this client disconnects unexpectedly.
+    topic and payload that the broker retains if this client disconnects unexpectedly. With `ignores_retained`, only messages that are
+    published after subscribing are delivered.
     """
 
-    def __init__(self, settings: BrokerSettings, will: Callable[[], tuple[str, bytes] | None] = lambda: None) -> None:
+    def __init__(
+        self, settings: BrokerSettings, will: Callable[[], tuple[str, bytes] | None] = lambda: None, *, ignores_retained: bool = False
+    ) -> None:
         self.settings = settings
         self.error: str | None = None
         """A user-facing description of a failed connection or a refused subscription. A new connection resets it to None."""
@@ -68,6 +71,7 @@ class MqttClient:
         self.on_connect: Callable[[], None] = lambda: None
         self.on_disconnect: Callable[[], None] = lambda: None
         self._will = will
+        self._ignores_retained = ignores_retained
         self._loop = asyncio.get_running_loop()
         self._io_loop = _start_selector_thread() if NEEDS_SELECTOR_THREAD else self._loop
         self._session: MqttSession | None = None
@@ -186,7 +190,8 @@ class MqttClient:
         return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(coroutine, self._io_loop))
 
     async def _open_session(self, will: tuple[str, bytes] | None) -> MqttSession:
-        session = MqttSession(self.settings, await open_socket(self.settings), will, self._forward_message)
+        sock = await open_socket(self.settings)
+        session = MqttSession(self.settings, sock, will, self._forward_message, ignores_retained=self._ignores_retained)
         try:
             async with asyncio.timeout(CONNACK_TIMEOUT_S):
                 return await session.__aenter__()

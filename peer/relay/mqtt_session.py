@@ -44,7 +44,13 @@ class MqttSession(aiomqtt.Client):
     """An aiomqtt client that passes messages to `deliver` as they are read, because a full aiomqtt queue would drop them."""
 
     def __init__(
-        self, settings: BrokerSettings, sock: socket.socket, will: tuple[str, bytes] | None, deliver: Callable[[str, bytes], None]
+        self,
+        settings: BrokerSettings,
+        sock: socket.socket,
+        will: tuple[str, bytes] | None,
+        deliver: Callable[[str, bytes], None],
+        *,
+        ignores_retained: bool = False,
     ) -> None:
         super().__init__(
             *settings.address,
@@ -59,6 +65,7 @@ class MqttSession(aiomqtt.Client):
             logger=_SILENT_LOG,
         )
         self._socket, self._deliver = sock, deliver
+        self._ignores_retained = ignores_retained
         self._client._create_socket = lambda: sock  # type: ignore[method-assign]
 
     async def wait_closed(self) -> None:
@@ -77,6 +84,9 @@ class MqttSession(aiomqtt.Client):
             self._disconnected.cancel()
 
     def _on_message(self, client: Any, userdata: Any, message: Any) -> None:
+        # The broker sets this flag only on a stored message that it replays to a new subscription.
+        if message.retain and self._ignores_retained:
+            return
         self._deliver(message.topic, message.payload)
 
     def _on_disconnect(self, *arguments: Any, **options: Any) -> None:

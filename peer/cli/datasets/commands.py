@@ -27,7 +27,7 @@ from .options import (
     value_map_option,
 )
 from .profile_cache import load_profile
-from .registry import add, list_datasets, remove
+from .registry import add, list_datasets, refresh, remove
 
 if TYPE_CHECKING:
     from ...tabular.column_profile import ColumnReport
@@ -49,6 +49,7 @@ def data() -> None:
 
 data.add_command(add)
 data.add_command(list_datasets)
+data.add_command(refresh)
 data.add_command(remove)
 data.add_command(offer)
 

@@ -1,48 +1,84 @@
-"""The commands `chinwag data add`, `list` and `remove`, which manage the named datasets."""
+"""The commands `chinwag data add`, `list`, `refresh` and `remove`, which manage the named datasets."""
 
 from __future__ import annotations
 
+import re
 import shlex
+import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ..duration_option import DurationOption
+from ..feed_status import format_feed
 from ..output import get_output, plural
 from ..root_command import Command
 from .options import resolve_storable_source, select_sheet, sheet_option
 
 if TYPE_CHECKING:
     from ...api_client import Control
+    from ...feeds.storage import Feed
+
+FEED_URL: Final = re.compile(r"[A-Za-z][\w+]+://")
+
+EXISTING_FILE: Final = click.Path(exists=True, dir_okay=False)
+
+password_file_option = click.option(
+    "--password-file", type=EXISTING_FILE, help="File with the feed's password (default: $CHINWAG_FEED_PASSWORD, or a prompt)."
+)
 
 
-@click.command(cls=Command, short_help="Register a file as a named dataset.")
+@click.command(cls=Command, short_help="Register a file, a database or an MQTT topic as a named dataset.")
 @click.argument("file")
 @click.option("--name", help="Name of the dataset (default: derived from the file name).")
 @click.option("--replace", is_flag=True, help="Point the existing dataset --name at FILE. Its tasks, studies and privacy budget follow.")
 @click.option("--map", "entries", metavar="THEIRS=OURS", multiple=True, help="Save a mapping entry, as in `chinwag data map`.")
 @sheet_option
-def add(file: str, name: str | None, replace: bool, entries: tuple[str, ...], sheet: str | None) -> None:
+@click.option("--table", metavar="NAME", help="Table or view to copy from a database, as NAME or SCHEMA.NAME.")
+@click.option("--query", metavar="SQL", help="SELECT statement whose result is copied from a database.")
+@click.option("--query-file", type=EXISTING_FILE, help="File with such a statement.")
+@click.option("--timeout", type=DurationOption(), help="Time after which a query is stopped (default: 10m).")
+@click.option("--topic", metavar="FILTER", multiple=True, help="MQTT topic to record. It may contain + and #.")
+@click.option("--max-size", metavar="MIB", type=click.IntRange(1, 250), help="Size limit of an MQTT log (default: 64).")
+@click.option("--ca", type=EXISTING_FILE, help="CA certificate used to verify an MQTT broker.")
+@click.option("--every", type=DurationOption(), help="Time between queries (default: 1h), or period whose MQTT messages make one row.")
+@password_file_option
+def add(file: str, name: str | None, replace: bool, entries: tuple[str, ...], sheet: str | None, **feed_options: Any) -> None:
     """Register FILE as a dataset, so that --data can name it. This shares nothing.
 
     A dataset keeps its privacy budget, its mapping and its split when its file changes. Give a dataset's name as FILE to rename it or to
     edit its mapping. --map THEIRS= with an empty right side deletes an entry.
-    """
-    from ...api_client import READ_TIMEOUT_S
 
+    FILE may also be the address of a database or an MQTT broker. The daemon then keeps a local table up to date from it:
+
+    \b
+      chinwag data add postgresql://reader@db/ward --table stays --every 1d
+      chinwag data add mqtt://broker --topic 'home/+/power' --name power
+    """
     out = get_output()
     if replace and name is None:
         raise click.UsageError("--replace needs --name, the dataset to point at FILE.")
     if not all("=" in entry for entry in entries):
         raise click.UsageError("--map takes THEIRS=OURS or COLUMN:CELL=VALUE.")
     mapping = dict(entry.rsplit("=", 1) for entry in entries)
+    if FEED_URL.match(file):
+        from .feeds import FeedOptions, add_feed
+
+        if sheet is not None or mapping:
+            raise click.UsageError("--sheet and --map do not apply to an address. Add the feed, then: chinwag data add NAME --map …")
+
+        def register(source: str, name: str) -> None:
+            out.print_info(*_register(out.home, source, name, replace, {})["notes"])
+
+        add_feed(out, file, name, FeedOptions(**feed_options), is_replaced=replace, register=register)
+        return
+    for option, value in feed_options.items():
+        if value not in (None, ()):
+            raise click.UsageError(f"--{option.replace('_', '-')} needs the address of a database or an MQTT broker instead of a file.")
     source = resolve_storable_source(select_sheet(out, file, sheet) or file)
-    control = _connect(out.home)
     with out.busy(f"reading {Path(source).name}"):
-        if control is None:
-            result = _add_offline(out.home, source, name, replace, mapping)
-        else:
-            result = control.post("/datasets", {"source": source, "name": name, "replace": replace, "map": mapping}, READ_TIMEOUT_S)
+        result = _register(out.home, source, name, replace, mapping)
     dataset = result["dataset"]
     summary = f"The dataset {out.strong(dataset['name'])} reads {dataset['source']}: {plural(result['rows'], 'row')}."
     out.print_result(result, summary, *_format_mapping(dataset), *result["notes"])
@@ -66,6 +102,10 @@ def list_datasets() -> None:
     lines = []
     for dataset in datasets:
         lines.append(f"{out.strong(dataset['name'])}{' (default)' if dataset['is_default'] else ''}   {dataset['source']}")
+        feed = _find_feed(out.home, dataset["source"])
+        if feed is not None:
+            dataset["feed"] = _describe_feed(control, feed, dataset["name"])
+            lines += format_feed(out, dataset["feed"], "feed      ", time.time())
         if dataset["used_by"]:
             lines.append(f"  used by   {', '.join(use['name'] for use in dataset['used_by'])}")
         lines += _format_mapping(dataset)
@@ -80,14 +120,29 @@ def list_datasets() -> None:
         out.next("chinwag start", "to see which tasks and studies use them")
 
 
+@click.command(cls=Command, short_help="Update a dataset from its database now, or repair its feed.")
+@click.argument("name")
+@click.option("--new-password", is_flag=True, help="Replace the stored password.")
+@password_file_option
+@click.option("--new-columns", is_flag=True, help="Accept the columns and types that the database now returns.")
+def refresh(name: str, new_password: bool, password_file: str | None, new_columns: bool) -> None:
+    """Copy the rows of the dataset NAME from its database now. For an MQTT feed, test the connection.
+
+    If this fails, the table and the stored password stay as they are.
+    """
+    from .feeds import refresh_feed
+
+    refresh_feed(get_output(), name, password_file, has_new_password=new_password, has_new_columns=new_columns)
+
+
 @click.command(cls=Command, short_help="Remove a dataset from the list.")
 @click.argument("name")
 @click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
 def remove(name: str, is_sure: bool) -> None:
     """Remove the dataset NAME, which no task or study may still use, and forget its mapping.
 
-    Your own file stays where it is. A copy that was uploaded in the web page is deleted. The privacy budget that the dataset has spent
-    still counts if the file is added again.
+    Your own file stays where it is. A copy that was uploaded in the web page is deleted, and so are a feed's table and password. The
+    privacy budget that the dataset has spent still counts if the file is added again.
     """
     from ...api_client import READ_TIMEOUT_S, Control, ControlError, Exit
     from ..tasks.display import require_consent
@@ -100,8 +155,16 @@ def remove(name: str, is_sure: bool) -> None:
         raise ControlError(f"There is no dataset {name!r}.", "chinwag data list", Exit.USAGE)
     if dataset["is_copy"] and not dataset["used_by"]:
         require_consent(out, is_sure, f"Delete the uploaded copy of {dataset['label']}?")
+    feed = _find_feed(out.home, dataset["source"])
+    if feed is not None and not dataset["used_by"]:
+        require_consent(out, is_sure, f"Stop the feed of {dataset['name']} and delete the rows that it has collected?")
     result = control.post(f"/datasets/{dataset['id']}/remove", timeout_s=READ_TIMEOUT_S)
     file = "Its uploaded copy was deleted." if dataset["is_copy"] else "Its file was not touched."
+    if feed is not None:
+        from .feeds import delete_feed
+
+        delete_feed(out.home, feed)
+        file = "Its feed was stopped, and its table and password were deleted."
     out.print_result(result, f"Removed {dataset['name']}. {file}")
 
 
@@ -116,6 +179,39 @@ def _connect(home: Path) -> Control | None:
             raise
         return None
     return control if control.is_answering() else None
+
+
+def _find_feed(home: Path, source: str) -> Feed | None:
+    """Return the feed that writes a dataset's file, or None. A device without feeds does not load their code."""
+    from ...home.datasets import FEEDS_FOLDER
+
+    if not (home / FEEDS_FOLDER).is_dir():
+        return None
+    from ...feeds.storage import find_feed
+
+    return find_feed(home, source)
+
+
+def _describe_feed(control: Control | None, feed: Feed, name: str) -> dict[str, Any]:
+    """Return a feed's status from the daemon, or else as it was last stored."""
+    from ...feeds.storage import describe_feed
+
+    running: list[dict[str, Any]] = [] if control is None else control.get("/status").get("feeds", [])
+    for status in running:
+        if status["source"] == str(feed.table):
+            return status
+    return describe_feed(feed, name, feed.load_settings(), feed.load_state())
+
+
+def _register(home: Path, source: str, name: str | None, replace: bool, mapping: dict[str, str]) -> dict[str, Any]:
+    """Add a file as a dataset, through the daemon if it is running."""
+    from ...api_client import READ_TIMEOUT_S
+
+    control = _connect(home)
+    if control is None:
+        return _add_offline(home, source, name, replace, mapping)
+    result: dict[str, Any] = control.post("/datasets", {"source": source, "name": name, "replace": replace, "map": mapping}, READ_TIMEOUT_S)
+    return result
 
 
 def _add_offline(home: Path, source: str, name: str | None, replace: bool, mapping: dict[str, str]) -> dict[str, Any]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 from msgspec import UNSET, UnsetType
 
 from .base import ResponseModel
@@ -125,6 +127,26 @@ class UpdateStatus(ResponseModel, frozen=True):
     is_launched: bool
 
 
+class FeedStatus(ResponseModel, frozen=True):
+    """A feed that keeps the file `source` of a dataset up to date from the database or broker at `address`.
+
+    `updated_at` is the time of the last query or reading. While `error` is set, the last good table stays in use, and `next` suggests a
+    repair. `warning` describes a problem that does not stop the feed.
+    """
+
+    dataset: str
+    kind: Literal["sql", "mqtt"]
+    address: str
+    source: str
+    every_s: int | None
+    rows: int
+    updated_at: float | None
+    failing_since: float | None
+    error: str | None
+    next: str | None
+    warning: str | None
+
+
 class Status(ResponseModel, frozen=True, kw_only=True):
     """The status of this device. Times are Unix timestamps in seconds.
 
@@ -157,6 +179,7 @@ class Status(ResponseModel, frozen=True, kw_only=True):
     relays: list[Relay]
     vertical: VerticalStatus | UnsetType = UNSET
     updates: UpdateStatus | UnsetType = UNSET
+    feeds: list[FeedStatus] | UnsetType = UNSET
     published: list[Published]
     tasks: list[TaskStatus]
 

@@ -65,6 +65,7 @@ def render_metrics(
     lines = [
         *_render_device_metrics(status, peers),
         *_render_request_metrics(tasks, guests, approvals),
+        *_render_feed_metrics(status.get("feeds", ())),
         *_render_task_metrics(status["tasks"], update_times or {}, now),
     ]
     return "".join(lines)
@@ -96,6 +97,21 @@ def _render_device_metrics(status: Mapping[str, Any], peers: Sequence[Mapping[st
     yield from _render_metric("revoked", "gauge", "1 if this device's membership was revoked.", [({}, status["is_revoked"])])
     yield from _render_metric("inviters", "gauge", "Devices known to be able to invite.", [({}, len(membership["inviters"]))])
     yield from _render_metric("membership_warning", "gauge", "A warning about the network's membership; always 1.", warnings)
+
+
+def _render_feed_metrics(feeds: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    """Render the state of each feed, or nothing on a device without feeds."""
+    if not feeds:
+        return
+    labelled = [({"dataset": feed["dataset"]}, feed) for feed in feeds]
+    failing = [(labels, feed["error"] is not None) for labels, feed in labelled]
+    warnings = [(labels, feed["warning"] is not None) for labels, feed in labelled]
+    times = [(labels, feed["updated_at"]) for labels, feed in labelled]
+    rows = [(labels, feed["rows"]) for labels, feed in labelled]
+    yield from _render_metric("feed_failing", "gauge", "1 while a feed cannot update its table.", failing)
+    yield from _render_metric("feed_warning", "gauge", "1 while a feed has a problem that does not stop it.", warnings)
+    yield from _render_metric("feed_update_time_seconds", "gauge", "When a feed last ran its query or received a reading.", times)
+    yield from _render_metric("feed_rows", "gauge", "Rows in a feed's table.", rows)
 
 
 def _render_request_metrics(tasks: Sequence[Mapping[str, Any]], guests: int, approvals: int) -> Iterator[str]:

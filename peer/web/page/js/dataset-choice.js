@@ -64,6 +64,16 @@ export function renderDatasetChoice(id, current, onChange, datasets = state.data
 	return h("div", { class: "dataset-choice" }, options.length > 0 && renderField("Dataset", select), upload);
 }
 
+/** Render where the feed of a dataset reads from, when it last did so, and its problem if it has one. */
+function renderFeed(dataset) {
+	const feed = state.status?.feeds?.find((each) => each.dataset === dataset.name);
+	if (!feed) return null;
+	const formatMoment = (at) => new Date(at * 1000).toLocaleString([], { dateStyle: "medium", timeStyle: "short" });
+	const age = feed.updated_at == null ? "No reading has arrived yet." : `Last updated ${formatMoment(feed.updated_at)}.`;
+	const problem = feed.error ? `Failing since ${formatMoment(feed.failing_since)}. ${feed.error} To repair it: ${feed.next}` : feed.warning;
+	return [h("p", { class: "soft" }, `Fed from ${feed.address}. ${age}`), problem && h("p", { class: "trouble" }, problem)];
+}
+
 function renderDataset(dataset) {
 	const uses = dataset.used_by.map((use) => use.name);
 	const description = [`${dataset.label}.`, dataset.is_default && "Shown above.", uses.length > 0 && `Used by ${formatList(uses)}.`];
@@ -71,7 +81,7 @@ function renderDataset(dataset) {
 	return h(
 		"li",
 		{},
-		h("div", {}, h("h3", {}, dataset.name), h("p", { class: "soft" }, description.filter(Boolean).join(" "))),
+		h("div", {}, h("h3", {}, dataset.name), h("p", { class: "soft" }, description.filter(Boolean).join(" ")), renderFeed(dataset)),
 		h("div", { class: "acts" }, !dataset.is_default && button("Show", "select"), !uses.length && button("Remove", "remove")),
 	);
 }

@@ -1,0 +1,11 @@
+-- Hourly means of two sensors from Home Assistant's recorder, on SQLite, MariaDB or PostgreSQL. Replace the ids with those of your sensors.
+-- Unlike the table "states", the long-term statistics are never purged. They cover the sensors that have a state class.
+SELECT
+    hours.start_ts AS time,
+    MAX(CASE WHEN sensors.statistic_id = 'sensor.house_power' THEN hours.mean END) AS power,
+    MAX(CASE WHEN sensors.statistic_id = 'sensor.outdoor_temperature' THEN hours.mean END) AS temperature
+FROM statistics AS hours
+JOIN statistics_meta AS sensors ON sensors.id = hours.metadata_id
+WHERE sensors.statistic_id IN ('sensor.house_power', 'sensor.outdoor_temperature')
+GROUP BY hours.start_ts
+ORDER BY hours.start_ts;

@@ -1,0 +1,24 @@
+"""The lines that describe a feed in `chinwag status` and `chinwag data list`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from .output import CommandOutput, format_duration, format_time, plural
+
+
+def format_feed(out: CommandOutput, feed: Mapping[str, Any], label: str, now: float) -> list[str]:
+    """Describe where a feed reads from and how current its table is, followed by its problem if it has one."""
+    if feed["updated_at"] is None:
+        age = "no reading yet"
+    else:
+        age = f"{'last reading' if feed['kind'] == 'mqtt' else 'updated'} {format_duration(now - feed['updated_at'])} ago"
+    lines = [f"  {label}{feed['address']}   {plural(feed['rows'], 'row')}, {age}"]
+    if feed["error"] is not None:
+        kept = " The last good table stays in use." if feed["rows"] else ""
+        lines.append(f"    {out.bad('failing')} since {format_time(feed['failing_since'], now)}: {feed['error']}{kept}")
+        lines.append(f"    to repair it: {feed['next']}")
+    elif feed["warning"] is not None:
+        lines.append(f"    {out.bad('warning')}: {feed['warning']}")
+    return lines
