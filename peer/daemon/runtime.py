@@ -31,6 +31,7 @@ from ..core.events import (
     ConditionsChanged,
     Event,
     LogGrew,
+    MergeBudgets,
     Notify,
     RowsChanged,
     SetGrant,
@@ -44,6 +45,7 @@ from ..core.software_distribution import Releases
 from ..discovery.interfaces import choose_interfaces, list_advertised_addresses, read_interfaces
 from ..discovery.mdns import Discovery
 from ..home.config import Config, Home, TaskTable, load_identity
+from ..home.datasets import DatasetRegistry
 from ..home.mqtt_settings import RETAINED_FILE, BrokerSettings, load_brokers
 from ..home.store import Store, StoreError
 from ..links.transport import Transport
@@ -51,6 +53,7 @@ from ..links.transport_backends import read_address
 from ..verification_words import derive_verification_words
 from .core_event_loop import Driver, MonotonicWallClock
 from .data_sources import POLL_S, DataFileWatcher, DataSources, build_open_settings, read_file_stamp
+from .dataset_catalog import find_budget_aliases
 from .device_conditions import DeviceConditionMonitor
 from .forecast_cache import ForecastCache, ForecastInputs
 from .model_update_times import ModelUpdateTimes
@@ -178,7 +181,7 @@ class PeerRuntime:
 
     async def read_file(self, job: str, settings: Mapping[str, Any]) -> Trained:
         """Inspect a local data file in the worker process and return the result. `job` names the operation, such as "preview"."""
-        return await self._trainer.run(Train(NO_TASK, job, {}, settings))
+        return await self._run_job(Train(NO_TASK, job, {}, settings))
 
     def _get_forecast_inputs(self, task: TaskId) -> ForecastInputs:
         table = self._sources.table(task, self._name(task))
@@ -360,12 +363,26 @@ class PeerRuntime:
             return replace(await self._run_open_job(job), job=job.job)
         if "." in job.job:  # The jobs of extensions may keep files in the home folder, which the core does not know.
             job = replace(job, settings={**job.settings, "home": str(self._home.path)})
-        result = await (self._trainer.run(job) if job.job != "open" else self._open_unless_superseded(job))
+        result = await (self._run_job(job) if job.job != "open" else self._open_unless_superseded(job))
         has_open_failed = job.job == "open" and result.error is not None
         if has_open_failed or result.facts.get("file_problem") or result.facts.get("is_memory_short"):
             self._watch.schedule_retry(job.task)
         elif job.job == "open":
             self._watch.cancel_retry(job.task)
+        return result
+
+    async def _run_job(self, job: Train) -> Trained:
+        """Run a job in the trainer. If it has found that several datasets repeat each other's rows, merge their privacy budgets."""
+        result = await self._trainer.run(job)
+        if "origin" not in result.facts:
+            return result
+        # The core must know the merged spending before it receives the rows, because it may charge their budget at once.
+        try:
+            aliases = find_budget_aliases(DatasetRegistry(self._home.path).load(), self.node.budgets)
+            if aliases:
+                await self._driver.submit(MergeBudgets(aliases))
+        except ControlError as error:
+            return Trained(job.task, job.job, error=error.sentence)
         return result
 
     async def _open_unless_superseded(self, job: Train) -> Trained:
@@ -394,7 +411,7 @@ class PeerRuntime:
         settings["tree_limits"] = list(self._sources.load_tree_limits().values())
         self._reading.add(task)
         try:
-            return await self._trainer.run(Train(task, "open", {}, settings))
+            return await self._run_job(Train(task, "open", {}, settings))
         finally:
             self._reading.discard(task)
             self._watch.end_read(task)

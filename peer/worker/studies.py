@@ -98,7 +98,7 @@ def _read_dataset(card: StudyCard, folder: Path, settings: Mapping[str, Any]) ->
     home = Path(settings["home"])
     source = _find_source(settings)
     frame, notes = read_frame(card, source, settings["map"])
-    dataset = register_source(home, source, update_sketch=card.epsilon is not None)
+    dataset = register_source(home, source, update_sketch=False, compare_all_rows=card.epsilon is not None)
     # Questions look for the copy under the origin of the enrolment, even if that budget has since been merged into another.
     origin = settings.get("origin") or dataset.budget
     if card.epsilon:
