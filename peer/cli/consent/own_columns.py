@@ -12,14 +12,14 @@ ABSENT: Final = "NA"
 
 
 def label_columns(names: Sequence[str], mapping: Mapping[str, str]) -> list[str]:
-    """Label each of a card's columns with the local column that is read for it, as in "Alter as age". Absent columns are left out."""
+    """Label each of a card's columns with the local column that is read for it, as in "Alter (as age)". Absent columns are left out."""
     labels = []
     for name in names:
         local_name = mapping.get(name) or name
         if local_name == name:
             labels.append(name)
         elif local_name != ABSENT:
-            labels.append(f"{local_name} as {name}")
+            labels.append(f"{local_name} (as {name})")
     return labels
 
 

@@ -110,11 +110,11 @@ def test_forms_name_own_columns_and_leaving_offers_to_end_standing_consent(capsy
         run(0, "task", "new", "sexes", "--data", sources[0], "--target", "sex", "--yes")
         run(0, "study", "new", "ages", "--data", sources[0], "--updates", "per-site", "--exact-times", "--yes")
         _wait_until(lambda: owner.get("/studies")["studies"] and owner.get("/tasks")["tasks"])
-        assert "Alter as age, sex." in run(1, "study", "accept", "ages", "--data", sources[1], "--map", "age=Alter", "--yes")
+        assert "Alter (as age), sex." in run(1, "study", "accept", "ages", "--data", sources[1], "--map", "age=Alter", "--yes")
         form = run(1, "task", "accept", "sexes", "--data", sources[1], "--yes")  # The dataset remembers the mapping.
-        assert "sex (the target), Alter as age." in form
+        assert "sex (the target), Alter (as age)." in form
         assert f"Any device in your network ({name})" in form
-        assert run(1, "grants").count("Alter as age") == 2
+        assert run(1, "grants").count("Alter (as age)") == 2
 
         run(1, "allow", name, "--data", sources[1], "--updates", "per-site", "--exact-answers", "--exact-times", "--yes")
         assert f"{name} still has your standing consent" in run(1, "leave", "sexes")

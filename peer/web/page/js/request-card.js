@@ -17,11 +17,11 @@ const STOP_CONTROLS = {
 
 const renderEntry = (label, content, className) => h("div", { class: className }, h("dt", {}, label), h("dd", {}, content));
 
-/** Return a form that names the owner's own columns, as in "Alter as age". `map` gives the local names. Absent columns are left out. */
+/** Return a form that names the owner's own columns, as in "Alter (as age)". `map` gives the local names. Absent columns are left out. */
 export function nameOwnColumns(form, map = {}) {
 	const getLocalName = (name) => (Object.hasOwn(map, name) && map[name]) || name;
 	const isPresent = (name) => name === "NA" || getLocalName(name) !== "NA";
-	const label = (name) => (getLocalName(name) === name ? name : `${getLocalName(name)} as ${name}`);
+	const label = (name) => (getLocalName(name) === name ? name : `${getLocalName(name)} (as ${name})`);
 	return { ...form, columns: form.columns.filter(isPresent).map(label), targets: form.targets.filter(isPresent).map(label) };
 }
 
