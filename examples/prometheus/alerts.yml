@@ -68,6 +68,14 @@ groups:
         annotations:
           summary: "The model of {{ $labels.task }} on {{ $labels.instance }} lacks the rows of {{ $value }} of its devices."
 
+      # A rotated log is short until it has collected enough rows again, and the model keeps its earlier rows meanwhile.
+      - alert: ChinwagFileUnreadable
+        expr: chinwag_task_unreadable_files > 0
+        for: 2d
+        labels: {severity: warning}
+        annotations:
+          summary: "A data file of {{ $labels.task }} has been short or unreadable for two days. Run chinwag status on {{ $labels.instance }}."
+
       - alert: ChinwagContributorSilent
         expr: chinwag_model_offline_rows_age_seconds > 7 * 86400 unless ignoring (state) chinwag_task_state{state="ended"}
         labels: {severity: warning}

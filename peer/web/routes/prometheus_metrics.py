@@ -142,6 +142,8 @@ def _render_task_metrics(tasks: Sequence[Mapping[str, Any]], update_times: Mappi
     offline_ages = [(labels, _compute_age(_find_oldest_offline_rows(coverage), now)) for labels, coverage in coverages]
     yield from _render_metric("model_age_seconds", "gauge", "Time since the model was last updated on this device.", ages)
     yield from _render_metric("model_missing_devices", "gauge", "Participants whose rows the model lacks.", missing)
+    unreadable = [(labels, len(task["unreadable"])) for labels, task in active]
+    yield from _render_metric("task_unreadable_files", "gauge", "Participants whose data file is short or cannot be read.", unreadable)
     yield from _render_metric(
         "model_offline_rows_age_seconds", "gauge", "Age of the oldest contribution of an offline device to the model.", offline_ages
     )

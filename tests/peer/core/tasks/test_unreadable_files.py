@@ -78,9 +78,9 @@ def test_refresh_of_a_study_names_a_site_until_its_file_can_be_read_again():
     world.edit(site, add=30)
     refresh = study.start()
     assert study.wait(refresh, 40) is None
-    for device in world.devices:
+    for device, says in ((study.analyst, "The data file on c cannot be read."), (site, "locked")):
         status = StudyReporter(device.node.extensions.get(Studies), study.id, device.now()).describe()
-        assert ("locked" if device is site else "The data file on c cannot be read.") in status["why"]
+        assert says in status["why"]
 
     site.trainer.run = run_job
     assert study.wait(refresh, 60).kind == "discover"

@@ -24,7 +24,16 @@ STATUS: dict[str, Any] = {
     "membership": {"inviters": ["pi"], "warnings": [{"kind": "single-inviter"}]},
     "tasks": [],
 }
-PUMPS = {"id": "ab" * 32, "name": "pumps", "now": float("nan"), "alone": None, "rows": 40, "epoch": 3, "exchanges": 7}
+PUMPS = {
+    "id": "ab" * 32,
+    "name": "pumps",
+    "now": float("nan"),
+    "alone": None,
+    "rows": 40,
+    "unreadable": ["shed"],
+    "epoch": 3,
+    "exchanges": 7,
+}
 PUMPS |= {"state": "running", "bytes_sent": 1200, "bytes_received": 900, "peers": 3, "blocked": None, "approval": None, "coverage": None}
 COVERAGE = {
     "missing": ["shed", "roof"],
@@ -76,6 +85,7 @@ def test_blocked_task_and_membership_are_reported():
         f"chinwag_model_age_seconds{{{task}}} 60.0",
         f"chinwag_model_contributors{{{task}}} 3.0",
         f"chinwag_model_missing_devices{{{task}}} 2.0",
+        f"chinwag_task_unreadable_files{{{task}}} 1.0",
         f"chinwag_model_offline_rows_age_seconds{{{task}}} 600.0",
         'chinwag_requests_waiting{of="approval"} 1.0',
         "chinwag_certificate_expiry_time_seconds 1797000000.0",
