@@ -62,6 +62,11 @@ def check_parameters(estimator: Any, kind: ModelKind) -> None:
 def check_task_parameters(estimator: Any, card: Task) -> None:
     """Raise ValueError if the task conflicts with the estimator's type, model, alpha, epsilon or settings."""
     check_clusters(estimator.clusters, card)
+    if card.definitions is not None:
+        raise ValueError(
+            f"the task {card.name} computes columns or selects rows from each device's table, so it cannot take prepared X and y; "
+            f"take part with: chinwag task accept {card.name} --data FILE"
+        )
     card = find_target_task(card, estimator._does)
     get_model_kind(card.model, estimator._does)
     if estimator._has_custom_estimator():

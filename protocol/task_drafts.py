@@ -16,6 +16,7 @@ from .multi_model_tasks import SUBMODEL_OPTIONS, SUBMODELS
 from .secagg.attendance import ABSENT_DEVICES
 from .site_validation import SITE_VALIDATION
 from .stored_statistics import STORED_STATISTICS
+from .task_definitions import DEFINITIONS
 from .tasks import ABILITIES, DERIVED_COLUMNS, DIFFERENTIAL_PRIVACY, LEDGER, MIN_VERSION, Column, Target, Task, Thresholds
 from .tree_settings import AUTO_BINS
 
@@ -40,6 +41,7 @@ def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
         SUBMODEL_OPTIONS: has_submodels and (fields.get("is_evaluated") or has_extensible_targets),
         ABSENT_DEVICES: fields.get("wait_for_absent") is not None,
         AUTO_BINS: has_auto_bins,
+        DEFINITIONS: fields.get("definitions") is not None,
         SITE_VALIDATION: fields.get("is_validated"),
         FORECASTS: fields.get("forecast") is not None,
         STORED_STATISTICS: bool(fields.get("stores_statistics")),

@@ -23,6 +23,7 @@ from .secagg.attendance import ABSENT_DEVICES, MAX_WAIT_FOR_ABSENT_S
 from .signed_envelopes import open_card
 from .site_validation import SITE_VALIDATION, check_site_validation
 from .stored_statistics import STORED_STATISTICS, check_stored_statistics
+from .task_definitions import DEFINITIONS, TaskDefinitions, check_definitions
 from .task_fields import DATE_PARTS as DATE_PARTS
 from .task_fields import MAX_CATEGORY_BYTES as MAX_CATEGORY_BYTES
 from .task_fields import MAX_CLASSES as MAX_CLASSES
@@ -83,6 +84,7 @@ ABILITIES: Final[tuple[str, ...]] = (
     ABSENT_DEVICES,
     SITE_VALIDATION,
     FORECASTS,
+    DEFINITIONS,
 )
 """Optional capabilities that a task can require.
 
@@ -164,6 +166,8 @@ class Task(Structure):
         The name of a subset of devices that trains its own model. If `cluster_names` is set, it must contain this name.
     wait_for_absent : int, optional
         The seconds for which an update waits for absent contributors. Such a card also carries totals and resumes runs (SPEC 20).
+    definitions : TaskDefinitions, optional
+        The columns that each device computes, and the condition that its rows must meet (SPEC 7.1.14).
     amends : bytes, optional
         The id of the original task, if this definition was derived from it by adding categories or classes or by selecting a cluster.
     forecast : Forecast, optional
@@ -203,6 +207,7 @@ class Task(Structure):
     wait_for_absent: int | None = optional(UInt(0, MAX_WAIT_FOR_ABSENT_S))
     is_validated: bool | None = optional(Bool())
     forecast: Forecast | None = optional(Nested(Forecast))
+    definitions: TaskDefinitions | None = optional(Nested(TaskDefinitions))
 
     def validate(self) -> None:
         names = [c.name for c in self.columns] + [self.target.name]
@@ -242,6 +247,7 @@ class Task(Structure):
         check_submodels(self)
         check_stored_statistics(self)
         check_site_validation(self)
+        check_definitions(self)
         check_forecast(self)
 
     def _check_epsilon(self) -> None:

@@ -15,17 +15,19 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from peer.expressions.task_definitions import list_leaking_columns
 from peer.home import toml
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
 from peer.learning.holdout import split
+from peer.tabular.column_inference import infer_definitions
 from peer.tabular.dataset_profile import derive_card_fields, profile_source
 from peer.tabular.io.file_listing import list_files
 from peer.tabular.io.sklearn_datasets import DATASETS
 from peer.tabular.io.source_spec import Source
 from peer.tabular.loader import read_rows, read_rows_and_table
 from protocol.model_registry import KINDS
-from protocol.task_drafts import draft_task
+from protocol.task_drafts import draft_task, replace_task
 from protocol.tasks import Column, Target, Task
 
 from .partition import group_by_site
@@ -72,9 +74,11 @@ def load_dataset(
     seed: int,
     folder: str,
     site: str | None = None,
+    define: tuple[str, ...] = (),
+    where: str | None = None,
 ) -> Dataset:
     """Load at most `limit` rows from each file or site and hold out the fraction `test`. Raise `DataError` for unusable data."""
-    task, batches = _load_batches(source, target, model, alpha, folder, site)
+    task, batches = _load_batches(source, target, model, alpha, folder, site, define, where)
     if limit is not None:
         order = np.random.Generator(np.random.PCG64([seed, 1]))
         batches = tuple(b.take(np.sort(order.permutation(len(b))[:limit])) for b in batches)
@@ -99,11 +103,20 @@ def _recode(rows: Rows, texts: tuple[tuple[str, ...], ...]) -> NDArray[np.float6
 
 @lru_cache(maxsize=4)
 def _load_batches(
-    source: str, target: str | None, model: str, alpha: float | None, folder: str, site: str | None = None
+    source: str,
+    target: str | None,
+    model: str,
+    alpha: float | None,
+    folder: str,
+    site: str | None = None,
+    define: tuple[str, ...] = (),
+    where: str | None = None,
 ) -> tuple[Task, tuple[Rows, ...]]:
     if source == SYNTHETIC_SOURCE:
         if site:
             raise DataError("[data] site: the synthetic source has no site column.")
+        if define or where:
+            raise DataError("[data] define and where need a table with named columns, which the synthetic source is not.")
         return _generate_synthetic(model, alpha)
     if source in DATASETS:
         sources = [f"sklearn:{source}"]
@@ -115,14 +128,20 @@ def _load_batches(
             suggestion = "" if "." in source else toml.suggest_spelling(source, (*DATASETS, SYNTHETIC_SOURCE))
             raise DataError(f"[data] source: there is no file {path}.{suggestion}")
         sources = [str(replace(parsed, location=str(file))) for file in files]
-    reports = [profile_source(s, target or ("target" if KINDS[model].has_target or source in DATASETS else None)) for s in sources]
-    fields = derive_card_fields(
-        reports[0], model, leave_out=[site] if site else [], more_classes=[c for r in reports[1:] for c in r.classes]
-    )
+    if target is None and (KINDS[model].has_target or source in DATASETS):
+        target = "target"
+    definitions = infer_definitions(sources[0], define, [where] if where else [])
+    reports = [profile_source(each, target, definitions=definitions) for each in sources]
+    left_out = [site] if site else []
+    if definitions is not None and target is not None:
+        left_out += list_leaking_columns(definitions, [target])
+    fields = derive_card_fields(reports[0], model, leave_out=left_out, more_classes=[c for r in reports[1:] for c in r.classes])
     nullable = {c.name for r in reports for c in r.columns if c.missing}
     columns = tuple(replace(c, is_gappy=c.texts is None and c.origin in nullable, unit=None, low=None, high=None) for c in fields.columns)
     task = card(columns, fields.target, model, fields.alpha if alpha is None else alpha)
-    return task, _read_sites(task, sources, site) if site else tuple(read_rows(task, s, {}) for s in sources)
+    # The peers of a scenario receive prepared rows, so only the reading needs the definitions.
+    reader = replace_task(task, definitions=definitions)
+    return task, _read_sites(reader, sources, site) if site else tuple(read_rows(reader, s, {}) for s in sources)
 
 
 def _read_sites(task: Task, sources: Sequence[str], column: str) -> tuple[Rows, ...]:

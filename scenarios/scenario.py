@@ -213,7 +213,9 @@ def partition_dataset(cell: Cell, seed: int) -> Split:
         site = data.site if data.partition == "sites" else None
         if data.partition == "sites" and not site:
             raise ScenarioError('[data] partition = "sites" needs a site column.', 'add site = "COLUMN" to [data]')
-        dataset = load_dataset(data.source, data.target, protocol.model, protocol.alpha, data.test, data.rows, seed, cell.folder, site)
+        dataset = load_dataset(
+            data.source, data.target, protocol.model, protocol.alpha, data.test, data.rows, seed, cell.folder, site, data.define, data.where
+        )
         if settings := protocol.to_options().settings:
             dataset = replace(dataset, task=replace_task(dataset.task, settings=Settings(**settings)))
         if data.partition in ("files", "sites"):

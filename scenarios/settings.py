@@ -35,6 +35,8 @@ class Data(Table, frozen=True):
 
     source: Annotated[str, Meta(description="digits, breast_cancer, wine, iris, diabetes, synthetic, or CSV files")] = "digits"
     target: Annotated[str | None, Meta(description="target column of the CSV files")] = None
+    define: Annotated[tuple[str, ...], Meta(description='derived columns, each as "NAME = EXPRESSION", as in task new --define')] = ()
+    where: Annotated[str | None, Meta(description="condition that the rows must meet, as in task new --where")] = None
     partition: Annotated[
         Literal["iid", "dirichlet", "shards", "quantity", "features", "files", "sites", "vertical", "permuted", "shifted", "targets"],
         Meta(description="how rows are partitioned among peers"),

@@ -9,13 +9,14 @@ from typing import Final, NamedTuple
 import msgspec
 import numpy as np
 
-from protocol.studies.queries import DATE_UNIT, MAX_COLUMNS, StudyColumn
+from protocol.studies.queries import MAX_COLUMNS, StudyColumn
 from protocol.studies.study_definition import StudyCard
 
 from ..expressions.local_table import Frame
 from ..expressions.text_scanner import describe_unknown_column
 from ..learning.errors import DataError
 from ..tabular.clipping import describe_heavy_clipping
+from ..tabular.column_inference import describe_columns, holds_dates
 from ..tabular.column_names import ABSENT, UNIT_KEY_SUFFIX, resolve_mapping, split_key
 from ..tabular.column_request import ColumnRequest, MapCommand, RequestedColumn, request_study_column
 from ..tabular.column_types import CATEGORICAL_TYPES, DATE, NUMERIC_TYPES
@@ -24,7 +25,6 @@ from ..tabular.io.file_validation import source_label
 from ..tabular.io.source_spec import Source, SourceLike
 from ..tabular.io.table import Table, process_table
 from ..tabular.mapped_table import map_table
-from ..tabular.number_format_inference import infer_column_formats
 from ..tabular.private_reading import check_private_source
 from ..tabular.typed_columns import clean_label as clean_label
 from ..tabular.typed_columns import read_typed_columns
@@ -55,7 +55,7 @@ def infer_columns(
     """
     report = profile_source(source, overrides=recodes)
     types = {column.name: column.holds for column in report.columns}
-    dates = {column.name for column in report.columns if "weekday" in (*column.parts, *column.uncovered_parts)}
+    dates = {column.name for column in report.columns if holds_dates(column)}
     for name in names:
         if name not in types:
             raise DataError(f"{source_label(source)}: {describe_unknown_column(name, list(types))}", "correct --columns")
@@ -65,12 +65,7 @@ def infer_columns(
     chosen = [name for name in dict.fromkeys(names or usable) if name != person]
     if not 0 < len(chosen) <= MAX_COLUMNS:
         raise DataError(f"A study has 1 to {MAX_COLUMNS} columns, not {len(chosen)}.", "select them with --columns")
-    numeric = dates | {column.name for column in report.columns if column.kind != "text"}
-    if not numeric.issuperset(chosen):  # A stray "<0.5" must lead to an error with advice, not to a categorical column.
-        table = process_table(source, lambda table: infer_column_formats(table, recodes))
-        numeric |= {name for name, form in zip(table.names, table.forms, strict=True) if form.is_number and not form.is_code}
-    units = {**report.units, **(units or {}), **dict.fromkeys(dates, DATE_UNIT)}
-    return [StudyColumn(name, name in numeric, units.get(name) if name in numeric else None) for name in chosen]
+    return list(describe_columns(source, report, chosen, recodes or {}, units or {}).values())
 
 
 def read_frame(card: StudyCard, source: SourceLike, mapping: Mapping[str, str]) -> tuple[Frame, list[str]]:

@@ -46,6 +46,7 @@ class Kind(Enum):
     ROW_STATUS = "whether rows are new or have changed"
     CATEGORY_NAMES = "the names of classes and categories"
     CLUSTER_NAME = "your choice of a cluster"
+    DEFINITIONS = "totals over columns or rows that its author defines"
     ANSWERS = "exact answers"
     EVENT_TIMES = "exact event times"
     MODEL_UPDATES = "the updates of a custom model"

@@ -145,13 +145,15 @@ def build_task_form(task: Task, record: DisclosureRecord, withdrawal: str) -> Sh
 def _describe_task_purpose(task: Task, record: DisclosureRecord) -> str:
     if task.forecast is not None:
         return f"To forecast each device's own {task.columns[1].name}."
-    if not record.targets:
+    # The record lists only the targets that are read, and not those that are derived.
+    targets = [target.name for target in (task.target, *(task.extra_targets or ())) if target.name]
+    if not targets:
         return _PURPOSES_WITHOUT_TARGET[task.does]
-    if len(record.targets) > 1:
-        return f"To predict {len(record.targets)} targets."
+    if len(targets) > 1:
+        return f"To predict {len(targets)} targets."
     if Kind.SITE_SCORES in record.kinds:
-        return f"To predict {record.targets[0]}, and share each named site's accuracy."
-    return f"To train a model that predicts {record.targets[0]}."
+        return f"To predict {targets[0]}, and share each named site's accuracy."
+    return f"To train a model that predicts {targets[0]}."
 
 
 def _describe_task_stop(task: Task) -> str:

@@ -52,7 +52,7 @@ _COVERED_BY_TREES: Final = frozenset({Kind.HISTOGRAMS, Kind.CENTRES})
 _KNOWN_TASK_FIELDS: Final = frozenset({
     # The record of disclosures or the rules below examine these.
     "author", "columns", "target", "extra_targets", "model", "privacy", "updates", "epsilon", "thresholds", "clusters", "optional_columns",
-    "cluster", "cluster_names", "is_evaluated", "is_validated", "is_extensible",
+    "cluster", "cluster_names", "is_evaluated", "is_validated", "is_extensible", "definitions",
     # These disclose nothing beyond the totals.
     "name", "about", "alpha", "protocol", "encoding", "network", "created", "ends", "settings", "needs", "expected", "amends",
     "min_version", "prunes_clusters", "wait_for_absent", "forecast",
@@ -69,8 +69,8 @@ class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
 
     `device` and `dataset` are ids, and `columns` holds local column names. Nothing is accepted or shared from the Unix time `until` on.
     `updates` is the least protective update policy allowed; null allows only requests with noise. `trees` allows boosted trees and
-    k-means without noise, `exact_answers` studies without noise, and `exact_times` exact event times in such studies. `epsilon` is the
-    largest privacy cost of one request; null allows no request with noise.
+    k-means without noise. `exact_answers` allows studies without noise and tasks with definitions, and `exact_times` exact event times in
+    such studies. `epsilon` is the largest privacy cost of one request; null allows no request with noise.
     """
 
     device: str
@@ -130,7 +130,7 @@ def list_covered_kinds(terms: StandingTerms) -> frozenset[Kind]:
     if terms.trees:
         kinds |= _COVERED_BY_TREES
     if terms.exact_answers:
-        kinds |= {Kind.ANSWERS}
+        kinds |= {Kind.ANSWERS, Kind.DEFINITIONS}
     if terms.exact_times:
         kinds |= {Kind.EVENT_TIMES}
     return kinds
@@ -151,7 +151,7 @@ def derive_limits(terms: StandingTerms, card: Task | StudyCard) -> StandingTerms
         terms,
         updates=updates if record.epsilon is None else None,
         trees=bool(record.kinds & _COVERED_BY_TREES),
-        exact_answers=Kind.ANSWERS in record.kinds,
+        exact_answers=bool(record.kinds & {Kind.ANSWERS, Kind.DEFINITIONS}),
         exact_times=Kind.EVENT_TIMES in record.kinds,
         epsilon=record.epsilon,
     )

@@ -46,9 +46,9 @@ def _list_requests(terms: StandingTerms, total_epsilon: float | None) -> list[st
     elif terms.updates is not None:
         requests.append("models other than trees and k-means")
     if terms.exact_times:
-        requests.append("exact studies, with event times")
+        requests.append("formulas and exact studies, with event times")
     elif terms.exact_answers:
-        requests.append("studies with exact answers")
+        requests.append("formulas and studies with exact answers")
     if terms.epsilon is not None:
         total = "" if total_epsilon is None else f", {total_epsilon:g} in total"
         requests.append(f"noisy requests (privacy loss epsilon {terms.epsilon:g} each{total}; lower is safer)")

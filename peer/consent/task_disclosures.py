@@ -10,10 +10,12 @@ from typing import Final
 from protocol.model_registry import KINDS
 from protocol.secagg.cohort import min_group_size
 from protocol.site_validation import MIN_CLASS_ROWS
+from protocol.task_definitions import list_source_columns
 from protocol.task_revisions import list_categories, list_extra_classes
 from protocol.tasks import Task
 from protocol.tree_settings import resolve_tree_settings
 
+from ..expressions.definition_text import list_definition_lines
 from ..learning.local_statistics import layout
 from ..learning.models import kind_of
 from ..learning.trees.privacy_limits import describe_bins
@@ -38,6 +40,7 @@ def derive_task_record(task: Task) -> DisclosureRecord:
     """Return the record of everything that a device discloses by taking part in a task."""
     disclosures = [
         *_list_statistics(task),
+        *_list_definitions(task),
         *_list_training(task),
         *_list_scores(task),
         *_list_subsets(task),
@@ -45,8 +48,7 @@ def derive_task_record(task: Task) -> DisclosureRecord:
         *_list_own_sums(task),
         *_list_names(task),
     ]
-    targets = [target.name for target in (task.target, *(task.extra_targets or ())) if target.name]
-    columns = dict.fromkeys(column.origin for column in task.columns)
+    columns, targets = list_source_columns(task)
     return DisclosureRecord(tuple(disclosures), tuple(_list_caveats(task)), task.epsilon, tuple(columns), tuple(targets))
 
 
@@ -97,6 +99,16 @@ def _describe_histograms(task: Task) -> Disclosure:
         "only differential privacy gives a guarantee."
     )
     return Disclosure(Kind.HISTOGRAMS, detail, "histograms", "The totals for trees often reveal single rows.")
+
+
+def _list_definitions(task: Task) -> list[Disclosure]:
+    """Return what derived columns and a population disclose. With noise, the epsilon covers them like any other column."""
+    if task.definitions is None:
+        return []
+    detail = f"This device computes the author's formulas: {'; '.join(list_definition_lines(task.definitions))}."
+    if task.epsilon is None:
+        detail += " A formula can single out one row, and the totals then reveal that row's values."
+    return [Disclosure(Kind.DEFINITIONS, detail, warning="The author's formulas (see Details) can single out a row.")]
 
 
 def _list_training(task: Task) -> list[Disclosure]:

@@ -27,6 +27,7 @@ from protocol.secagg.fixed_cohort_sessions import STEPS
 from protocol.secagg.groups import GROUPS
 from protocol.secagg.session import SUMS
 from protocol.site_validation import SITE_VALIDATION
+from protocol.task_definitions import DEFINITIONS
 from protocol.tasks import PER_SITE, TASK
 from protocol.tree_settings import AUTO_BINS
 
@@ -260,6 +261,7 @@ class ConnectionManager:
             SUBMODEL_OPTIONS,
             AUTO_BINS,
             SITE_VALIDATION,
+            DEFINITIONS,
             FORECASTS,
             *self.extension_capabilities,
         )

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from protocol.studies.queries import DATE_UNIT
 from protocol.studies.study_definition import StudyCard
 from protocol.vertical import VERTICAL
 
@@ -291,6 +292,14 @@ def list_task_columns(task: Mapping[str, Any]) -> list[WantedColumn]:
             numeric.add(task["target"])
     for name in task.get("extra_targets") or ():
         values.setdefault(name, [])
+    definitions = task.get("definitions") or {"columns": (), "variables": ()}
+    for column in definitions["columns"]:
+        values.setdefault(column["name"], []).extend(column["levels"] or ())
+        if column["is_numeric"] and column["unit"] != DATE_UNIT:
+            numeric.add(column["name"])
+            units[column["name"]] = column["unit"]
+    for variable in definitions["variables"]:
+        values.pop(variable["name"], None)
     return [_describe_column(name, name in numeric, listed, units.get(name)) for name, listed in values.items()]
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -233,6 +233,14 @@ class DataFile:
             settings = {"source": self._require_source(), "target": target, "said": self._overrides, "is_target_meant": True}
             profiles[target] = await self._read("look", settings)
         return profiles[target]
+
+    async def profile_with_definitions(self, target: str | None, define: Sequence[str], where: Sequence[str]) -> Mapping[str, Any]:
+        """Return the profile of the table that a task's definitions make of the default data file. Nothing is saved.
+
+        Raises ControlError if there is no data file, or if an expression or the target does not fit it.
+        """
+        settings = {"source": self._require_source(), "target": target, "said": self._overrides, "is_target_meant": target is not None}
+        return await self._read("look", {**settings, "define": list(define), "where": list(where)})
 
     def _require_source(self) -> str:
         if (source := self._rows.load_defaults().source) is None:

@@ -18,10 +18,12 @@ from protocol.tasks import Task
 from protocol.wire import WireError
 
 from ..core.tasks.summary import check_size
+from ..expressions.errors import StudyError
+from ..expressions.task_definitions import select_task_definitions
 from .network_view import NetworkView
 from .options import NO_CLUSTERS, DraftError, TaskOptions
 from .planning import plan_task
-from .private_schema import declare_public_values
+from .private_schema import declare_public_definitions, declare_public_values
 from .rules import TITLES, apply_rules
 from .task_request import NewColumn, NewSettings, NewTarget, NewTask
 
@@ -85,7 +87,7 @@ def build_task(
             request = _set_observed_bounds(request, bounds)
         request, range_warnings = _set_target_range(request, options)
         task = _validate(request, now)
-    except (WireError, msgspec.ValidationError) as error:
+    except (WireError, StudyError, msgspec.ValidationError) as error:
         problem = re.sub(r"^[A-Z]\w+\.(?=\w+:)", "", str(error))  # The class in "Settings.depth" means nothing to the author.
         raise DraftError(f"The task cannot be created: {problem.rstrip('.')}.") from None
     return Draft(request, task, (*resolved.warnings, *range_warnings, *plan.warnings), plan.open_reason)
@@ -125,15 +127,20 @@ def _replace_given(record: S, **values: Any) -> S:
 
 
 def _set_columns(request: NewTask, options: TaskOptions) -> NewTask:
-    """Apply the options that change the features: further targets, ranges, missing values and the declared categories."""
+    """Apply the options that change the features: further targets, ranges, missing values and the declared categories.
+
+    Definitions that no feature or target needs are removed, because they would only widen the owners' consent.
+    """
     targets = {target.name for target in options.extra_targets}
     columns = [_set_range(column, options.ranges) for column in request.columns if column.origin not in targets]
     if options.has_gaps is not None:
         # An indicator of a category has no missing values, because they form a category of their own.
         columns = [replace(column, is_gappy=options.has_gaps and not column.texts) for column in columns]
-    request = replace(request, columns=tuple(columns))
+    used = [*(column.origin for column in columns), request.target.name, *targets]
+    definitions = select_task_definitions(request.definitions, used, has_population=True)
+    request = replace(request, columns=tuple(columns), definitions=definitions)
     if options.epsilon is not None:
-        request = declare_public_values(request, options)
+        request = declare_public_definitions(declare_public_values(request, options), options)
     return request
 
 

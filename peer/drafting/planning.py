@@ -169,6 +169,7 @@ def _plan_secure_task(
     older = [member for member in members if member.is_capable and not member.is_current]
     needs_policy = options.updates is not None or options.expected is not None or propose or request.has_submodels
     needs_policy = needs_policy or request.forecast is not None
+    needs_policy = needs_policy or request.definitions is not None
     if older and not needs_policy and request.wait_for_absent is None:
         return _plan_task_without_policy(request, options.min_peers, members)
 

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 
 from msgspec.structs import replace
 
+from ..expressions.derived_variables import is_boolean
+from ..expressions.local_table import Frame
+from ..expressions.task_definitions import evaluate_definitions
 from ..tabular.column_types import make_one_hot_columns
 from .options import DraftError, TaskOptions
 from .task_request import NewColumn, NewTask
@@ -55,3 +59,33 @@ def _check_declarations(request: NewTask, categorical: Sequence[NewColumn], opti
     }
     if classes or categories:
         raise UndeclaredValues(request.target.name, classes, dict(sorted(categories.items())))
+
+
+def declare_public_definitions(request: NewTask, options: TaskOptions) -> NewTask:
+    """Remove what the definitions have taken from the author's rows, and require a range for every derived number.
+
+    An expression such as a ratio can give one row any value, so the range of its result must not be estimated from the rows. Raises
+    DraftError.
+    """
+    definitions = request.definitions
+    if definitions is None:
+        return request
+    sources = []
+    for column in definitions.columns:
+        declared = () if column.is_numeric else tuple(sorted(set(options.categories.get(column.name, ()))))
+        sources.append(dataclasses.replace(column, levels=declared or None, has_other=None))
+    definitions = dataclasses.replace(definitions, columns=tuple(sources))
+    types = evaluate_definitions(definitions, Frame.without_rows(sources))[0].schema
+    derived = [variable.name for variable in definitions.variables]
+
+    columns = []
+    for feature in request.columns:
+        if feature.name in derived and feature.low is None and is_boolean(types[feature.name]):
+            feature = replace(feature, low=0.0, high=1.0)
+        columns.append(feature)
+    unbounded = [feature.name for feature in columns if feature.name in derived and feature.low is None]
+    if request.target.name in derived and not request.target.classes and request.target.name not in options.ranges:
+        unbounded.append(request.target.name)
+    if unbounded:
+        raise DraftError(f"With differential privacy, a derived column needs a declared range (--range): {', '.join(unbounded)}.")
+    return replace(request, columns=tuple(columns), definitions=definitions)

@@ -9,6 +9,7 @@ import msgspec
 from msgspec import Meta
 
 from protocol.model_registry import KINDS
+from protocol.task_definitions import TaskDefinitions
 from protocol.task_drafts import derive_needs
 from protocol.tasks import DEFAULT_MIN_ROWS, Task
 from protocol.versions import parse_version
@@ -123,6 +124,7 @@ class NewTask(RequestModel, frozen=True):
     stores_statistics: bool | None = None
     wait_for_absent: int | None = None
     is_validated: bool | None = None
+    definitions: TaskDefinitions | None = None
     forecast: NewForecast | None = None
 
     @property

@@ -12,9 +12,11 @@ from typing import Any, ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
+from protocol.task_definitions import TaskDefinitions
 from protocol.tasks import Task, settings_of
 from protocol.tensors import Arrays
 
+from ..expressions.definition_text import format_derived_columns, format_population
 from .encoded_dataset import Rows
 from .stats.sufficient_statistics import Floats, get_clipping_bounds, units
 from .unknown_categories import Imputation, plan_imputation
@@ -68,6 +70,7 @@ class Model(ABC):
             "classes": list(self.task.target.classes),
             **({"privacy": self.task.privacy, "target_range": [target.low, target.high]} if self.task.has_private_sums else {}),
             **({"updates": self.task.updates} if self.task.uses_ledger else {}),
+            **_describe_definitions(self.task.definitions),
             **self.about,
         }
 
@@ -218,3 +221,14 @@ def classes_about(task: Task, is_known: NDArray[np.bool_], about: dict[str, Any]
     """Return a classifier's metadata (`about`), extended with its prediction formula and the classes that have no training rows."""
     unknown = [c for c, known in zip(task.target.classes, is_known, strict=True) if not known]
     return {**about, "classes_without_rows": unknown, "predicts": f"gaps filled with fill, {formula}"}
+
+
+def _describe_definitions(definitions: TaskDefinitions | None) -> dict[str, Any]:
+    """Return a model card's entries for a task's definitions: their text for readers, and their trees for Chinwag."""
+    if definitions is None:
+        return {}
+    return {
+        "derived_columns": format_derived_columns(definitions),
+        "population": format_population(definitions),
+        "definitions": asdict(definitions),
+    }

@@ -22,10 +22,11 @@ from protocol.wire import WireError
 from ..cell_text import MISSING, parse_float
 from ..learning.errors import DataError
 from .class_label_mapping import NO, YES, card_key, class_key
-from .column_mapping import get_column_cells, locate_columns
 from .column_profile import MAX_INTEGER_CLASSES, category_sort_key
 from .column_types import MIN_CATEGORY_ROWS, group_spellings, is_valid_category
-from .loader import read_rows, read_rows_and_table
+from .io.table import process_table
+from .loader import prepare_table, read_rows
+from .mapped_table import MappedTable
 
 MIN_SIMILARITY: Final = 0.8
 """Similarity ratio from which a value may be a misspelling: one wrong letter in five."""
@@ -90,14 +91,16 @@ def _count_values(task: Task, source: str, mapping: Mapping[str, str], known: Ma
     """
     # Reading the target as one more categorical feature lets the loader accept any label.
     columns = tuple(Column(f"{k}", False, source=name, texts=("",)) for k, name in enumerate(known))
-    probe = draft_task(columns, NO_TARGET, "standard-scaling", name=task.name)
-    _, table, _ = read_rows_and_table(probe, source, mapping, allow_missing=True)
-    locations = dict(zip(known, locate_columns(probe, table, mapping, needs_target=False), strict=True))
+    probe = draft_task(columns, NO_TARGET, "standard-scaling", name=task.name, definitions=task.definitions)
+    return process_table(source, lambda table: _count_cells(prepare_table(probe, table, mapping, purpose="scoring").mapped, known))
+
+
+def _count_cells(mapped: MappedTable, known: Mapping[str, Sequence[str]]) -> dict[str, dict[str, int]]:
     cells: dict[str, Counter[str]] = {name: Counter() for name in known}
-    for block in table.blocks():
-        for name, location in locations.items():
-            cells[name].update(get_column_cells(block, location))
-    return {name: _group_cells(name, cells[name], known[name], mapping, table.has_decimal_comma) for name in known}
+    for block in mapped.table.blocks():
+        for name, counter in cells.items():
+            counter.update(mapped.get_cells(block, name))
+    return {name: _group_cells(name, cells[name], known[name], mapped.mapping, mapped.table.has_decimal_comma) for name in known}
 
 
 def _group_cells(

@@ -16,6 +16,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
+from protocol.task_definitions import list_derived_names
 from protocol.tasks import Column, Task
 
 from ..cell_text import parse_float
@@ -89,8 +90,9 @@ def resolve_task_mapping(task: Task, table: Table, mapping: Mapping[str, str]) -
 def adapt_to_encoded_table(task: Task, table: Table, mapping: Mapping[str, str]) -> Task:
     """Return the task definition, adjusted to skip one-hot and date encoding for features that the table already holds in encoded form."""
     encoded: dict[str, set[str]] = {}
+    derived = list_derived_names(task)
     for column in task.columns:
-        if column.source is not None and mapping.get(column.source, column.source) not in table.names:
+        if column.source is not None and column.source not in derived and mapping.get(column.source, column.source) not in table.names:
             encoded.setdefault(column.source, set()).add(column.name)
     ready = {source for source, names in encoded.items() if names <= set(table.names)}
     if not ready:
@@ -138,7 +140,7 @@ def check_distinct_columns(request: ColumnRequest, table: Table, mapping: Mappin
 def locate_columns(task: Task, table: Table, mapping: Mapping[str, str], *, needs_target: bool) -> list[ColumnLocation]:
     """Return the location of each of a task's features and, if `needs_target`, of its target, without reading the rows.
 
-    Raises ColumnMismatch if one is missing.
+    Derived columns are left out. Raises ColumnMismatch if a column is missing, including one that the task's definitions read.
     """
     mapping = resolve_task_mapping(task, table, mapping)
     task = adapt_to_encoded_table(task, table, mapping)
@@ -148,7 +150,7 @@ def locate_columns(task: Task, table: Table, mapping: Mapping[str, str], *, need
     names = [column.origin for column in task.columns]
     if needs_target:
         names.append(task.target.name)
-    return [locations[name] for name in names]
+    return [locations[name] for name in names if name in locations]
 
 
 def get_column_cells(block: Block, place: ColumnLocation) -> Sequence[str]:

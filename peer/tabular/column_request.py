@@ -4,11 +4,17 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
 from protocol.studies.queries import StudyColumn
+from protocol.task_definitions import TaskDefinitions, list_derived_names
 from protocol.tasks import Column, Target, Task
+from protocol.wire import WireError
+
+from ..expressions.errors import StudyError
+from ..expressions.task_definitions import select_task_definitions
+from ..learning.errors import DataError
 
 ColumnKind = Literal["number", "category", "date", "timestamp"]
 """How a column is read. A date is a whole day in an expression, and a timestamp is the source of a task's calendar features."""
@@ -63,7 +69,8 @@ class ColumnRequest:
     """The columns that a task or study reads. A name occurs twice if its column is read in two ways.
 
     `is_private` is true under differential privacy, where no row may influence how another is read. A column of the file with a
-    `reserved` name, such as the target in a prediction, is never suggested for another column.
+    `reserved` name, such as the target in a prediction, is never suggested for another column. `definitions` holds the
+    part of a task's definitions that is to be computed from these columns.
     """
 
     noun: Literal["task", "study"]
@@ -72,6 +79,7 @@ class ColumnRequest:
     command: MapCommand
     is_private: bool = False
     reserved: frozenset[str] = frozenset()
+    definitions: TaskDefinitions | None = None
 
     @property
     def names(self) -> list[str]:
@@ -90,8 +98,8 @@ def request_study_column(column: StudyColumn) -> RequestedColumn:
     return RequestedColumn(column.name, "category", categories=column.levels or ())
 
 
-def request_task_columns(task: Task, *, needs_target: bool) -> ColumnRequest:
-    """Return the request for the columns from which a task's features and, if `needs_target`, its target are encoded."""
+def list_feature_columns(task: Task) -> list[RequestedColumn]:
+    """Return the columns from which a task's features are encoded, including the derived ones."""
     features: dict[tuple[str, ColumnKind], list[Column]] = {}
     for column in task.columns:
         features.setdefault((column.origin, _get_kind(column)), []).append(column)
@@ -100,10 +108,36 @@ def request_task_columns(task: Task, *, needs_target: bool) -> ColumnRequest:
         categories = tuple(text for column in group for text in column.texts or ())
         allows_missing = any(column.is_gappy or column.texts for column in group)
         columns.append(RequestedColumn(name, kind, group[0].unit, categories, allows_missing))
+    return columns
+
+
+def request_task_columns(task: Task, *, needs_target: bool, has_population: bool = True) -> ColumnRequest:
+    """Return the request for the source columns of a task's features and, if `needs_target`, of its target.
+
+    A prediction is made for every row, so it passes `has_population=False`. Raises DataError if the task's definitions are not valid.
+    """
+    used = list_feature_columns(task)
     if needs_target:
-        columns += [_request_target(target) for target in (task.target, *(task.extra_targets or ()))]
+        used += [_request_target(target) for target in (task.target, *(task.extra_targets or ()))]
+    derived = list_derived_names(task)
+    columns = {(column.name, column.kind): column for column in used if column.name not in derived}
+    definitions = None
+    if task.definitions is not None:
+        try:
+            definitions = select_task_definitions(task.definitions, [column.name for column in used], has_population=has_population)
+        except (StudyError, WireError) as error:
+            raise describe_invalid_definitions(task.name, error) from None
+    for column in map(request_study_column, definitions.columns if definitions is not None else ()):
+        known = columns.setdefault((column.name, column.kind), column)
+        columns[column.name, column.kind] = replace(known, unit=known.unit or column.unit)
     command = MapCommand.for_task(task.name)
-    return ColumnRequest("task", task.name, tuple(columns), command, task.epsilon is not None, frozenset([task.target.name]))
+    reserved = frozenset([task.target.name])
+    return ColumnRequest("task", task.name, tuple(columns.values()), command, task.epsilon is not None, reserved, definitions)
+
+
+def describe_invalid_definitions(task_name: str, error: Exception) -> DataError:
+    """Return the error for a card whose expressions cannot be evaluated. No version of Chinwag writes such a card."""
+    return DataError(f"The definitions of {task_name} are not valid. {error}", "ask the task's author for a new task")
 
 
 def _get_kind(column: Column) -> ColumnKind:

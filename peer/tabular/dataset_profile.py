@@ -14,17 +14,22 @@ from shlex import quote
 from typing import Final
 
 from protocol.model_registry import KINDS
+from protocol.task_definitions import TaskDefinitions
 from protocol.tasks import DEFAULT_MIN_ROWS, MAX_CLASSES, MAX_COLUMNS, Column, Target
 from protocol.wire import WireError
 
 from ..cell_text import remove_controls
+from ..expressions.definition_text import format_derived_columns
 from ..learning.errors import DataError
 from ..learning.measurement_units import canonicalize_unit, split_unit_suffix
 from .class_label_mapping import card_key, class_key
+from .column_names import UNIT_KEY_SUFFIX
 from .column_profile import MAP_COMMAND, ColumnProfiler, ColumnReport, category_sort_key, describe_excluded_columns
+from .column_request import ColumnRequest, MapCommand, request_study_column
 from .column_types import CATEGORICAL_TYPES, CATEGORY, NUMBER, TEXT, accepts_encoded_features, make_date_columns, make_one_hot_columns
 from .column_warnings import describe_column
 from .date_coverage import explain_uncovered_cycles
+from .derived_table import derive_table
 from .io.file_validation import source_label
 from .io.growing_file_reader import ProgressCallback
 from .io.label_text import fold_label
@@ -32,6 +37,7 @@ from .io.number_formats import ColumnFormat
 from .io.source_spec import SourceLike
 from .io.table import Table, process_table, quote_cell
 from .io.tokenizer import Block
+from .mapped_table import map_table
 from .number_format_inference import infer_column_formats
 from .profile_recodes import recode_classes, recode_column
 from .reshape_suggestions import propose_reshaping
@@ -88,13 +94,37 @@ def profile_source(
     kinds: Mapping[str, str] | None = None,
     on_progress: ProgressCallback | None = None,
     overrides: Mapping[str, str] | None = None,
+    definitions: TaskDefinitions | None = None,
 ) -> DataReport:
     """Scan a whole source and return its profile.
 
     `kinds` overrides column types with values from COLUMN_TYPES. `overrides` maps "column:cell" to a number, a category or "NA".
+    With `definitions`, the profile covers their population and includes their derived columns.
     `on_progress` receives the fraction read. Raises DataError if the source is no table, lacks the target, or contradicts `kinds`.
     """
-    return process_table(source, lambda table: _profile_table(table, target, kinds or {}, on_progress, overrides or {}))
+
+    def profile(table: Table) -> DataReport:
+        if definitions is None:
+            return _profile_table(table, target, kinds or {}, on_progress, overrides or {})
+        derived = _apply_definitions(table, definitions, overrides or {})
+        report = _profile_table(derived, target, kinds or {}, on_progress, overrides or {})
+        # A computed value is taken as it is, so there is nothing to ask about how it is written.
+        prefixes = tuple(f"{name}: " for name in derived.names[len(table.names) :])
+        return replace(report, notes=tuple(note for note in report.notes if not (note.startswith(prefixes) and MAP_COMMAND in note)))
+
+    return process_table(source, profile)
+
+
+def _apply_definitions(table: Table, definitions: TaskDefinitions, overrides: Mapping[str, str]) -> Table:
+    """Return the table that a new task's definitions make of its author's table."""
+    columns = tuple(map(request_study_column, definitions.columns))
+    *words, option = MAP_COMMAND.split()
+    request = ColumnRequest("task", "NAME", columns, MapCommand(tuple(words), option))
+    # The units on the card are those of this table, so nothing is converted.
+    units = {column.name + UNIT_KEY_SUFFIX: column.unit for column in columns if column.unit}
+    mapped = map_table(request, table, {**overrides, **units})
+    names = list(format_derived_columns(definitions))
+    return derive_table(mapped, definitions, names, keeps_all_columns=True)[0].table
 
 
 def _profile_table(
@@ -127,7 +157,7 @@ def _profile_table(
         *_find_problems(rows, columns, target_column, classes),
     )
     notes = (
-        *table.notes,
+        *dict.fromkeys(table.notes),
         *(target_column.describe_target_ambiguity(classes) if target_column is not None else ()),
         *(note for t in profilers for note in describe_column(t)),
     )

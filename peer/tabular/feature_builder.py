@@ -19,7 +19,7 @@ from ..learning.errors import DataError
 from ..learning.stats.sufficient_statistics import Floats
 from .class_label_mapping import class_key
 from .clipping import clip_to_range
-from .column_request import request_task_columns
+from .column_request import list_feature_columns
 from .encoders import HOURS, build_encoders, collect_conventions
 from .io.number_formats import NUMERIC_MISSING
 from .io.table import capitalize_first, quote_cell
@@ -55,7 +55,9 @@ class FeatureBuilder:
 
         entries = dict(mapped.mapping)
         self._recoders = {}
-        for column in request_task_columns(task, needs_target=False).select("category"):
+        for column in list_feature_columns(task):
+            if column.kind != "category":
+                continue
             meanings = mapped.list_meanings(column)
             self._recoders[column.name] = Recoder(meanings, self._table.has_decimal_comma)
             entries |= {f"{column.name}:{cell}": meaning for cell, meaning in meanings.items()}

@@ -6,19 +6,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from typing import Literal
 
 import numpy as np
 from numpy.typing import NDArray
 
+from protocol.task_definitions import list_derived_names
 from protocol.tasks import DEFAULT_MAX_ROWS, Column, Task
 
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows
 from ..learning.errors import DataError
 from .clipping import clip_to_range
 from .column_mapping import adapt_to_encoded_table, check_distinct_columns, resolve_task_mapping
-from .column_request import request_task_columns
+from .column_request import MapCommand, request_task_columns
 from .dates import DateFormatDetector
+from .derived_table import derive_table
 from .feature_builder import FeatureBuilder
 from .io.growing_file_reader import ProgressCallback
 from .io.memory_source import MemorySource
@@ -30,6 +33,9 @@ from .private_reading import check_private_source
 from .sample_weights import add_sample_weights
 from .target_columns import find_target_tasks
 from .target_encoding import TargetBuilder
+
+Purpose = Literal["training", "scoring", "prediction"]
+"""Why rows are read. Only training shares anything about them, and only a prediction needs neither a target nor the population."""
 
 
 def read_rows(
@@ -77,15 +83,63 @@ def read_rows_and_table(
     return process_table(source, load, is_growing=is_growing)
 
 
-def _map_task_columns(
-    task: Task, table: Table, mapping: Mapping[str, str], on_progress: ProgressCallback | None, *, needs_target: bool, is_shared: bool
-) -> tuple[Task, MappedTable]:
-    """Map a table to a task's columns. Also return the task without the encodings that the table already holds."""
+@dataclass(frozen=True, slots=True)
+class PreparedTable:
+    """A table from which a task's features can be encoded.
+
+    Attributes
+    ----------
+    task : Task
+        The task without the encodings that the table already holds.
+    source : Table
+        All rows of the source, with their inferred formats.
+    mapped : MappedTable
+        The rows of the task's population, with its derived columns.
+    is_member : ndarray of bool, optional
+        A mask of the source's rows that are in the population, if the task has one.
+    """
+
+    task: Task
+    source: Table
+    mapped: MappedTable
+    is_member: NDArray[np.bool_] | None = None
+
+    def expand(self, is_kept: NDArray[np.bool_]) -> NDArray[np.bool_]:
+        """Convert a mask of the population's rows to a mask of the source's rows."""
+        if self.is_member is None:
+            return is_kept
+        if len(is_kept) != self.is_member.sum():
+            raise DataError(f"{self.source.source.label} changed while it was read.", "try again")
+        expanded = self.is_member.copy()
+        expanded[self.is_member] = is_kept
+        return expanded
+
+
+def prepare_table(
+    task: Task, table: Table, mapping: Mapping[str, str], on_progress: ProgressCallback | None = None, *, purpose: Purpose
+) -> PreparedTable:
+    """Map a table to a task's columns, and apply the task's definitions. Raises DataError."""
+    for name in list_derived_names(task):
+        if mapping.get(name):
+            problem = f"The task {task.name} computes {name}, so it cannot be mapped. Map the columns in its definition instead."
+            raise DataError(problem, MapCommand.for_task(task.name).format({name: ""}))
     mapping = resolve_task_mapping(task, table, mapping)
     task = adapt_to_encoded_table(task, table, mapping)
-    request = request_task_columns(task, needs_target=needs_target)
+    is_prediction = purpose == "prediction"
+    request = request_task_columns(task, needs_target=task.has_target and not is_prediction, has_population=not is_prediction)
     check_distinct_columns(request, table, mapping)
-    return task, map_table(request, table, mapping, on_progress, is_shared=is_shared)
+    mapped = map_table(request, table, mapping, on_progress, is_shared=purpose == "training")
+    return _apply_definitions(task, mapped, is_shared=purpose == "training")
+
+
+def _apply_definitions(task: Task, mapped: MappedTable, *, is_shared: bool) -> PreparedTable:
+    definitions = mapped.request.definitions
+    if definitions is None:
+        return PreparedTable(task, mapped.table, mapped)
+    used = {column.origin for column in task.columns} | {target.name for target in (task.target, *(task.extra_targets or ()))}
+    names = [variable.name for variable in definitions.variables if variable.name in used]
+    derived, is_member = derive_table(mapped, definitions, names, is_shared=is_shared)
+    return PreparedTable(task, mapped.table, derived, is_member)
 
 
 def _load_rows(
@@ -94,7 +148,9 @@ def _load_rows(
     if task.extra_targets:
         return _load_several_targets(task, table, mapping, on_progress, allow_missing=allow_missing)
     inferring, reading = split_progress(on_progress)
-    task, mapped = _map_task_columns(task, table, mapping, inferring, needs_target=task.has_target, is_shared=not allow_missing)
+    prepared = prepare_table(task, table, mapping, inferring, purpose="scoring" if allow_missing else "training")
+    task = prepared.task
+    mapped = prepared.mapped
     features = FeatureBuilder(task, mapped, allow_missing=allow_missing)
     target = TargetBuilder(task, mapped) if task.has_target else None
     for block in mapped.table.blocks(reading):
@@ -116,7 +172,7 @@ def _load_rows(
             X = X[is_known]
             y = y[is_known]
     rows = Rows(X, y, tuple(notes), texts=features.texts(), conventions=features.conventions())
-    return _apply_secagg_limits(task, mapped.table, rows, allow_missing=allow_missing), mapped.table, is_known
+    return _apply_secagg_limits(task, mapped.table, rows, allow_missing=allow_missing), prepared.source, prepared.expand(is_known)
 
 
 def _load_several_targets(
@@ -128,9 +184,10 @@ def _load_several_targets(
     first, *others = (each.target for each in tasks.values())
     present = replace(task, target=first, extra_targets=tuple(others)) if others else next(iter(tasks.values()))
     inferring, reading = split_progress(on_progress)
-    present, mapped = _map_task_columns(present, table, mapping, inferring, needs_target=True, is_shared=not allow_missing)
+    prepared = prepare_table(present, table, mapping, inferring, purpose="scoring" if allow_missing else "training")
+    mapped = prepared.mapped
     table = mapped.table
-    features = FeatureBuilder(present, mapped, allow_missing=allow_missing)
+    features = FeatureBuilder(prepared.task, mapped, allow_missing=allow_missing)
     targets = {k: TargetBuilder(each, mapped) for k, each in tasks.items()}
     for block in table.blocks(reading):
         features.add(block)
@@ -150,7 +207,11 @@ def _load_several_targets(
     counts = ", ".join(f"{name} {count:,}" for name, count in zip(names, (~np.isnan(labels)).sum(axis=0), strict=True))
     notes.append(f"Labelled rows: {counts}." + (" If a target has another name here, use chinwag data map." * (len(tasks) < len(names))))
     y = np.nan_to_num(labels[known, 0]).astype(np.int64 if task.is_classification else np.float64)
-    return Rows(X[known], y, tuple(notes), targets=labels[known], conventions=features.conventions()), table, known
+    return (
+        Rows(X[known], y, tuple(notes), targets=labels[known], conventions=features.conventions()),
+        prepared.source,
+        prepared.expand(known),
+    )
 
 
 def _apply_secagg_limits(task: Task, table: Table, rows: Rows, *, allow_missing: bool) -> Rows:
@@ -185,14 +246,15 @@ def read_to_predict(
 
     If `is_growing` is True, an unterminated last line is ignored.
     """
-    origins = {column.origin for column in task.columns}
-    only_column = next(mapping.get(name, name) for name in origins) if len(origins) == 1 else None
+    names = request_task_columns(task, needs_target=False, has_population=False).names
+    only_column = mapping.get(names[0], names[0]) if len(names) == 1 else None
     table = read_table(source, is_growing=is_growing, only_column=only_column)
-    task, mapped = _map_task_columns(task, table, mapping, None, needs_target=False, is_shared=False)
-    features = FeatureBuilder(task, mapped, words, allow_missing=True)
+    prepared = prepare_table(task, table, mapping, purpose="prediction")
+    mapped = prepared.mapped
+    features = FeatureBuilder(prepared.task, mapped, words, allow_missing=True)
     for block in mapped.table.blocks():
         features.add(block)
-    return features.matrix(), replace(mapped.table, notes=(*mapped.describe(), *features.notes()))
+    return features.matrix(), replace(prepared.source, notes=(*mapped.describe(), *features.notes()))
 
 
 def read_manual_row(
@@ -203,7 +265,7 @@ def read_manual_row(
     `values` is keyed by source column and uses the task's units; omitted columns are missing. `words` lists the model's known
     categories, and `mapping` may declare time zones. Raises DataError for an unknown column or an invalid value.
     """
-    request = request_task_columns(task, needs_target=False)
+    request = request_task_columns(task, needs_target=False, has_population=False)
     names = request.names
     unknown = [name for name in values if name not in names]
     if unknown:
@@ -220,6 +282,7 @@ def read_manual_row(
     table = MemorySource("the entered values", columns=cells).open()
     locations = {name: place for place, name in enumerate(names)}
     mapped = MappedTable(request, table, mapping or {}, locations, {}, date_formats)
+    mapped = _apply_definitions(task, mapped, is_shared=False).mapped
     features = FeatureBuilder(task, mapped, words, allow_missing=True)
-    features.add(next(table.blocks()))
-    return features.matrix(), features.notes()
+    features.add(next(mapped.table.blocks()))
+    return features.matrix(), [*mapped.table.notes, *features.notes()]

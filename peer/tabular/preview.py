@@ -7,24 +7,28 @@ import shlex
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict
-from itertools import chain, islice
+from dataclasses import asdict, replace
+from itertools import chain, compress, islice
 from typing import Any, Final
 
 from protocol.model_registry import KINDS
+from protocol.task_definitions import list_derived_names
 from protocol.tasks import MAX_CLASSES, Task
 
 from ..cell_text import MISSING, parse_float
+from ..expressions.task_definitions import list_leaking_columns
 from ..learning.errors import DataError
 from ..learning.trees.privacy_limits import find_tree_alternative
+from .column_inference import infer_definitions
 from .column_mapping import ColumnMismatch, locate_columns, resolve_task_mapping
+from .column_request import request_task_columns
 from .dataset_profile import DataReport, derive_card_fields, profile_source
 from .dates import DateFormatDetector
 from .io.file_validation import source_id, source_label
 from .io.growing_file_reader import ProgressCallback
 from .io.table import Table, process_table, read_table
 from .io.tokenizer import Block
-from .loader import read_rows
+from .loader import read_rows_and_table
 from .new_task_request import propose_card, with_secure_aggregation
 from .row_display import EMPTY_PREVIEW, decode_row
 from .target_columns import find_first_target_task
@@ -56,11 +60,14 @@ def inspect_source(
     on_progress: ProgressCallback | None = None,
     *,
     require_target: bool = False,
+    units: Mapping[str, str] | None = None,
+    define: Sequence[str] = (),
+    where: Sequence[str] = (),
 ) -> dict[str, Any]:
     """Profile a source and propose a task for it, returning a JSON-serializable dict.
 
     If the file lacks `target`, another column is guessed, unless `require_target` makes this a DataError. An unreadable source also
-    raises DataError.
+    raises DataError. `units` holds the units that the dataset has saved, and `define` and `where` the texts of the task's definitions.
 
     In the result, `card` is the proposed task, or None with the reason in `obstacle`. `private` is its secure aggregation variant, if
     the model supports that. `unfit` lists the `tasks` whose columns the file lacks, `choices` the decisions the user can override,
@@ -68,7 +75,9 @@ def inspect_source(
     """
     table = read_table(source)
     chosen = target if target in table.names or require_target else guess_target(table)
-    profile = profile_source(source, chosen, overrides["kinds"], on_progress, overrides["map"])
+    definitions = infer_definitions(source, define, where, kinds=overrides["kinds"], recodes=overrides["map"], units=units)
+    profile = profile_source(source, chosen, overrides["kinds"], on_progress, overrides["map"], definitions)
+    profile = replace(profile, units={**profile.units, **(units or {})})
     card, obstacle = None, _describe_empty_target(profile)
     try:
         card = propose_card(derive_card_fields(profile)) if chosen is not None and obstacle is None else None
@@ -79,6 +88,13 @@ def inspect_source(
     columns = [
         {**asdict(column), "unit": profile.units.get(column.name), "is_used": column.name in used_columns} for column in profile.columns
     ]
+    if definitions is not None:
+        leaking = list_leaking_columns(definitions, [chosen or ""])
+        for column in columns:
+            column["is_derived"] = column["name"] not in table.names
+            column["is_leaking"] = column["name"] in leaking
+        if card:
+            card["definitions"] = asdict(definitions)
     unfit = {}
     for key, (task, mapping) in tasks.items():
         try:
@@ -189,7 +205,7 @@ def preview(task: Task, source: str, mapping: Mapping[str, str], on_progress: Pr
     if targets:
         result["absent_targets"] = [name for name in targets if name not in (*extra_targets, task.target.name)]
     try:
-        rows = read_rows(task, source, mapping, on_progress=on_progress)
+        rows, _, is_kept = read_rows_and_table(task, source, mapping, on_progress=on_progress)
     except DataError as error:
         result |= {"error": error.sentence, "next": error.next}
         if isinstance(error, ColumnMismatch):
@@ -199,11 +215,14 @@ def preview(task: Task, source: str, mapping: Mapping[str, str], on_progress: Pr
         return result
     wanted = dict.fromkeys(column.origin for column in task.columns) | ({task.target.name: None} if task.has_target else {})
     wanted |= dict.fromkeys(extra_targets)
+    wanted |= dict.fromkeys(request_task_columns(task, needs_target=task.has_target).names)
     task_names = {mapping.get(name, name): name for name in wanted}
+    # A column of the file that has the name of a derived one is not read.
+    task_names |= {name: f"{name} (in the file)" for name in list_derived_names(task) if name not in mapping.values()}
     columns = [task_names.get(name, name) for name in table.names]
     columns += [name for name in wanted if name not in columns]
     sample = []
-    for at, cells in process_table(source, lambda table: _find_newest_rows(table.blocks(), len(rows))):
+    for at, cells in process_table(source, lambda table: _find_newest_rows(table.blocks(), is_kept)):
         seen = dict(zip(columns, cells, strict=False)) | decode_row(task, rows, at)
         sample.append([seen.get(name, "") for name in columns])
     other = {name: mapping[name] for name in wanted if mapping.get(name, name) != name}
@@ -211,12 +230,13 @@ def preview(task: Task, source: str, mapping: Mapping[str, str], on_progress: Pr
     return result | more
 
 
-def _find_newest_rows(blocks: Iterable[Block], count: int) -> list[tuple[int, tuple[str, ...]]]:
+def _find_newest_rows(blocks: Iterable[Block], is_kept: Iterable[bool]) -> list[tuple[int, tuple[str, ...]]]:
     """Return (row index, cells) for the newest few rows of a table: the last ones, or the first if its dates descend.
 
-    Only the first `count` rows are considered.
+    Only the rows that `is_kept` marks are considered and numbered.
     """
-    rows = ((at, cells) for at, cells in enumerate(chain.from_iterable(zip(*block.columns, strict=True) for block in blocks)) if at < count)
+    all_rows = chain.from_iterable(zip(*block.columns, strict=True) for block in blocks)
+    rows = enumerate(compress(all_rows, is_kept))
     first = list(islice(rows, PREVIEW_ROWS))
     last = deque(first, PREVIEW_ROWS)
     last.extend(rows)

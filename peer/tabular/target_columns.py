@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from protocol.multi_model_tasks import list_target_tasks
+from protocol.task_definitions import list_derived_names
 from protocol.tasks import Task
 
 from .column_mapping import resolve_task_mapping
@@ -19,7 +20,8 @@ def find_target_tasks(task: Task, table: Table, mapping: Mapping[str, str]) -> d
     """
     tasks = list_target_tasks(task)
     mapping = resolve_task_mapping(task, table, mapping)
-    names = [mapping.get(each.target.name, each.target.name if each.target.name in table.names else ABSENT) for each in tasks]
+    present = {*table.names, *list_derived_names(task)}
+    names = [mapping.get(each.target.name, each.target.name if each.target.name in present else ABSENT) for each in tasks]
     return {k: each for k, each in enumerate(tasks) if names[k] != ABSENT} or {0: tasks[0]}
 
 

@@ -11,6 +11,7 @@ from protocol.tasks import Task
 from ..cell_text import MISSING
 from .class_label_mapping import card_key
 from .column_mapping import resolve_task_mapping
+from .column_request import request_task_columns
 from .encoders import select_overrides
 from .io.table import Table
 
@@ -28,9 +29,10 @@ def list_unmatched_values(task: Task, table: Table, mapping: Mapping[str, str]) 
     settles also has its `meaning`.
     """
     mapping = resolve_task_mapping(task, table, mapping)
-    choices = {task.target.name: dict.fromkeys(task.target.classes)}
-    for column in task.columns:
-        choices.setdefault(column.origin, {}).update(dict.fromkeys(filter(None, column.texts or ())))
+    choices: dict[str, dict[str, None]] = {}
+    categorical = request_task_columns(task, needs_target=task.has_target).select("category")
+    for column in sorted(categorical, key=lambda column: not column.is_required):  # The targets come first.
+        choices.setdefault(column.name, {}).update(dict.fromkeys(filter(None, column.categories)))
     places = {name: table.names.index(local) for name in choices if choices[name] and (local := mapping.get(name, name)) in table.names}
     counts: dict[str, Counter[str]] = {name: Counter() for name in places}
     for block in table.blocks() if places else ():

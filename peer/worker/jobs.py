@@ -29,6 +29,7 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -57,7 +58,7 @@ from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.table import process_table
 from ..tabular.preview import inspect_source, preview
 from ..tabular.unmatched_values import list_unmatched_values
-from .dataset_registration import add_saved_recodes, identify_budget, predict_budget
+from .dataset_registration import add_saved_recodes, identify_budget, load_saved_mapping, predict_budget
 from .dataset_split import DatasetSplit
 from .last_reads import OpenedRows, get_last_reads
 from .multi_model_status import evaluate_submodels, score_submodels
@@ -195,7 +196,11 @@ class JobRunner:
             tasks = {key: (_parse_task(entry), entry["map"]) for key, entry in settings.get("tasks", {}).items()}
             source, target, is_meant = settings["source"], settings["target"], bool(settings.get("is_target_meant"))
             overrides = add_saved_recodes(settings.get("home"), source, settings["said"])
-            profile = inspect_source(source, target, overrides, tasks, self._on_progress, require_target=is_meant)
+            units = load_saved_mapping(Path(settings["home"]), source).units if settings.get("home") else {}
+            expressions = {"define": settings.get("define", ()), "where": settings.get("where", ())}
+            profile = inspect_source(
+                source, target, overrides, tasks, self._on_progress, require_target=is_meant, units=units, **expressions
+            )
             return {}, profile | {"dataset": predict_budget(settings.get("home"), source)}
         if job == "preview":
             card = _parse_task(settings)

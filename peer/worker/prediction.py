@@ -11,6 +11,8 @@ from typing import Any, Final
 
 import numpy as np
 
+from protocol.studies.queries import StudyColumn
+from protocol.task_definitions import list_derived_names
 from protocol.tasks import Column, Task
 from protocol.tensors import Arrays
 
@@ -19,6 +21,7 @@ from ..learning.errors import DataError
 from ..learning.fitted_models import Classifier, Model, Transformer
 from ..learning.models import fit
 from ..learning.stats.sufficient_statistics import Floats
+from ..tabular.column_request import request_task_columns
 from ..tabular.encoders import HOURS, CategoryEncoder, add_conventions
 from ..tabular.io.output_format import write_table
 from ..tabular.loader import read_manual_row, read_to_predict
@@ -26,6 +29,11 @@ from .file_prediction import predict_table
 from .serving import ModelServer, require_test_rows
 
 MODEL_JOBS: Final = ("form", "ask", "newest", "predict", "report", "export")
+
+EMPTY_FIELD: Final[Mapping[str, Any]] = {
+    "unit": None, "low": None, "high": None, "usual": None, "histogram": [], "is_whole": False, "texts": [],
+}  # fmt: skip
+"""The description of an input field about which nothing is known."""
 
 NO_ANSWER: Final[Mapping[str, None]] = dict.fromkeys(("answer", "chances", "margin", "made"))
 
@@ -121,7 +129,12 @@ class RowPredictor:
         features: dict[str, list[int]] = {}
         for k, column in enumerate(self._task.columns):
             features.setdefault(column.origin, []).append(k)
-        return {"columns": [self._describe_field(name, indices, model.words()) for name, indices in features.items()]}
+        derived = list_derived_names(self._task)
+        fields = [self._describe_field(name, indices, model.words()) for name, indices in features.items() if name not in derived]
+        definitions = request_task_columns(self._task, needs_target=False, has_population=False).definitions
+        if definitions is not None:
+            fields += [_describe_source_field(column) for column in definitions.columns if column.name not in features]
+        return {"columns": fields}
 
     def fit_model(self, statistics: Arrays, weights: Arrays | None) -> Model:
         """Fit the federated model, reusing the previous one if the arrays are unchanged. Raises NothingLearned if they cover no rows."""
@@ -133,7 +146,6 @@ class RowPredictor:
     def _describe_field(self, name: str, features: list[int], categories: Sequence[Sequence[str]]) -> dict[str, Any]:
         columns = [self._task.columns[k] for k in features]
         column, local_rows = columns[0], self._local_rows[:, features] if self._local_rows is not None else None
-        defaults: dict[str, Any] = {"unit": None, "low": None, "high": None, "usual": None, "histogram": [], "is_whole": False, "texts": []}
         result: dict[str, Any]
         if column.is_category:
             result = {"kind": "text", "texts": list(categories[features[0]])}
@@ -144,7 +156,7 @@ class RowPredictor:
             result = {"kind": "date" if not has_hour else "moment" if has_day else "time"}
         else:
             result = {"kind": "number", **_describe_numeric(column, local_rows)}
-        return {"name": name, **defaults, **result}
+        return {"name": name, **EMPTY_FIELD, **result}
 
     def _predict(self, model: Model, X: Floats) -> dict[str, Any]:
         result: dict[str, Any] = dict(NO_ANSWER)
@@ -173,6 +185,16 @@ def write_predictions(model: Model, settings: Mapping[str, Any], per_target: Seq
     )
     count = write_table(settings["out"], header, rows, style)
     return {"variant": model.about.get("variant", "shared"), "rows": count, "notes": list(notes)}
+
+
+def _describe_source_field(column: StudyColumn) -> dict[str, Any]:
+    """Describe the field of a column that is no feature itself, but from which one is derived."""
+    field = {"name": column.name, **EMPTY_FIELD}
+    if column.is_date:
+        return field | {"kind": "date"}
+    if column.is_numeric:
+        return field | {"kind": "number", "unit": column.unit}
+    return field | {"kind": "text", "texts": list(column.levels or ())}
 
 
 def _describe_numeric(column: Column, local_rows: Floats | None) -> dict[str, Any]:

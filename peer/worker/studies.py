@@ -28,19 +28,21 @@ from protocol.tasks import DEFAULT_MIN_ROWS
 from protocol.tensors import Arrays
 from protocol.wire import decode
 
-from ..analytics.dataset_snapshots import decode_frame, encode_frame, infer_columns, read_frame
+from ..analytics.dataset_snapshots import decode_frame, encode_frame, infer_columns, read_frame, read_study_rows
 from ..analytics.local_suppression import create_suppressor, explain_local_rule
 from ..analytics.query_execution import answer_question
 from ..analytics.spellings import count_labels, list_unmatched, select_spellings
 from ..expressions.errors import StudyError
 from ..expressions.local_table import Frame
 from ..home.atomic_files import make_private_folder, write_atomic
+from ..home.dataset_mappings import list_recodes
 from ..home.datasets import DatasetRegistry
 from ..learning.errors import DataError, describe_os_error
 from ..learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns, JobOutput
 from ..learning.secagg.table_cell_hashes import Cells
 from ..tabular.io.file_validation import source_label
-from .dataset_registration import describe_shared_budget, register_source
+from ..tabular.unit_conversion import UnitMismatch
+from .dataset_registration import describe_shared_budget, load_saved_mapping, register_source
 from .dataset_snapshots import get_store
 from .last_reads import OpenedRows, get_last_reads
 from .release_rule.source_cells import attach_all_rows
@@ -52,7 +54,9 @@ _RUNS: dict[Path, AlgorithmRuns] = {}
 
 def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) -> JobOutput:
     if job == "studies.columns":
-        return {}, {"columns": [column.encode() for column in infer_columns(settings["source"], settings["columns"], settings["person"])]}
+        saved = load_saved_mapping(Path(settings["home"]), settings["source"])
+        columns = infer_columns(settings["source"], settings["columns"], settings["person"], list_recodes(saved), saved.units)
+        return {}, {"columns": [column.encode() for column in columns]}
     folder = Path(settings["home"], "studies", settings.get("study", task).hex())
     if job == "studies.step":
         return _RUNS.setdefault(folder, AlgorithmRuns(max_runs=1)).advance(settings, arrays, lambda: _answer(task, folder, settings))
@@ -64,12 +68,7 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
     if job == "studies.read" and not card.epsilon:
         return {}, {"view": _read_view(task, card, settings)}
     if job == "studies.preview":
-        frame, notes = read_frame(card, settings["source"], settings["map"])
-        return {}, {
-            "rows": len(frame),
-            "notes": notes,
-            "unmatched": list_unmatched(card.columns, count_labels(frame), settings["spellings"]),
-        }
+        return {}, _preview(card, settings)
     facts = _read_dataset(card, folder, settings)
     if not card.epsilon:
         _check_length(task, {**settings, "is_trial": True}, facts["rows"])
@@ -93,11 +92,20 @@ def _check_length(study: bytes, settings: Mapping[str, Any], n_rows: int) -> Non
     last_reads.open(study, located, DEFAULT_MIN_ROWS, lambda _: OpenedRows(None, n_rows, None))
 
 
+def _preview(card: StudyCard, settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Read a study's file without registering it, and return what its owner must be asked or told before accepting."""
+    try:
+        frame, notes = read_frame(card, settings["source"], settings["map"])
+    except UnitMismatch as error:
+        return {"units": [question.to_dict() for question in error.questions], "error": error.sentence, "next": error.next}
+    return {"rows": len(frame), "notes": notes, "unmatched": list_unmatched(card.columns, count_labels(frame), settings["spellings"])}
+
+
 def _read_dataset(card: StudyCard, folder: Path, settings: Mapping[str, Any]) -> dict[str, Any]:
     """Read and register a study's file, and freeze the rows of a private study. Return what the enrolment and its owner need to know."""
     home = Path(settings["home"])
     source = _find_source(settings)
-    frame, notes = read_frame(card, source, settings["map"])
+    frame, notes, units = read_study_rows(card, source, settings["map"])
     dataset = register_source(home, source, update_sketch=False, compare_all_rows=card.epsilon is not None)
     # Questions look for the copy under the origin of the enrolment, even if that budget has since been merged into another.
     origin = settings.get("origin") or dataset.budget
@@ -112,6 +120,7 @@ def _read_dataset(card: StudyCard, folder: Path, settings: Mapping[str, Any]) ->
         "dataset": dataset.id,
         "label": source_label(source),
         "spellings": spellings,
+        "units": units,
     }
 
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from protocol.task_definitions import list_source_columns
 from protocol.tasks import Task
 
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows
@@ -87,8 +88,8 @@ def hash_training_rows(task: Task, split: DatasetSplit, settings: Mapping[str, A
         return _hash_periods(task, split)
     assert split.train.positions is not None
     held_out = split.test.positions if split.test.positions is not None else np.empty(0, np.intp)
-    names = [column.origin for column in task.columns]
-    names += [target.name for target in (task.target, *(task.extra_targets or ()))]
+    columns, targets = list_source_columns(task)
+    names = [*columns, *targets]
     mapping = settings.get("map") or {}
     read = {mapping.get(name, name) for name in (*names, WEIGHT_KEY)}
     source = read_source_rows(settings["source"], read, split.train.positions, held_out, is_growing=bool(settings.get("is_growing")))

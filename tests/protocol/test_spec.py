@@ -46,6 +46,7 @@ from protocol.secagg.fixed_cohort_sessions import SumKey
 from protocol.studies import circuits, credentials, queries, star_sum
 from protocol.studies import messages as study_messages
 from protocol.studies import study_definition as study_cards
+from protocol.task_definitions import TaskDefinitions
 from protocol.wire import U64, Bool, Bytes, Choice, FieldType, Float, Many, Nested, Structure, Text, UInt, WireError, get_declared_fields
 
 ROOT = Path(__file__).parents[2]
@@ -90,7 +91,7 @@ STRUCTURES: dict[str, type[Structure]] = {
     "CertificateChain": messages.CertificateChain,
     **{name: getattr(membership_messages, name) for name in ("InviterOffer", "InviterKey", "InviterGrant", "FormerRevocation")},
     "InviterBroker": joining.InviterBroker,
-    **{s.__name__: s for s in (tasks.Task, tasks.Column, tasks.Target, tasks.Settings, tasks.Thresholds, Forecast)},
+    **{s.__name__: s for s in (tasks.Task, tasks.Column, tasks.Target, tasks.Settings, tasks.Thresholds, Forecast, TaskDefinitions)},
 }
 
 

@@ -29,7 +29,7 @@ from .short_form import format_request
     help="The least protective update policy to accept (default: this device's default).",
 )
 @click.option("--trees", is_flag=True, help="Also accept boosted trees and k-means without noise, which often reveal single rows.")
-@click.option("--exact-answers", is_flag=True, help="Also accept studies without noise, whose answers can reveal single rows.")
+@click.option("--exact-answers", is_flag=True, help="Also accept exact studies and tasks with formulas, which can reveal single rows.")
 @click.option("--exact-times", is_flag=True, help="With --exact-answers, also accept studies that show the time of each event.")
 @click.option("--epsilon", type=click.FloatRange(0.1, 100), help="Also accept differentially private requests up to this cost each.")
 @click.option("--noisy-only", is_flag=True, help="With --epsilon, accept nothing without noise.")

@@ -280,6 +280,8 @@ def _parse_mapping_entry(text: str, task: Mapping[str, Any] | None) -> tuple[str
     if task is None:
         return splits[0]
     known = {c.get("source") or c["name"] for c in task["columns"]} | {task["target"], *task.get("extra_targets", ())}
+    if task.get("definitions"):
+        known |= {column["name"] for column in task["definitions"]["columns"]}
     if fitting := [split for split in splits if split[0] in known]:
         return fitting[0]
     if task["classes"] and text.startswith(f"{task['target']}:"):

@@ -14,6 +14,8 @@ from ...tabular.io.source_spec import stat_source
 from ..output import CommandOutput
 
 if TYPE_CHECKING:
+    from protocol.task_definitions import TaskDefinitions
+
     from ...tabular.dataset_profile import DataReport
 
 LARGE_BYTES: Final = 16 * 1024 * 1024
@@ -23,18 +25,23 @@ CACHE_FILE: Final = "rows.json"
 
 
 def load_profile(
-    out: CommandOutput, source: str, target: str | None, kinds: Mapping[str, str] | None = None, value_map: Mapping[str, str] | None = None
+    out: CommandOutput,
+    source: str,
+    target: str | None,
+    kinds: Mapping[str, str] | None = None,
+    value_map: Mapping[str, str] | None = None,
+    definitions: TaskDefinitions | None = None,
 ) -> DataReport:
     """Return the column types and statistics of a data file, from the cache if possible. Raise DataError if it cannot be read."""
     from ...tabular.dataset_profile import profile_source
     from ...tabular.io.file_validation import source_label
 
     if not is_large(source):
-        return profile_source(source, target, kinds, overrides=value_map)
-    if not kinds and not value_map and (cached := _read_cache(out.home, source, target)) is not None:
+        return profile_source(source, target, kinds, overrides=value_map, definitions=definitions)
+    if not kinds and not value_map and definitions is None and (cached := _read_cache(out.home, source, target)) is not None:
         return cached
     with out.progress(f"reading {source_label(source)}") as on_progress:
-        return profile_source(source, target, kinds, on_progress, value_map)
+        return profile_source(source, target, kinds, on_progress, value_map, definitions)
 
 
 def is_large(source: str) -> bool:

@@ -39,7 +39,10 @@ def format_row_preview(
 
 def draft_from_card(card: Mapping[str, Any]) -> Task:
     """Build an unsigned `Task` from a task definition returned by the REST API."""
+    import msgspec
+
     from protocol.forecasts import Forecast
+    from protocol.task_definitions import TaskDefinitions
     from protocol.task_drafts import draft_task
     from protocol.tasks import Column, Settings, Target
 
@@ -47,13 +50,14 @@ def draft_from_card(card: Mapping[str, Any]) -> Task:
         return {name: tuple(value) if isinstance(value, list) else value for name, value in values.items()}
 
     columns = tuple(Column(**lists_to_tuples(column)) for column in card["columns"])
+    fields: dict[str, Any] = _build_secagg_fields(card) | {"definitions": msgspec.convert(card.get("definitions"), TaskDefinitions | None)}
     if card.get("extra_targets"):  # A file may lack any of the targets, so preview only the features.
-        return draft_task(columns, Target("", ()), "standard-scaling", name=card["name"], **_build_secagg_fields(card))
+        return draft_task(columns, Target("", ()), "standard-scaling", name=card["name"], **fields)
     settings = Settings(**lists_to_tuples(card["settings"])) if card.get("settings") else None
     if "forecast" in card:
         return draft_task(columns, Target("", ()), card["model"], name=card["name"], forecast=Forecast(**card["forecast"]))
     target = Target(card["target"], tuple(card["classes"]), *card.get("target_range", ()))
-    return draft_task(columns, target, card["model"], card["alpha"], name=card["name"], settings=settings, **_build_secagg_fields(card))
+    return draft_task(columns, target, card["model"], card["alpha"], name=card["name"], settings=settings, **fields)
 
 
 def _build_secagg_fields(card: Mapping[str, Any]) -> dict[str, Any]:

@@ -121,6 +121,8 @@ def _list_details(card: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
     target = f"{card['target']}: {', '.join(card['classes'])}" if card["classes"] else card["target"]
     facts = [
         ("predicts", target),
+        ("derived columns", "; ".join(f"{name} = {text}" for name, text in card.get("derived_columns", {}).items())),
+        ("trained on rows where", card.get("population") or ""),
         (get_alpha_label(card) or "", f"{card['alpha']:g}"),
         ("settings", settings),
         ("training", _describe_protocol(card)),

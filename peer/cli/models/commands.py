@@ -120,7 +120,7 @@ def export(task: str, target: Path, form: str | None, use: str | None, personali
     """
     from ...api_client import ControlError, Exit
     from ...home.atomic_files import write_atomic
-    from ...learning.export.formats import list_encoded_inputs, serialize_model
+    from ...learning.export.formats import list_derived_inputs, list_encoded_inputs, serialize_model
     from ..tasks.custom_models import export_custom
     from .card_html import render_model_card
     from .loader import load_served_model, select_target_model
@@ -161,6 +161,9 @@ def export(task: str, target: Path, form: str | None, use: str | None, personali
             out.note(
                 f"Outside Chinwag, the file takes the features of {', '.join(encoded)} that {card_path} lists, not the columns themselves."
             )
+        derived = list_derived_inputs(stored.task)
+        if derived:
+            out.note(f"Outside Chinwag, compute {', '.join(derived)} first. {card_path} has the definitions under derived_columns.")
         if form == "lightgbm" and (rule := card.get("decision_rule")):
             out.note(f"The file gives probabilities only. To keep the decision rule ({rule}), export to ONNX.")
 

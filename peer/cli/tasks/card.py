@@ -67,18 +67,20 @@ def draft_card(out: CommandOutput, control: Control, name: str, source: str, cho
         table, forecast = infer_forecast_schema(out, source, chosen)
     else:
         table = infer_schema(out, source, chosen)
-    if options.model is None:
+    if options.model is None or table.definitions is not None:
         out.print_info(*table.profile.notes)
     out.print_info(*table.fields.notes)
 
     network = _fetch_network(out, control)
-    extra_targets = tuple(infer_extra_target(out, source, target.name, chosen) for target in options.extra_targets)
+    extra_targets = tuple(infer_extra_target(out, source, target.name, chosen, table.definitions) for target in options.extra_targets)
     options = replace(options, extra_targets=extra_targets)
     if chosen["expect"]:
         options = replace(options, expected=tuple(_find_device(network, reference) for reference in chosen["expect"]))
     schema = {"name": name, **propose_card(table.fields, units=dict(chosen["units"]))}
     if forecast is not None:
         schema["forecast"] = asdict(forecast)
+    if table.definitions is not None:
+        schema["definitions"] = asdict(table.definitions)
     try:
         draft = _build(out, schema, table, options, network)
     except ControlError:

@@ -151,6 +151,7 @@ def format_model_summary(out: CommandOutput, task: dict[str, Any]) -> list[str]:
     """Format a task's model, its ranges and its less common options, which the short consent form omits."""
     lines = [f"task {out.strong(task['name'])}", f"  learns    {_describe_model(task)}"]
     ranges = _format_ranges(get_secagg_ranges(task), task["columns"])
+    lines += _label_lines("with", task.get("definition_lines", ()))
     return lines + _label_lines("ranges", ranges) + _format_options(task)
 
 
@@ -185,6 +186,7 @@ def format_task_card(out: CommandOutput, task: dict[str, Any]) -> list[str]:
     lines += [
         f"  learns    {_describe_model(task)}",
         *_label_lines("from", _format_inputs(task)),
+        *_label_lines("with", task.get("definition_lines", ())),
         *_label_lines("ranges", ranges),
         f"  missing   values {_describe_missing_values(task)}",
         f"  requires  {plural(thresholds['min_rows'], 'row')} or more on a device, and {plural(thresholds['min_peers'], 'device')} or more",

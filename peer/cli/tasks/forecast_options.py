@@ -33,7 +33,7 @@ FORECAST_PARAMETERS: Final = ("horizon", "step", "time_column", "is_counter")
 
 TABLE_ONLY_PARAMETERS: Final = (
     "target", "model", "drop", "ranges", "classes", "texts", "parts", "propose", "has_gaps", "test", "holdout", "split_by", "split_time",
-    "sample_weight",
+    "sample_weight", "define", "where", "keep",
 )  # fmt: skip
 """The parameters that concern independent rows. The rules in `peer/drafting/` cover the others that a forecast does not support."""
 
@@ -64,7 +64,7 @@ def infer_forecast_schema(out: CommandOutput, source: str, chosen: Mapping[str, 
     profile = load_profile(out, source, None, dict(chosen["kinds"]), meanings)
     fields, settings = propose_forecast(profile, choices, meanings)
     unit = dict(chosen["units"]).get(choices.column)
-    if unit is not None and fields.columns[1].unit not in (None, unit):
-        # This corrects the unit in the file's header, so the values must not be converted.
+    if unit is not None and fields.columns[1].unit != unit:
+        # This states or corrects the unit of the file, so the values must not be converted, and the dataset keeps it.
         meanings[choices.column + UNIT_KEY_SUFFIX] = unit
     return TableSchema(profile, fields, frozenset(), meanings), settings

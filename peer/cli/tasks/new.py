@@ -59,6 +59,7 @@ def new(name: str, **chosen: Any) -> None:
     Examples:
       chinwag task new species --data penguins.csv --target species
       chinwag task new risk --target died --model logistic --drop patient_id
+      chinwag task new old --define 'elderly = age >= 80' --target elderly
       chinwag task new risk --model boosted-classifier --rounds 100 --dry-run
       chinwag task new load --forecast kwh --horizon 24h
     """
@@ -118,8 +119,12 @@ def _format_accept_command(control: Control, name: str, task_id: str) -> str:
 
 def _describe_publication(card: dict[str, Any], *, has_observed_ranges: bool) -> str:
     """Return sentences on what a task definition reveals about the author's table."""
-    categories = sorted({text for column in card["columns"] for text in column.get("texts", ()) if text})
+    texts = {text for column in card["columns"] for text in column.get("texts", ()) if text}
     published = "Every member sees the task's column names"
+    if "definitions" in card:
+        texts.update(level for column in card["definitions"]["columns"] for level in column.get("levels", ()))
+        published += ", its definitions"
+    categories = sorted(texts)
     if card["target"]["classes"]:
         published += f", its classes ({format_names(card['target']['classes'])})"
     if categories:

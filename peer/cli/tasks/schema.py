@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import click
 
 from protocol.model_registry import KINDS
+from protocol.task_definitions import TaskDefinitions
 
 from ...api_client import ControlError, Exit
 from ...drafting.task_request import NewTarget
+from ...expressions.definition_text import format_derived_columns
+from ...expressions.task_definitions import list_leaking_columns
 from ...home.config import Home, load_config
 from ...home.dataset_mappings import describe_saved_mapping, list_recodes
 from ...learning.measurement_units import needs_unit_conversion
+from ...tabular.column_inference import infer_definitions
 from ...tabular.column_names import UNIT_KEY_SUFFIX
 from ...tabular.column_profile import MAX_INTEGER_CLASSES
 from ...tabular.column_types import CATEGORY, DATE, PARTS
@@ -37,6 +41,7 @@ class TableSchema:
     fields: CardFields
     dropped: frozenset[str]
     mapping: dict[str, str]
+    definitions: TaskDefinitions | None = None
 
 
 def add_saved_choices(out: CommandOutput, source: str, chosen: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -56,24 +61,48 @@ def add_saved_choices(out: CommandOutput, source: str, chosen: Mapping[str, Any]
 def infer_schema(out: CommandOutput, source: str, chosen: Mapping[str, Any], *, min_classes: int = 1) -> TableSchema:
     """Read the file `source` and infer a task's columns from it. Raises DataError or ControlError if the options do not fit the file."""
     target = _choose_target(out, chosen)
-    profile = _load_profile(out, source, target, chosen["model"], chosen)
     units = dict(chosen["units"])
-    dropped = _list_dropped_columns(chosen)
-    for column in [*units, *dict(chosen["ranges"]), *dropped]:
+    definitions = infer_definitions(
+        source, chosen["define"], chosen["where"], kinds=dict(chosen["kinds"]), recodes=dict(chosen["meanings"]), units=units
+    )
+    profile = _load_profile(out, source, target, chosen["model"], chosen, definitions)
+    for column in [*units, *dict(chosen["ranges"]), *_list_dropped_columns(chosen), *chosen["keep"]]:
         _require_column(column, [each.name for each in profile.columns])
+    leaking = _list_leaking_columns(definitions, target, chosen)
+    chosen = {**chosen, "drop": (*chosen["drop"], *leaking)}
+    dropped = _list_dropped_columns(chosen)
     fields = _derive_fields(profile, target, chosen["model"], split_values(chosen["classes"]), chosen, min_classes)
+    if leaking:
+        note = f"Left out, because they would give away the target: {', '.join(leaking)}. To use one anyway, add --keep COLUMN."
+        fields = replace(fields, notes=(*fields.notes, note))
 
     mapping = dict(chosen["meanings"])
     for feature in fields.columns:
         # A unit given with --unit states or corrects that of the file, so the values must not be converted, and the dataset keeps it.
         if feature.name in units and (not feature.unit or needs_unit_conversion(feature.unit, units[feature.name])):
             mapping[feature.name + UNIT_KEY_SUFFIX] = units[feature.name]
-    return TableSchema(profile, fields, frozenset(dropped), mapping)
+    for source_column in definitions.columns if definitions is not None else ():
+        if source_column.name in units and source_column.unit == units[source_column.name]:
+            mapping[source_column.name + UNIT_KEY_SUFFIX] = units[source_column.name]
+    return TableSchema(profile, fields, frozenset(dropped), mapping, definitions)
 
 
-def infer_extra_target(out: CommandOutput, source: str, name: str, chosen: Mapping[str, Any]) -> NewTarget:
+def _list_leaking_columns(definitions: TaskDefinitions | None, target: str | None, chosen: Mapping[str, Any]) -> list[str]:
+    """Return the columns that are left out because the targets depend on them, or they on a target. --keep exempts a column."""
+    targets = list_targets(chosen) or [target or ""]
+    leaking = [] if definitions is None else list_leaking_columns(definitions, targets)
+    for name in chosen["keep"]:
+        if name not in leaking or name in chosen["drop"]:
+            raise click.UsageError(f"--keep {name} has no effect. It applies to a column that a definition of the target would leave out.")
+    named = [] if definitions is None else [*(column.name for column in definitions.columns), *format_derived_columns(definitions)]
+    return [name for name in leaking if name in named and name not in (*chosen["keep"], *chosen["drop"])]
+
+
+def infer_extra_target(
+    out: CommandOutput, source: str, name: str, chosen: Mapping[str, Any], definitions: TaskDefinitions | None = None
+) -> NewTarget:
     """Return the classes or the declared range of a further target column."""
-    profile = _load_profile(out, source, name, None, chosen)
+    profile = _load_profile(out, source, name, None, chosen, definitions)
     classes = group_values(chosen["texts"]).get(name, [])
     target = _derive_fields(profile, name, None, classes, chosen, min_classes=2).target
     low, high = parse_ranges(chosen["ranges"]).get(name, (None, None))
@@ -110,7 +139,14 @@ def _choose_target(out: CommandOutput, chosen: Mapping[str, Any]) -> str | None:
     return target
 
 
-def _load_profile(out: CommandOutput, source: str, target: str | None, model: str | None, chosen: Mapping[str, Any]) -> DataReport:
+def _load_profile(
+    out: CommandOutput,
+    source: str,
+    target: str | None,
+    model: str | None,
+    chosen: Mapping[str, Any],
+    definitions: TaskDefinitions | None = None,
+) -> DataReport:
     parts = group_values(chosen["parts"])
     unknown = [part for values in parts.values() for part in values if part not in PARTS]
     if unknown:
@@ -118,10 +154,10 @@ def _load_profile(out: CommandOutput, source: str, target: str | None, model: st
     kinds = dict.fromkeys(group_values(chosen["texts"]), CATEGORY) | dict.fromkeys(parts, DATE) | dict(chosen["kinds"])
     meanings = dict(chosen["meanings"])
     if not _is_supervised(model):
-        return load_profile(out, source, None, kinds, meanings)
-    profile = load_profile(out, source, target, kinds, meanings)
+        return load_profile(out, source, None, kinds, meanings, definitions)
+    profile = load_profile(out, source, target, kinds, meanings, definitions)
     if target not in kinds and _needs_categorical_target(profile, model):
-        return load_profile(out, source, target, kinds | {str(target): CATEGORY}, meanings)
+        return load_profile(out, source, target, kinds | {str(target): CATEGORY}, meanings, definitions)
     return profile
 
 

@@ -18,6 +18,7 @@ from protocol.secagg import masking
 from protocol.secagg.cohort import Cohort, ReleaseBasis
 from protocol.secagg.groups import ROOT_GROUP
 from protocol.secagg.masking import FixedPointVector
+from protocol.task_definitions import list_source_columns
 from protocol.tasks import DEFAULT_MAX_ROWS
 from protocol.tensors import Arrays
 
@@ -54,7 +55,7 @@ class SecureStatistics(StatisticsPart):
         """True if the owner has waived differencing protection for the next contribution."""
         self.is_aggregating = False
         """True if this device has contributed to a session that is still running."""
-        self.reads = frozenset((context.task.target.name, *(column.origin for column in context.task.columns)))
+        self.reads = frozenset((context.task.target.name, *list_source_columns(context.task)[0]))
         """Names of the source columns that the statistics depend on."""
         self.is_left_out = False
         """True if the cohort is full without this device."""

@@ -13,6 +13,7 @@ from protocol.tasks import Task
 
 from ...consent.disclosures import spell_number
 from ...consent.task_disclosures import count_values, derive_task_record, has_pairwise_products
+from ...expressions.definition_text import list_definition_lines
 from ...learning.local_statistics import layout
 from ...learning.models import kind_of
 from ..model_state.stored_statistics import uses_stored_statistics
@@ -86,9 +87,13 @@ def list_published(task: Task) -> list[str]:
     """Return sentences that list the column names, classes, categories and ranges that a task definition reveals to all members."""
     names = {c.origin: f"{c.origin} ({c.unit})" if c.unit else c.origin for c in task.columns}
     categories = sorted({text for texts in list_categories(task).values() for text in texts if text})
+    sources = task.definitions.columns if task.definitions is not None else ()
+    names |= {column.name: column.name for column in sources if column.name not in (*names, task.target.name)}
+    categories = sorted({*categories, *(level for column in sources for level in column.levels or ())})
     bounds = [*((c.name, c.low, c.high) for c in task.columns), (task.target.name, task.target.low, task.target.high)]
     listed = {
         "The columns": [*names.values(), *filter(None, [task.target.name])],
+        "The definitions": ["; ".join(list_definition_lines(task.definitions))] if sources else [],
         "The classes": list(task.target.classes),
         "The categories": categories,
         "The ranges": [f"{name} from {low:g} to {high:g}" for name, low, high in bounds if low is not None and high is not None],

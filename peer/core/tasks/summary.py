@@ -14,6 +14,7 @@ from protocol.wire import OutOfBounds, WireError
 from ... import __version__
 from ...consent.short_forms import build_task_form
 from ...consent.task_disclosures import derive_task_record
+from ...expressions.definition_text import list_definition_lines
 from ...learning.local_statistics import layout
 from ...learning.multi_model_tasks.consent_text import describe_structure
 from ..events import TaskId
@@ -169,6 +170,7 @@ def describe(task_id: bytes, task: Task) -> dict[str, Any]:
         **({"cluster_names": list(task.cluster_names)} if task.cluster_names else {}),
         **({"cluster": task.cluster} if task.cluster else {}),
         **({"extra_targets": [target.name for target in task.extra_targets]} if task.extra_targets else {}),
+        **_describe_definitions(task),
         "is_extensible": bool(task.is_extensible),
         "accepts_proposals": accepts_classes(task) or bool(task.is_extensible and (list_categories(task) or list_extra_classes(task))),
         "original_id": (task.amends or task_id).hex(),
@@ -183,6 +185,12 @@ def describe(task_id: bytes, task: Task) -> dict[str, Any]:
         "obstacle": None,
         "unknown": [],
     }
+
+
+def _describe_definitions(task: Task) -> dict[str, Any]:
+    if task.definitions is None:
+        return {}
+    return {"definitions": asdict(task.definitions), "definition_lines": list_definition_lines(task.definitions)}
 
 
 def thresholds(task: Task) -> dict[str, int]:

@@ -20,8 +20,10 @@ from dataclasses import fields
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
 import numpy as np
 
+from protocol.task_definitions import TaskDefinitions, list_derived_names
 from protocol.task_drafts import draft_task
 from protocol.tasks import DEFAULT_COLLUDERS, Column, Settings, Target, Task, Thresholds
 from protocol.wire import WireError
@@ -92,6 +94,12 @@ def list_encoded_inputs(task: Task, form: str) -> list[str]:
     return list(dict.fromkeys(column.origin for column in derived))
 
 
+def list_derived_inputs(task: Task) -> list[str]:
+    """Return the derived columns among a model's inputs. Chinwag computes them, but another library expects them ready-made."""
+    derived = list_derived_names(task)
+    return list(dict.fromkeys(column.origin for column in task.columns if column.origin in derived))
+
+
 def load(path: Path) -> Model:
     """Load a model file, choosing the format by its suffix. Raises DataError if the file is unreadable or malformed."""
     if path.suffix == ".lightgbm":
@@ -103,7 +111,7 @@ def load(path: Path) -> Model:
         return _build_model(json.loads(text[:MAX_CARD_BYTES]), arrays)
     except OSError as error:
         raise DataError(f"{path} cannot be read: {error.strerror or error}.", "check the name and folder of the model file") from None
-    except (KeyError, TypeError, ValueError, IndexError, AttributeError, EOFError, zipfile.BadZipFile, WireError):
+    except (KeyError, TypeError, ValueError, IndexError, AttributeError, EOFError, zipfile.BadZipFile, WireError, msgspec.ValidationError):
         remedy = "chinwag model export TASK -o FILE.safetensors"
         raise DataError(f"{path} is not a model that Chinwag has written.", remedy) from None
 
@@ -113,7 +121,7 @@ def _build_model(card: Card, arrays: Mapping[str, Floats]) -> Model:
     form = _model_classes()[card.get("shared_form", card["form"])]
     task = _build_task(card)
     fill = np.array([c["fill"] for c in card["columns"]], dtype=np.float64)
-    known = ("model", "form", "task", "alpha", "settings", "columns", "target", "target_range", "classes")
+    known = ("model", "form", "task", "alpha", "settings", "columns", "target", "target_range", "classes", "definitions")
     about = {name: value for name, value in card.items() if name not in known}
     rest = {f.name: arrays[f.name] for f in fields(form) if f.name not in ("task", "fill", "about")}
     if not all(np.isfinite(a).all() for a in (fill, *rest.values())):
@@ -142,9 +150,9 @@ def _build_task(card: Card) -> Task:
     task_settings = Settings(**settings) if settings else None
     secagg_options = {"privacy": "sums", "thresholds": Thresholds(1, DEFAULT_COLLUDERS + 2)} if card.get("privacy") == "sums" else {}
     secagg_options |= {"updates": card["updates"]} if card.get("updates") else {}
-    return draft_task(
-        columns, target, card["model"], float(card["alpha"]), name=card["task"], encoding="f32", settings=task_settings, **secagg_options
-    )
+    definitions = msgspec.convert(card.get("definitions"), TaskDefinitions | None)
+    options = {"name": card["task"], "encoding": "f32", "settings": task_settings, "definitions": definitions, **secagg_options}
+    return draft_task(columns, target, card["model"], float(card["alpha"]), **options)
 
 
 def _restore_tuple(value: Any) -> Any:

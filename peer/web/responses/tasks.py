@@ -6,6 +6,8 @@ from typing import Literal
 
 from msgspec import UNSET, UnsetType
 
+from protocol.task_definitions import TaskDefinitions
+
 from ...consent.short_forms import ShortForm
 from .base import Number, ResponseModel
 from .device_status import Outlet
@@ -145,6 +147,9 @@ class Task(ResponseModel, frozen=True, kw_only=True):
     cluster: str | UnsetType = UNSET
     extra_targets: list[str] | UnsetType = UNSET
     optional_columns: bool | UnsetType = UNSET
+    definitions: TaskDefinitions | UnsetType = UNSET
+    definition_lines: list[str] | UnsetType = UNSET
+    """The derived columns and the population as text."""
     forecast: ForecastSettings | UnsetType = UNSET
     custom: CustomModel | UnsetType = UNSET
     privacy: str

@@ -10,6 +10,7 @@ from msgspec import UNSET, UnsetType
 from starlette.requests import Request
 from starlette.routing import Route
 
+from protocol.task_definitions import TaskDefinitions
 from protocol.tasks import Task, open_task
 
 from ...api_client import ControlError, Exit, check_task_supported
@@ -72,6 +73,9 @@ class FoundColumn(ResponseModel, frozen=True):
     histogram: list[int]
     tree_categories: list[str]
     is_used: bool
+    is_derived: bool | UnsetType = UNSET
+    is_leaking: bool | UnsetType = UNSET
+    """With definitions, whether the column would give away the target."""
 
 
 class Choice(ResponseModel, frozen=True):
@@ -135,6 +139,7 @@ class Card(ResponseModel, frozen=True):
     target: CardTarget
     model: str
     alpha: float
+    definitions: TaskDefinitions | UnsetType = UNSET
 
 
 class Room(ResponseModel, frozen=True):
@@ -143,7 +148,7 @@ class Room(ResponseModel, frozen=True):
     max_rows: int | UnsetType = UNSET
 
 
-class PrivateCard(Card, frozen=True):
+class PrivateCard(Card, frozen=True, kw_only=True):
     """A proposed task that uses secure aggregation."""
 
     privacy: str

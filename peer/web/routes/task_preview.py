@@ -11,6 +11,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from protocol.multi_model_tasks import MAX_TARGETS
+from protocol.studies.queries import MAX_DEFINITIONS
 from protocol.tasks import Task
 
 from ...api_client import ControlError, Exit
@@ -31,6 +32,7 @@ from ..requests import RequestModel
 from ..responses import Member, ResponseModel
 from ..routing import json_route, read_json_body
 from .boosting_privacy_limits import enforce_tree_limits
+from .datasets import Understood
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -64,6 +66,14 @@ class PlanRequest(RequestModel, frozen=True):
     noise: NoiseRequest | None = None
     wait_for_absent: int | None = None
     is_interactive: bool = False
+
+
+class DefinitionsRequest(RequestModel, frozen=True):
+    """The values of --define and --where for a new task on the default data file. `target` may name a derived column."""
+
+    define: Annotated[tuple[str, ...], msgspec.Meta(max_length=MAX_DEFINITIONS)] = ()
+    where: Annotated[tuple[str, ...], msgspec.Meta(max_length=MAX_DEFINITIONS)] = ()
+    target: str | None = None
 
 
 class Recommendation(ResponseModel, frozen=True):
@@ -123,7 +133,15 @@ def routes(daemon: Daemon) -> list[Route]:
             "forecast": await _forecast(daemon, task),
         }
 
-    return [json_route("POST", "/tasks/plan", plan, Plan, takes=PlanRequest, command="chinwag task new")]
+    async def define(request: Request) -> Mapping[str, Any]:
+        """Profile the default data file with derived columns and a population, and propose a task. Nothing is created."""
+        params = await read_json_body(request, DefinitionsRequest)
+        return {"data": await daemon.data_file.profile_with_definitions(params.target, params.define, params.where)}
+
+    return [
+        json_route("POST", "/tasks/plan", plan, Plan, takes=PlanRequest, command="chinwag task new"),
+        json_route("POST", "/tasks/define", define, Understood, takes=DefinitionsRequest, command="chinwag task new"),
+    ]
 
 
 async def _build_draft(daemon: Daemon, params: PlanRequest, status: Mapping[str, Any]) -> Draft:

@@ -37,6 +37,7 @@ from . import (  # noqa: F401
     stored_statistics,
     studies,
     study_circuits,
+    task_definitions,
     task_notices,
     tasks,
     tls,

@@ -11,10 +11,12 @@ from peer.consent.short_forms import MAX_WORDS
 from peer.core.custom_models.training_run import CustomRun
 from peer.core.tasks import summary
 from peer.drafting.feature_matrix import list_modes
+from peer.expressions.task_definitions import parse_definitions
 from peer.privacy.device_level import compute_epsilon
 from protocol.custom_models.task_builder import draft_custom_task
 from protocol.custom_models.task_definition import SharedTensor
 from protocol.model_registry import TABLE_KINDS
+from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import StudyCard
 from protocol.task_drafts import draft_private_task, replace_task
 from protocol.tasks import UPDATE_POLICIES, Target, Task, UnsupportedTask
@@ -31,6 +33,7 @@ OPTIONS = {
     "extra_targets": ((Target("stay", ("long", "short")),), "The targets are death, stay"),
     "optional_columns": (True, "share each column|a column that only"),
     "stores_statistics": (True, "store and forward"),
+    "definitions": (parse_definitions([StudyColumn("age", True)], [], ["age >= 18"]), "only rows where age >= 18"),
     "wait_for_absent": (60, "groups of 8 or more"),
 }
 

@@ -21,16 +21,20 @@ let cached = null; // The form outlives re-rendering, so that a device coming on
 const truncate = (text, bytes) => new TextDecoder().decode(new TextEncoder().encode(text).slice(0, bytes), { stream: true });
 const getOrigin = (column) => column.source ?? column.name;
 
-/** Render the form for a profile. `tableChoices` holds the controls for the dataset and the target. */
-export function renderTaskForm(profile, tableChoices) {
+/**
+ * Render the form for a profile. `tableChoices` holds the controls for the dataset and the target, and `definitions` those for derived
+ * columns. `onCreated` is called once the task exists.
+ */
+export function renderTaskForm(profile, tableChoices, definitions, onCreated) {
 	const key = JSON.stringify([profile.source, profile.card, profile.extensible_columns, profile.said]);
-	if (cached?.key === key) cached.plan.update();
-	else cached = { key, ...createForm(profile) };
+	if (cached?.key === key && cached.definitions === definitions) cached.plan.update();
+	else cached = { key, definitions, ...createForm(profile, definitions, onCreated) };
 	cached.slot.replaceChildren(tableChoices);
+	if (!cached.definitionSlot.contains(definitions.element)) cached.definitionSlot.append(definitions.element);
 	return cached.element;
 }
 
-function createForm(profile) {
+function createForm(profile, definitions, onCreated) {
 	const about = h("input", { id: "about", maxlength: 200, placeholder: "Will the pump fail within a week?", autocomplete: "off" }),
 		name = h("input", { id: "task-name", maxlength: MAX_NAME, value: chooseName(profile.target), autocomplete: "off" }),
 		slot = h("div"),
@@ -57,6 +61,7 @@ function createForm(profile) {
 	async function send() {
 		if (!isRetry && state.tasks.some((task) => task.name === name.value.trim() && task.decision !== "left" && !task.is_closed))
 			throw new Error("There is already a task with this name. Choose another.");
+		definitions.check();
 		noise.check();
 		local.check();
 		const id = await publish(await plan.getCard());
@@ -64,9 +69,11 @@ function createForm(profile) {
 		await accept(id, { ...local.read(), source: state.file.source });
 		await refresh(); // Otherwise Home would first show the new task as a request.
 		cached = null;
+		onCreated();
 		location.hash = "#/";
 	}
-	const options = [model.elements, plan.controls, ...[settings, sites, noise, requirements, local].map((part) => part.element)];
+	const definitionSlot = h("div");
+	const options = [model.elements, plan.controls, definitionSlot, ...[settings, sites, noise, requirements, local].map((part) => part.element)];
 	const inputs = h(
 		"div",
 		{ class: "stack" },
@@ -78,9 +85,9 @@ function createForm(profile) {
 		local.cluster,
 	);
 	const summary = h("div", { class: "stack" }, plan.element, h("div", {}, actionButton("Create and ask the others", "Your request was sent.", send)));
-	const onchange = ({ target }) => ![plan.element, plan.controls, slot].some((part) => part.contains(target)) && plan.update();
+	const onchange = ({ target }) => ![plan.element, plan.controls, slot, definitionSlot].some((part) => part.contains(target)) && plan.update();
 	const element = h("form", { class: "halves-wide", onsubmit: (event) => event.preventDefault(), onchange }, inputs, summary);
-	return { element, plan, slot };
+	return { element, plan, slot, definitionSlot };
 }
 
 /** Return a function that publishes a task and returns its id. A retry after a failed acceptance reuses the task, or closes it if its terms changed. */
@@ -97,10 +104,12 @@ function createPublisher() {
 }
 
 /** Create a checkbox per input column. `read` hides further targets and columns that the model cannot use, and returns the ticked features. */
-function createColumnChoice({ card, extensible_columns: extensible = [], tree_columns: treeColumns = [] }) {
+function createColumnChoice({ card, columns: found, extensible_columns: extensible = [], tree_columns: treeColumns = [] }) {
+	const leaking = found.filter((column) => column.is_leaking).map(({ name }) => name);
+	const isTicked = (column) => !treeColumns.includes(column) && !leaking.includes(getOrigin(column));
 	const candidates = [...card.columns, ...treeColumns, ...extensible],
 		// A column with many values may identify people, and the task would list those values, so it starts unticked.
-		boxes = new Map(candidates.map((column) => [getOrigin(column), h("input", { type: "checkbox", checked: !treeColumns.includes(column) })])),
+		boxes = new Map(candidates.map((column) => [getOrigin(column), h("input", { type: "checkbox", checked: isTicked(column) })])),
 		ticks = [...boxes].map(([name, box]) => h("label", { class: "tick" }, box, name));
 	function read(model, targets) {
 		const excluded = new Set([...targets, ...(isBoosted(model) ? [] : treeColumns.map(getOrigin))]),
@@ -118,7 +127,7 @@ function createLocalChoices(profile, excludeColumn) {
 	const fields = {},
 		use = createSelect("use", VARIANTS),
 		split = createSplitChoice(profile, excludeColumn),
-		numeric = profile.columns.filter((column) => column.kind === "number" && column.name !== profile.target),
+		numeric = profile.columns.filter((column) => column.kind === "number" && column.name !== profile.target && !column.is_derived),
 		weight = renderWeightChoice("sample-weight", numeric.map((column) => column.name), fields),
 		cluster = h("div", { hidden: true });
 	let clusterNames = [];
@@ -177,7 +186,7 @@ function createModelChoice({ card, columns }) {
 
 /** Create the choice of test rows. A repeated identifier is preselected as the group. */
 function createSplitChoice({ columns, rows, target }, onChange) {
-	const others = columns.filter((column) => column.name !== target && column.distinct > 2),
+	const others = columns.filter((column) => column.name !== target && column.distinct > 2 && !column.is_derived),
 		groups = others.filter((column) => ["identifier", "text", "category"].includes(column.holds) && column.distinct < rows),
 		times = others.filter((column) => column.holds === "date" || /year|time|day|week/i.test(column.name)),
 		repeated = groups.find((column) => column.holds === "identifier"),

@@ -48,7 +48,7 @@ export function createSiteOptions({ columns, target }) {
 		count = h("input", { id: "cluster-count", type: "number", min: 2, value: 2 }),
 		names = h("input", { id: "cluster-names", placeholder: "north, south", autocomplete: "off" }),
 		fields = { count: renderField("Number of clusters", count), names: renderField("Cluster names, separated by commas", names) },
-		targets = columns.filter((c) => c.name !== target && canBeTarget(c)).map((c) => h("input", { type: "checkbox", value: c.name })),
+		targets = columns.filter((c) => c.name !== target && !c.is_derived && canBeTarget(c)).map((c) => h("input", { type: "checkbox", value: c.name })),
 		optional = createCheckbox("optional-columns");
 	function read() {
 		for (const [name, field] of Object.entries(fields)) field.hidden = name !== mode.value;

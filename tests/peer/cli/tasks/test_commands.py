@@ -63,7 +63,7 @@ def test_new_card_contains_schema_but_no_values(chinwag: Run, ready: Any, file: 
     assert card["target"] == {"name": "fault", "classes": ["maybe", "no", "yes"]}
     assert (card["model"], card["thresholds"]) == ("lda", {"min_rows": 20, "min_peers": 2})
     assert "1439" not in json.dumps(card)
-    assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {"source": str(file)}
+    assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {"source": str(file), "map": {"temp: unit": "°C"}}
     assert "33 rows to learn from, 8 held out for scoring; on its own, this device reaches accuracy 75 %" in ran.out
 
 

@@ -5,21 +5,35 @@ import { createSelect, renderField } from "../controls.js";
 import { renderDefaultDatasetChoice } from "../dataset-choice.js";
 import { h } from "../dom.js";
 import { refresh, state } from "../state.js";
+import { createDefinitions, describeDefinitions } from "../task-definitions.js";
 import { renderTaskForm } from "../task-form.js";
 import { canBeTarget } from "../task-options.js";
 
+let cached = null; // The definitions outlive re-rendering, until the table or its target changes.
+
+function getDefinitions({ source, target, columns, said }) {
+	const key = JSON.stringify([source, target, columns.map(({ name }) => name), said]);
+	if (cached?.key !== key) cached = { key, definitions: createDefinitions(target, refresh) };
+	return cached.definitions;
+}
+
 export default function newTaskView() {
-	const profile = state.data;
 	const title = h("h1", {}, "New task");
-	if (!profile) {
+	if (!state.data) {
 		const link = h("a", { class: "button", href: "#/data" }, "Choose a file");
 		return { page: h("div", { class: "narrow" }, title, h("p", {}, "A task learns from a table, and this device has none yet."), link) };
 	}
+	const definitions = getDefinitions(state.data);
+	const derived = definitions.getProfile();
+	const profile = derived ?? state.data;
+	const chooseTarget = derived ? definitions.chooseTarget : setTarget;
 	const errorBox = h("p", { class: "trouble", role: "alert" });
 	const apply = (request) => request.then(refresh, (error) => (errorBox.textContent = error.message));
 	const targets = profile.columns.filter((column) => canBeTarget(column) || column.name === profile.target).map(({ name }) => [name, name]);
-	const target = createSelect("target", targets, profile.target, () => apply(setTarget(target.value)));
-	const choices = h("div", {}, h("div", { class: "pairs" }, renderDefaultDatasetChoice(), renderField("Column to predict", target)), errorBox);
-	const body = profile.card ? renderTaskForm(profile, choices) : [choices, h("p", {}, profile.obstacle ?? "No column of this file can be learned.")];
+	const target = createSelect("target", targets, profile.target, () => apply(chooseTarget(target.value)));
+	const summary = derived && h("p", { class: "soft", role: "status" }, describeDefinitions(derived));
+	const choices = h("div", {}, h("div", { class: "pairs" }, renderDefaultDatasetChoice(), renderField("Column to predict", target)), summary, errorBox);
+	const obstacle = h("p", {}, profile.obstacle ?? "No column of this file can be learned.");
+	const body = profile.card ? renderTaskForm(profile, choices, definitions, () => (cached = null)) : [choices, obstacle, definitions.element];
 	return { page: h("div", { class: "new-task" }, title, body) };
 }
