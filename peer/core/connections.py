@@ -10,6 +10,7 @@ from protocol.backward_compat import LATER_CARDS
 from protocol.connection import Connection
 from protocol.custom_models.app_steps import APPS
 from protocol.exchange import PLANS
+from protocol.forecasts import FORECASTS
 from protocol.identity import MemberCertificate
 from protocol.messages import (
     VERSION,
@@ -26,6 +27,7 @@ from protocol.secagg.fixed_cohort_sessions import STEPS
 from protocol.secagg.groups import GROUPS
 from protocol.secagg.session import SUMS
 from protocol.site_validation import SITE_VALIDATION
+from protocol.task_definitions import DEFINITIONS
 from protocol.tasks import PER_SITE, TASK
 from protocol.tree_settings import AUTO_BINS
 
@@ -187,7 +189,7 @@ class ConnectionManager:
 
     def request_renewal(self, link: Link, hello: Hello, now: Seconds) -> list[Action]:
         """Ask a neighbour that can issue certificates to renew this peer's membership certificate, if it is nearing expiry."""
-        if INVITER not in hello.capabilities or not self._membership.wants_renewal(now):
+        if INVITER not in hello.capabilities or not self._membership.wants_renewal(link.peer, now):
             return []
         self._membership.note_renewal_request(now)
         return [self._links.send_message(link, Renew())]
@@ -259,6 +261,8 @@ class ConnectionManager:
             SUBMODEL_OPTIONS,
             AUTO_BINS,
             SITE_VALIDATION,
+            DEFINITIONS,
+            FORECASTS,
             *self.extension_capabilities,
         )
         return Hello(versions=(VERSION,), agent=self._agent, capabilities=advertised, revocations=revocations, tasks=tasks)

@@ -18,24 +18,27 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from protocol.identity import Identity
-from protocol.joining import read_link
+from protocol.identity import Identity, PeerId, format_short_id
+from protocol.joining import Invite, read_link
 from protocol.peer_records import parse_address
+from protocol.recovery import refound_network
 
 from .. import __version__
 from ..api_client import ControlError, Exit
 from ..core.events import Event, Notify, TaskId, Trained
 from ..core.node import Node
+from ..core.overlay.membership_commands import MembershipCommands
 from ..core.persisted_records import KeepGuest
 from ..core.software_distribution import Releases
 from ..core.tasks.lifecycle import TaskLifecycle
 from ..core.vertical.coordinator import VerticalCoordinator
 from ..home.config import Config, ConfigError, Home, TaskTable, load_config, save_identity
+from ..home.datasets import FEEDS_FOLDER
 from ..home.declined_tasks import DeclinedRequests
 from ..home.mqtt_settings import load_brokers
-from ..links.join_client import join
+from ..links.join_client import join, parse_link, rejoin
 from ..relay.inviter_connection import connect_to_inviter
 from ..tabular.io.file_validation import source_label
 from .core_event_loop import MonotonicWallClock
@@ -45,8 +48,12 @@ from .default_dataset import DataFile
 from .desktop_notifications import build_notification, show_notification
 from .event_stream import EventRing
 from .logs import log_event
+from .membership_warnings import find_membership_warnings
 from .runtime import PeerRuntime
 from .sd_notify import SystemdNotifier
+
+if TYPE_CHECKING:
+    from ..feeds.supervisor import FeedSupervisor
 
 log = logging.getLogger(__name__)
 
@@ -85,6 +92,7 @@ class Daemon:
         self._running: asyncio.Task[None] | None = None
         self._reloading: asyncio.Task[None] | None = None
         self._migrating: asyncio.Task[None] | None = None
+        self._feeds: FeedSupervisor | None = None
         self._failure: ControlError | ConfigError | None = None
         self.clock = MonotonicWallClock()
         self.declined = DeclinedRequests(home.path)
@@ -101,6 +109,7 @@ class Daemon:
             watchdog = asyncio.create_task(self._supervisor.run_watchdog(), name="watchdog")
             try:
                 await self._start_runtime(self._sources.config.peer.port)
+                await self._synchronize_feeds()
                 url = await self._server.start(self)
                 if self._stop_with_stdin:
                     self._watch_stdin()
@@ -115,7 +124,7 @@ class Daemon:
                 if self._migrating is not None:
                     self._migrating.cancel()
                 self.ring.close()
-                await asyncio.gather(self._server.stop(), self._stop_runtime())
+                await asyncio.gather(self._server.stop(), self._stop_runtime(), self._stop_feeds())
 
     def stop(self) -> None:
         """Request a graceful shutdown."""
@@ -155,10 +164,19 @@ class Daemon:
             "published": self._active_runtime.published(),
             **self.node.extensions.get(VerticalCoordinator).describe_status(),
         }
+        if self._feeds is not None:
+            own["feeds"] = self._feeds.describe()
         result = self._active_runtime.node.status(self.clock.now())
         declined = {task["id"] for task in self.tasks() if task["declined"]} if self.declined else set()
         tasks = [task | DECLINED if task["id"] in declined else task for task in result["tasks"]]
-        return {**result, "tasks": self._sources.add_serving(tasks), **own}
+        status = {**result, "tasks": self._sources.add_serving(tasks), **own}
+        status["membership"] = self.node.extensions.get(MembershipCommands).describe(status["members"], self.clock.now())
+        status["membership"]["warnings"] = [warning._asdict() for warning in find_membership_warnings(status, self.clock.now())]
+        return status
+
+    def get_model_update_time(self, task_id: str) -> float | None:
+        """Return the Unix time at which a task's model was last updated on this device, or None if that is unknown."""
+        return self._active_runtime.model_updates.get(task_id)
 
     def _format_status_line(self) -> str:
         return f"{self._sources.config.peer.name} at {', '.join(self.addresses()) or 'no address'}" if self._runtime is not None else ""
@@ -260,6 +278,7 @@ class Daemon:
         if self._restart_lock.locked():
             raise _make_busy_error()
         async with self._restart_lock:
+            parse_link(link, "join")  # A recovery link must not be answered with the advice to leave the network.
             status = self._active_runtime.node.status(self.clock.now())
             if not leave_network and not (self.identity.root_key is not None and status["known_peers"] == 0):
                 sentence = "This device is in a network with others; it can be in one network only."
@@ -268,32 +287,74 @@ class Daemon:
                 self._sources.rename(name)
             name, brokers = self._sources.config.peer.name, load_brokers(self.home.path)
             identity = await join(link, name, brokers, connect_relay=connect_to_inviter, own_id=self.identity.peer)
-            invite = read_link(link)
-            if invite.broker is not None:
-                from ..relay.broker_probe import save_inviter_broker
+            await self._enter_network(identity, read_link(link))
+            self.publish("network.joined", {"network": identity.network.hex(), "peer": identity.peer.hex()})
 
-                await save_inviter_broker(self.home.path, invite)
-            # Finish switching networks even if the client disconnects.
-            await asyncio.shield(asyncio.create_task(self._switch_identity(identity)))
-            # Without multicast, the invite is the only source of peer addresses.
-            for text in invite.addresses:
-                self._active_runtime.add_candidate(parse_address(text))
+    async def refound_network(self) -> None:
+        """Replace the network's root with a new one that this device holds, keeping all its state. Raises ControlError."""
+        self._check_may_recover()
+        async with self._restart_lock:
+            identity = refound_network(self.identity, os.urandom(32), os.urandom(32), self.clock.now())
+            await self._enter_network(identity, None)
+            self.publish("network.recovered", {"network": identity.network.hex(), "founder": self._sources.config.peer.name})
+
+    async def follow_recovery(self, link: str) -> PeerId:
+        """Move to the root of a recovery link, keeping all state, and return the new founder's id. Repeating this changes nothing.
+
+        Raises ControlError on failure, in which case the device stays in its current network.
+        """
+        invite = parse_link(link, "recover")
+        founder = PeerId(invite.inviter)
+        if founder == self.identity.peer:
+            return founder
+        self._check_may_recover()
+        async with self._restart_lock:
+            history = self.node.membership.collect_history()
+            if founder in history.revoked_peers:
+                remedy = "chinwag recover, on a member that was not revoked"
+                raise ControlError("The device that made this link was revoked.", remedy, Exit.REFUSED)
+            name = self._sources.config.peer.name
+            identity = await rejoin(invite, name, self.identity, history, load_brokers(self.home.path), connect_to_inviter)
+            if identity.network != self.identity.network:
+                names = {peer["id"]: peer["name"] for peer in self.peers()}
+                founder_name = names.get(founder.hex()) or format_short_id(founder)
+                await self._enter_network(identity, invite)
+                self.publish("network.recovered", {"network": identity.network.hex(), "founder": founder_name})
+        return founder
+
+    def _check_may_recover(self) -> None:
+        if self._restart_lock.locked():
+            raise _make_busy_error()
+        if self.node.membership.is_self_revoked:
+            remedy = "chinwag join LINK --leave-network, with a new invite"
+            raise ControlError("This device's membership was revoked, so it cannot take part in a recovery.", remedy, Exit.REFUSED)
+
+    async def _enter_network(self, identity: Identity, invite: Invite | None) -> None:
+        """Restart the runtime with a new identity, and connect to the device that made the link, if there is one."""
+        if invite is not None and invite.broker is not None:
+            from ..relay.broker_probe import save_inviter_broker
+
+            await save_inviter_broker(self.home.path, invite)
+        # Finish switching networks even if the client disconnects.
+        await asyncio.shield(asyncio.create_task(self._switch_identity(identity)))
+        # Without multicast, the invite is the only source of peer addresses.
+        for text in invite.addresses if invite is not None else ():
+            self._active_runtime.add_candidate(parse_address(text))
 
     async def _switch_identity(self, identity: Identity) -> None:
         port = self._active_runtime.port
         await self._stop_runtime()
-        # The store discards the old network's state when it is opened with a different root certificate.
+        # The store discards the old network's state when it is opened with a root certificate that no recovery links to the old one.
         try:
             await asyncio.to_thread(save_identity, self.home, identity)
         except OSError as error:
             await self._start_runtime_or_exit(port)
-            remedy = "free some disk space, then chinwag join with a new link"
+            remedy = "free some disk space, then try again with a new link"
             raise ControlError(f"The new identity cannot be written: {error.strerror}.", remedy, Exit.FAILED) from None
         await self._start_runtime_or_exit(port)
-        self.publish("network.joined", {"network": identity.network.hex(), "peer": identity.peer.hex()})
 
     async def reload(self) -> bool:
-        """Reload config.toml and relay.json, and return True if the [peer] section or the MQTT broker settings changed.
+        """Reload config.toml, relay.json and the feeds, and return True if the [peer] section or the MQTT broker settings changed.
 
         Data and task settings apply without a reload. Raises ControlError on failure, in which case the previous settings stay in
         effect.
@@ -303,6 +364,7 @@ class Daemon:
         async with self._restart_lock:
             self._supervisor.reloading()
             try:
+                await self._synchronize_feeds()
                 settings = load_config(self.home)
                 if settings.peer == self._sources.config.peer:
                     return await self._active_runtime.connect_brokers()
@@ -352,6 +414,19 @@ class Daemon:
                 await self.datasets.synchronize()
         except ControlError as error:
             log.error("the list of datasets is incomplete: %s", error.sentence)
+
+    async def _synchronize_feeds(self) -> None:
+        """Run the feeds that are stored in the home folder. A device without feeds does not load their code."""
+        if self._feeds is None and (self.home.path / FEEDS_FOLDER).is_dir():
+            from ..feeds.supervisor import FeedSupervisor
+
+            self._feeds = FeedSupervisor(self.home.path)
+        if self._feeds is not None:
+            await self._feeds.synchronize()
+
+    async def _stop_feeds(self) -> None:
+        if self._feeds is not None:
+            await self._feeds.close()
 
     async def _start_runtime(self, port: int) -> None:
         runtime = PeerRuntime(self.home, self._sources, self.clock, self.publish, f"chinwag/{self._version}")

@@ -9,6 +9,7 @@ import msgspec
 from msgspec import Meta
 
 from protocol.model_registry import KINDS
+from protocol.task_definitions import TaskDefinitions
 from protocol.task_drafts import derive_needs
 from protocol.tasks import DEFAULT_MIN_ROWS, Task
 from protocol.versions import parse_version
@@ -86,6 +87,14 @@ class NewSettings(RequestModel, frozen=True):
     auto_bins: bool | None = None
 
 
+class NewForecast(RequestModel, frozen=True):
+    """The `step` of a forecast in seconds, and its `horizon` in steps. `is_counter` tells whether the readings are running totals."""
+
+    step: int
+    horizon: int
+    is_counter: bool | None = None
+
+
 class NewTask(RequestModel, frozen=True):
     """A request to create a task. The daemon adds the network, author, creation time and required capabilities."""
 
@@ -115,6 +124,8 @@ class NewTask(RequestModel, frozen=True):
     stores_statistics: bool | None = None
     wait_for_absent: int | None = None
     is_validated: bool | None = None
+    definitions: TaskDefinitions | None = None
+    forecast: NewForecast | None = None
 
     @property
     def has_submodels(self) -> bool:

@@ -10,22 +10,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from ..cell_text import MISSING, unwrap_cell
 from ..learning.measurement_units import looks_like_unit
 from .column_types import IDENTIFIER_NAME
 from .io.durations import is_ambiguous_duration, parse_duration
 from .io.fast_numbers import parse_plain_numbers
-from .io.number_formats import (
-    AMBIGUOUS,
-    CODE,
-    FLAGS,
-    MISSING,
-    NUMERIC_MISSING,
-    TO_ASCII,
-    ColumnFormat,
-    ParsedNumber,
-    parse_formatted_number,
-    unwrap_cell,
-)
+from .io.number_formats import AMBIGUOUS, CODE, FLAGS, NUMERIC_MISSING, TO_ASCII, ColumnFormat, ParsedNumber, parse_formatted_number
 from .missing_codes import NINES, MissingCodeDetector
 from .outliers import ExtremeValues
 
@@ -99,6 +89,8 @@ class FormatDetector:
     """Cells that the user mapped to a category or class, and which are therefore not missing."""
     is_private: bool = False
     """True if the missing-value codes and flags are fixed, so that no row changes how another is read."""
+    card_name: str = ""
+    """The name under which the user maps the column's cells, if it is not `name`."""
     is_text: bool = False
     is_code: bool = False
     values: MissingCodeDetector = field(default_factory=MissingCodeDetector)
@@ -446,7 +438,7 @@ class FormatDetector:
 
     def _command(self, text: str, meaning: str) -> str:
         """Return the CLI command with which the user can specify how a value in this column is interpreted."""
-        return f"{self.command} {shlex.quote(f'{self.name}:{text}={meaning}')}"
+        return f"{self.command} {shlex.quote(f'{self.card_name or self.name}:{text}={meaning}')}"
 
 
 def _format_examples(texts: Sequence[str]) -> str:

@@ -14,21 +14,30 @@ from shlex import quote
 from typing import Final
 
 from protocol.model_registry import KINDS
+from protocol.task_definitions import TaskDefinitions
 from protocol.tasks import DEFAULT_MIN_ROWS, MAX_CLASSES, MAX_COLUMNS, Column, Target
 from protocol.wire import WireError
 
+from ..cell_text import remove_controls
+from ..expressions.definition_text import format_derived_columns
 from ..learning.errors import DataError
 from ..learning.measurement_units import canonicalize_unit, split_unit_suffix
 from .class_label_mapping import card_key, class_key
+from .column_names import UNIT_KEY_SUFFIX
 from .column_profile import MAP_COMMAND, ColumnProfiler, ColumnReport, category_sort_key, describe_excluded_columns
+from .column_request import ColumnRequest, MapCommand, request_study_column
 from .column_types import CATEGORICAL_TYPES, CATEGORY, NUMBER, TEXT, accepts_encoded_features, make_date_columns, make_one_hot_columns
 from .column_warnings import describe_column
+from .date_coverage import explain_uncovered_cycles
+from .derived_table import derive_table
 from .io.file_validation import source_label
 from .io.growing_file_reader import ProgressCallback
-from .io.label_text import fold_label, remove_controls
+from .io.label_text import fold_label
 from .io.number_formats import ColumnFormat
+from .io.source_spec import SourceLike
 from .io.table import Table, process_table, quote_cell
 from .io.tokenizer import Block
+from .mapped_table import map_table
 from .number_format_inference import infer_column_formats
 from .profile_recodes import recode_classes, recode_column
 from .reshape_suggestions import propose_reshaping
@@ -80,30 +89,53 @@ class CardFields:
 
 
 def profile_source(
-    source: str,
+    source: SourceLike,
     target: str | None = None,
     kinds: Mapping[str, str] | None = None,
     on_progress: ProgressCallback | None = None,
     overrides: Mapping[str, str] | None = None,
+    definitions: TaskDefinitions | None = None,
 ) -> DataReport:
     """Scan a whole source and return its profile.
 
     `kinds` overrides column types with values from COLUMN_TYPES. `overrides` maps "column:cell" to a number, a category or "NA".
+    With `definitions`, the profile covers their population and includes their derived columns.
     `on_progress` receives the fraction read. Raises DataError if the source is no table, lacks the target, or contradicts `kinds`.
     """
-    return process_table(source, lambda table: _profile_table(table, target, kinds or {}, on_progress, overrides or {}))
+
+    def profile(table: Table) -> DataReport:
+        if definitions is None:
+            return _profile_table(table, target, kinds or {}, on_progress, overrides or {})
+        derived = _apply_definitions(table, definitions, overrides or {})
+        report = _profile_table(derived, target, kinds or {}, on_progress, overrides or {})
+        # A computed value is taken as it is, so there is nothing to ask about how it is written.
+        prefixes = tuple(f"{name}: " for name in derived.names[len(table.names) :])
+        return replace(report, notes=tuple(note for note in report.notes if not (note.startswith(prefixes) and MAP_COMMAND in note)))
+
+    return process_table(source, profile)
+
+
+def _apply_definitions(table: Table, definitions: TaskDefinitions, overrides: Mapping[str, str]) -> Table:
+    """Return the table that a new task's definitions make of its author's table."""
+    columns = tuple(map(request_study_column, definitions.columns))
+    *words, option = MAP_COMMAND.split()
+    request = ColumnRequest("task", "NAME", columns, MapCommand(tuple(words), option))
+    # The units on the card are those of this table, so nothing is converted.
+    units = {column.name + UNIT_KEY_SUFFIX: column.unit for column in columns if column.unit}
+    mapped = map_table(request, table, {**overrides, **units})
+    names = list(format_derived_columns(definitions))
+    return derive_table(mapped, definitions, names, keeps_all_columns=True)[0].table
 
 
 def _profile_table(
     table: Table, target: str | None, kinds: Mapping[str, str], on_progress: ProgressCallback | None, overrides: Mapping[str, str]
 ) -> DataReport:
-    source = table.source
     target = target and remove_controls(target)
     unknown = [name for name in (target, *kinds) if name is not None and name not in table.names]
     if unknown := [*unknown, *(key for key in overrides if not any(key.startswith(f"{name}:") for name in table.names))]:
         shown = ", ".join(table.names[:12]) + (" …" if len(table.names) > 12 else "")
         hint = "".join(f" Did you mean {quote_cell(name)}?" for name in get_close_matches(unknown[0], table.names, 1))
-        raise DataError(f"{source_label(source)} has no column {unknown[0]}; it has {shown}.{hint}", "check the name of the column")
+        raise DataError(f"{table.source.label} has no column {unknown[0]}; it has {shown}.{hint}", "check the name of the column")
     table, profilers, first_block = _scan_columns(table, target, kinds, on_progress, overrides)
     rows = profilers[0].rows
     has_timestamps = any(t.has_timestamps for t in profilers)
@@ -125,11 +157,11 @@ def _profile_table(
         *_find_problems(rows, columns, target_column, classes),
     )
     notes = (
-        *table.notes,
+        *dict.fromkeys(table.notes),
         *(target_column.describe_target_ambiguity(classes) if target_column is not None else ()),
         *(note for t in profilers for note in describe_column(t)),
     )
-    return DataReport(source, rows, columns, target, classes, suggested, problems, notes, _detect_units(table, columns))
+    return DataReport(str(table.source), rows, columns, target, classes, suggested, problems, notes, _detect_units(table, columns))
 
 
 def _scan_columns(
@@ -215,6 +247,11 @@ def derive_card_fields(
         columns += [replace(c, unit=report.units.get(c.name)) if c.source is None and not c.is_category else c for c in features]
     if not columns:
         of = "text" if KINDS[chosen].has_texts else "numbers" if not accepts_encoded_features(KINDS[chosen]) else USABLE_TYPES_TEXT
+        short = [c for c in found if c.uncovered_parts and not c.parts and accepts_encoded_features(KINDS[chosen])]
+        if short:
+            problem = f"The dates in {short[0].name} cover too short a period to learn from, and {name} has no other usable column."
+            option = quote(f"{short[0].name}={','.join(short[0].uncovered_parts)}")
+            raise DataError(problem, f"collect more rows; or use them as they are: chinwag task new NAME --parts {option}")
         purpose = f"predict {report.target} from" if KINDS[chosen].has_target else f"learn {chosen} from"
         raise DataError(f"{name} has no column of {of} to {purpose}.", "check --model, --target and --drop against: chinwag data check")
     if len(columns) > MAX_COLUMNS:
@@ -222,6 +259,8 @@ def derive_card_fields(
         raise DataError(f"{name} makes {len(columns):,} columns; a task has {MAX_COLUMNS:,} at most.", remedy)
     advice = "The card lists these values, so use --drop on any column that identifies people."
     notes = [f"Trees also use the most frequent values of {', '.join(many_valued)}. {advice}"] if many_valued else []
+    if accepts_encoded_features(KINDS[chosen]) and KINDS[chosen].has_negatives:
+        notes += [_describe_uncovered_parts(c) for c in found if c.uncovered_parts and c.name not in (parts or {})]
     if model is None and len(columns) > MAX_PAIRWISE_FEATURES and any(c.source is not None for c in columns):
         chosen = WIDE_TABLE_MODELS[chosen]
         notes.append(f"Categories and dates expand to {len(columns)} columns: {chosen} is proposed, because it sends less data.")
@@ -232,6 +271,13 @@ def derive_card_fields(
         return CardFields(tuple(columns), target, chosen, KINDS[chosen].alpha, tuple(notes))
     except WireError as error:
         raise DataError(f"A name in {name} is not valid on a task card ({error}); rename it in the file.") from None
+
+
+def _describe_uncovered_parts(column: ColumnReport) -> str:
+    """Return a note on the calendar features that a new task leaves out, with the option that includes them."""
+    reason = explain_uncovered_cycles(column.name, column.date_range, column.uncovered_parts)
+    option = quote(f"{column.name}={','.join((*column.parts, *column.uncovered_parts))}")
+    return f"{reason} To include them: task new … --parts {option}"
 
 
 def _build_single_category_features(found: Collection[ColumnReport], used: Collection[Column], names: Collection[str]) -> list[Column]:
@@ -270,7 +316,8 @@ def _build_features(
             return make_one_hot_columns(column.name, texts, taken) if len(texts) > 1 else ()
         # The sine and cosine features for hour and season can be negative.
         wanted = [part for part in parts or column.parts if kind.has_negatives or part == "weekday"]
-        return make_date_columns(column.name, wanted, taken, is_gappy=is_gappy)
+        # A placeholder can be mapped to a missing value only if the task allows missing values.
+        return make_date_columns(column.name, wanted, taken, is_gappy=is_gappy or column.has_placeholders)
     except WireError as error:
         remedy = f"chinwag task new NAME --drop {quote(column.name)}, or rename it in the file"
         raise DataError(f"The column {quote_cell(column.name)} in {file} is not valid on a task card ({error}).", remedy) from None

@@ -1,7 +1,7 @@
 """The records with which a task keeps absent devices in its model (SPEC 20).
 
 A *carried total* is the sum of one snapshot of statistics per device. An update adds only the changes of the devices that are online, so
-the snapshots of the others are *carried* into the new total. `absence_planning.py` decides when that is possible.
+the snapshots of the others are *carried* into the new total. `release_rule/absence_planner.py` decides when that is possible.
 """
 
 from __future__ import annotations
@@ -27,9 +27,6 @@ MAX_KEPT_SNAPSHOTS: Final = 6
 
 MAX_RECENT_VERSIONS: Final = 4
 """Number of versions whose origins an offer lists. The ledger repeats only the latest three."""
-
-LEAVING: Final = "leaving"
-"""The role of a device that has left a task, and joins one more session only to subtract its snapshot from the total."""
 
 SHORT_ID: Final = Bytes(16, 16)
 NUMBER: Final = UInt(0, 2**53)

@@ -27,7 +27,7 @@ from .options import (
     value_map_option,
 )
 from .profile_cache import load_profile
-from .registry import add, list_datasets, remove
+from .registry import add, list_datasets, refresh, remove
 
 if TYPE_CHECKING:
     from ...tabular.column_profile import ColumnReport
@@ -49,6 +49,7 @@ def data() -> None:
 
 data.add_command(add)
 data.add_command(list_datasets)
+data.add_command(refresh)
 data.add_command(remove)
 data.add_command(offer)
 
@@ -190,6 +191,8 @@ def _describe_values(column: ColumnReport, unit: str | None) -> str:
     """Describe a column's numeric range, categories or date parts, or return "left out" if it is not usable as a feature."""
     if column.low is not None:
         return f"{column.low:g} to {column.high:g}{f' {unit}' if unit else ''}"
+    if column.date_range:
+        return f"{column.date_range}: {', '.join(column.parts) or 'left out'}"
     if not column.is_usable:
         return "left out"
     texts = [text or "(missing)" for text in column.texts] or list(column.parts)

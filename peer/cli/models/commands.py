@@ -120,7 +120,7 @@ def export(task: str, target: Path, form: str | None, use: str | None, personali
     """
     from ...api_client import ControlError, Exit
     from ...home.atomic_files import write_atomic
-    from ...learning.export.formats import list_encoded_inputs, serialize_model
+    from ...learning.export.formats import list_derived_inputs, list_encoded_inputs, serialize_model
     from ..tasks.custom_models import export_custom
     from .card_html import render_model_card
     from .loader import load_served_model, select_target_model
@@ -161,16 +161,22 @@ def export(task: str, target: Path, form: str | None, use: str | None, personali
             out.note(
                 f"Outside Chinwag, the file takes the features of {', '.join(encoded)} that {card_path} lists, not the columns themselves."
             )
+        derived = list_derived_inputs(stored.task)
+        if derived:
+            out.note(f"Outside Chinwag, compute {', '.join(derived)} first. {card_path} has the definitions under derived_columns.")
         if form == "lightgbm" and (rule := card.get("decision_rule")):
             out.note(f"The file gives probabilities only. To keep the decision rule ({rule}), export to ONNX.")
 
 
 def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
     """Build the model card, which records the model's description, participants and scores."""
+    from ...consent.disclosures import Kind
+    from ...consent.task_disclosures import derive_task_record
     from .loader import fetch_task_status
     from .participants import list_participants, load_device_names
     from .training_rows import describe_risk_model
 
+    record = derive_task_record(stored.task)
     names = load_device_names(home, stored)
     points = stored.saved.scores.get(stored.task_id, ())
     live = fetch_task_status(home, stored)
@@ -188,6 +194,7 @@ def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
         "protocol": "secure-aggregation" if stored.task.has_private_sums else stored.task.protocol,
         "epsilon": stored.task.epsilon,
         "privacy": stored.task.privacy,
+        "disclosures": [kind.value for kind in Kind if kind in record.kinds],
         "encoding": stored.task.encoding,
         "epoch": stored.result.epoch.number,
         "took_part": list_participants(home, stored, names),

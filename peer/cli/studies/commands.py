@@ -10,8 +10,9 @@ from typing import Any
 
 import click
 
+from ..consent.own_columns import name_own_columns
 from ..consent.short_form import format_request
-from ..consent.standing_consent import offer_standing_consent
+from ..consent.standing_consent import offer_standing_consent, offer_to_end_standing_consent
 from ..datasets.options import ColumnValueParam, resolve_storable_source, select_sheet, sheet_option
 from ..output import CommandOutput, align_columns, format_time, get_output, plural
 from ..root_command import Group
@@ -108,11 +109,32 @@ def new(
     multiple=True,
     help="Name the file's column, NA if it has none, or recode: COLUMN:CELL=VALUE.",
 )
-@click.option("--optional", is_flag=True, help="Let questions go on without this device. This waives differencing protection.")
+@click.option(
+    "--unit",
+    "units",
+    type=ColumnValueParam("COLUMN=UNIT"),
+    multiple=True,
+    help="Declare the file's unit of a column, with a factor if Chinwag does not know the conversion: 'glucose=mmol/L*18.016'.",
+)
+@click.option("--optional", is_flag=True, help="Let questions go on without this device. This waives the release rule.")
 @click.option("--review", is_flag=True, help="Hold each question until you approve it.")
 @yes_option
-def accept(name: str, source: str | None, sheet: str | None, mapping: tuple[str, ...], optional: bool, review: bool, is_sure: bool) -> None:
-    """Accept the study NAME. Accept it again to change the file or the options."""
+def accept(
+    name: str,
+    source: str | None,
+    sheet: str | None,
+    mapping: tuple[str, ...],
+    units: tuple[tuple[str, str], ...],
+    optional: bool,
+    review: bool,
+    is_sure: bool,
+) -> None:
+    """Accept the study NAME. Accept it again to change the file or the options.
+
+    The dataset keeps the mapping and the units, and later tasks and studies start from them.
+    """
+    from ...api_client import ControlError, Exit
+    from ...tabular.column_names import UNIT_KEY_SUFFIX
     from ..tasks.display import require_consent
 
     out = get_output()
@@ -121,10 +143,13 @@ def accept(name: str, source: str | None, sheet: str | None, mapping: tuple[str,
     offer = connect(out, name).get()
     client = connect(out, offer["id"])
     entries = dict(text.rsplit("=", 1) for text in mapping)
+    entries |= {column + UNIT_KEY_SUFFIX: unit for column, unit in units}
     source = _resolve_source(out, source, sheet) or offer["source"]
     check: dict[str, Any] = {"source": source, "notes": [], "unmatched": []}
     if "updates" in offer:  # A daemon of release 0.3.0 cannot check a file in advance.
         check = client.post("/check", {"source": source, "map": entries})
+    if check.get("error"):
+        raise ControlError(check["error"], check["next"], Exit.SCHEMA)
     out.print_info(*check["notes"])
     unmatched = check["unmatched"]
     for line in format_unmatched(unmatched):
@@ -133,7 +158,7 @@ def accept(name: str, source: str | None, sheet: str | None, mapping: tuple[str,
         entries |= ask_for_meanings(out, unmatched)
     elif unmatched:
         out.note(f"If one is another spelling, map it before the study starts or is refreshed: {suggest_mapping(out, unmatched)}")
-    out.print_info(*_format_request(out, offer, check["source"]))
+    out.print_info(*_format_request(out, name_own_columns(offer, check.get("map", {}) | entries), check["source"]))
     if optional and offer["optional_warning"]:
         out.print_info(out.strong(offer["optional_warning"]))
     require_consent(out, is_sure, "Contribute your rows to this study?")
@@ -162,7 +187,7 @@ def start(name: str | None, partial: bool, timeout_s: float | None, is_sure: boo
     if undecided and summary.get("updates", "batched") != "batched":
         out.note(f"Not accepted yet on {', '.join(undecided)}. Run chinwag study refresh to include them later.")
     elif undecided and summary["epsilon"] is None:
-        out.note(f"Not accepted yet on {', '.join(undecided)}. Adding a device later may need its owner to waive differencing protection.")
+        out.note(f"Not accepted yet on {', '.join(undecided)}. Adding a device later may need its owner to waive the release rule.")
         require_consent(out, is_sure or not out.is_terminal, "Start anyway?")
     _form_cohort(out, summary["id"], partial, timeout_s, "Started")
 
@@ -273,7 +298,9 @@ def leave(name: str, is_sure: bool) -> None:
 
     out = get_output()
     require_consent(out, is_sure or not out.is_terminal, f"Leave {name}?")
-    out.print_result(connect(out, name).post("/leave"), f"This device answers no questions of {name}. Earlier answers cannot be recalled.")
+    summary = connect(out, name).post("/leave")
+    out.print_result(summary, f"This device answers no questions of {name}. Earlier answers cannot be recalled.")
+    offer_to_end_standing_consent(out, summary["analyst"], is_sure=is_sure)
 
 
 @study.command(short_help="End a study on all devices.")

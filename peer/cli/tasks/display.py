@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from protocol.forecasts import format_span
 from protocol.model_registry import KINDS
 
 from ..consent.short_form import format_request
 from ..output import CommandOutput, format_score, plural
-from .custom_models import format_custom_card
 
 if TYPE_CHECKING:
     from protocol.tasks import Task, UnsupportedTask
@@ -151,12 +151,25 @@ def format_model_summary(out: CommandOutput, task: dict[str, Any]) -> list[str]:
     """Format a task's model, its ranges and its less common options, which the short consent form omits."""
     lines = [f"task {out.strong(task['name'])}", f"  learns    {_describe_model(task)}"]
     ranges = _format_ranges(get_secagg_ranges(task), task["columns"])
+    lines += _label_lines("with", task.get("definition_lines", ()))
     return lines + _label_lines("ranges", ranges) + _format_options(task)
 
 
 def _label_lines(label: str, lines: Iterable[str]) -> list[str]:
     """Indent `lines` by the width of a label, and put `label` before the first."""
     return [f"  {'' if index else label:9} {line}" for index, line in enumerate(lines)]
+
+
+def format_custom_card(out: CommandOutput, card: Mapping[str, Any]) -> list[str]:
+    """Format the author, settings and disclosures of a task that trains a user-defined model as lines of text."""
+    return [
+        f"task {out.strong(card['name'])} by {card['author_name']}",
+        *([f"  {card['about']}"] if card["about"] else []),
+        *(f"  {label:9} {text}" for label, text in card["custom"]["terms"].items()),
+        "  this device sends:",
+        *(f"    {sentence}" for sentence in card["disclosure"]),
+        f"  {card['stopping']}",
+    ]
 
 
 def format_task_card(out: CommandOutput, task: dict[str, Any]) -> list[str]:
@@ -173,6 +186,7 @@ def format_task_card(out: CommandOutput, task: dict[str, Any]) -> list[str]:
     lines += [
         f"  learns    {_describe_model(task)}",
         *_label_lines("from", _format_inputs(task)),
+        *_label_lines("with", task.get("definition_lines", ())),
         *_label_lines("ranges", ranges),
         f"  missing   values {_describe_missing_values(task)}",
         f"  requires  {plural(thresholds['min_rows'], 'row')} or more on a device, and {plural(thresholds['min_peers'], 'device')} or more",
@@ -203,6 +217,8 @@ def _format_options(task: Mapping[str, Any]) -> list[str]:
 
 def _describe_model(task: dict[str, Any]) -> str:
     """Describe a task's target, model and hyperparameters."""
+    if "forecast" in task:
+        return _describe_forecast(task)
     model = task["model"]
     kind = f"one of {len(task['classes'])} classes ({format_names(task['classes'])})" if task["classes"] else "a number"
     clauses = [f"{task['target']}: {kind}, by {MODEL_TITLES.get(model, model)}" if task["target"] else MODEL_TITLES.get(model, model)]
@@ -210,6 +226,16 @@ def _describe_model(task: dict[str, Any]) -> str:
         clauses.append(f"{word} {task['alpha']:g}")
     clauses += [f"{name} {_format_setting(value)}" for name, value in (task.get("settings") or {}).items()]
     return ", ".join(clauses)
+
+
+def _describe_forecast(task: Mapping[str, Any]) -> str:
+    settings = task["forecast"]
+    subject = task["columns"][1]["name"]
+    if settings["is_counter"]:
+        subject = f"the increase of {subject}"
+    return (
+        f"a forecast of {subject}, {format_span(settings['step'] * settings['horizon'])} ahead in steps of {format_span(settings['step'])}"
+    )
 
 
 def get_alpha_label(task: Mapping[str, Any]) -> str | None:
@@ -223,6 +249,8 @@ def _format_setting(value: Any) -> str:
 
 def _format_inputs(task: dict[str, Any]) -> list[str]:
     """List the task's input columns, with a separate line for each categorical or date column."""
+    if "forecast" in task:
+        return [f"{_format_column(task['columns'][1])}, with the times in {task['columns'][0]['source']}"]
     ranges = get_secagg_ranges(task)  # These are listed separately.
     direct = [_format_column(c | {"low": None, "high": None} if ranges else c) for c in task["columns"] if not c.get("source")]
     value_type = "text" if any(c.get("is_category") for c in task["columns"]) else "numbers"

@@ -16,6 +16,7 @@ from ..vertical.handlers import create_vertical_task
 from ..vertical.options import VERTICAL_NEW_OPTIONS, reject_vertical_options
 from .accept import require_source
 from .display import format_acceptance, format_model_summary, format_names, format_task_card, get_secagg_ranges, require_consent
+from .forecast_options import FORECAST_OPTIONS
 from .local_choices import add_local_choices
 from .options import COLUMN_OPTIONS, DEVICE_OPTIONS, GENERAL_OPTIONS, MODEL_OPTIONS, PRIVACY_OPTIONS, SITE_OPTIONS, TREE_OPTIONS
 
@@ -41,6 +42,7 @@ Models:
 @add_section("General", *GENERAL_OPTIONS, moving=["--yes"])
 @add_section("Data", *COLUMN_OPTIONS, moving=["--data", *(f"--{name}" for name in LAYOUT_OPTIONS)])
 @add_section("Model", *MODEL_OPTIONS)
+@add_section("Forecasts", *FORECAST_OPTIONS)
 @add_section("Boosted trees", *TREE_OPTIONS)
 @add_section("Privacy", *PRIVACY_OPTIONS)
 @add_section("Sites", *SITE_OPTIONS)
@@ -50,14 +52,16 @@ def new(name: str, **chosen: Any) -> None:
     """Create a task from the local data file and take part in it.
 
     All members see the task's columns, units, target and classes, but no rows. With three or more devices the task uses secure
-    aggregation, so that the others see only totals. With two it is open. Above 32 online devices, a script needs --privacy secure for
-    an iterative model or --evaluate.
+    aggregation, so that the others see totals, which can still expose a rare row. With two it is open. Above 32 online devices, a script
+    needs --privacy secure for an iterative model or --evaluate.
 
     \b
     Examples:
       chinwag task new species --data penguins.csv --target species
       chinwag task new risk --target died --model logistic --drop patient_id
+      chinwag task new old --define 'elderly = age >= 80' --target elderly
       chinwag task new risk --model boosted-classifier --rounds 100 --dry-run
+      chinwag task new load --forecast kwh --horizon 24h
     """
     out = get_output()
     if chosen["join_on"] or chosen["partners"]:
@@ -115,8 +119,12 @@ def _format_accept_command(control: Control, name: str, task_id: str) -> str:
 
 def _describe_publication(card: dict[str, Any], *, has_observed_ranges: bool) -> str:
     """Return sentences on what a task definition reveals about the author's table."""
-    categories = sorted({text for column in card["columns"] for text in column.get("texts", ()) if text})
+    texts = {text for column in card["columns"] for text in column.get("texts", ()) if text}
     published = "Every member sees the task's column names"
+    if "definitions" in card:
+        texts.update(level for column in card["definitions"]["columns"] for level in column.get("levels", ()))
+        published += ", its definitions"
+    categories = sorted(texts)
     if card["target"]["classes"]:
         published += f", its classes ({format_names(card['target']['classes'])})"
     if categories:

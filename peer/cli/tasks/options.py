@@ -23,8 +23,8 @@ updates_option: Final = click.option(
     "--updates",
     type=click.Choice(["per-site", "batched", "immediate"]),
     metavar="POLICY",
-    help="When changed rows enter a secure model. per-site: once enough of a site's rows are new, which hides single edits. batched: "
-    "once three devices have new rows, which hides each device. immediate: at once (default: as chosen at init, or batched).",
+    help="When changed rows enter a secure model. per-site: once enough of a site's rows are new, which mixes edits. batched: "
+    "once three devices have new rows, which mixes devices. immediate: at once (default: as chosen at init, or batched).",
 )
 
 share_rare_columns_option: Final = click.option(
@@ -38,6 +38,9 @@ COLUMN_OPTIONS: Final = (
         "--target", metavar="COLUMN", multiple=True, help="Column to predict (default: the one given to init). Repeat for several."
     ),
     click.option("--drop", metavar="COLUMN", multiple=True, help="Exclude a column."),
+    click.option("--define", metavar="'NAME = EXPRESSION'", multiple=True, help="Derive a column on every device, as in a study."),
+    click.option("--where", metavar="CONDITION", multiple=True, help="Use only the rows that meet a condition, e.g. 'age >= 18'."),
+    click.option("--keep", metavar="COLUMN", multiple=True, help="Use a column as a feature although a derived target depends on it."),
     column_type_option,
     value_map_option,
     click.option(
@@ -107,7 +110,8 @@ PRIVACY_OPTIONS: Final = (
         "--privacy",
         type=PrivacyParam(),
         metavar="secure|open",
-        help="secure: secure aggregation reveals only totals. open: others see each device's statistics (default: secure where possible).",
+        help="secure: others see totals, which can still expose a rare row. open: they see each device's statistics "
+        "(default: secure where possible).",
     ),
     updates_option,
     click.option(

@@ -21,11 +21,12 @@ from ..events import Action, ExtensionCommand, LinkId, Notify, Persist, Seconds,
 from ..overlay.connection_table import Link
 from ..persisted_records import Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
+from ..release_rule.coordinator import LedgerCoordinator
 from .analyst import Analyst
 from .circuit_router import Channel, Circuit, CircuitRouter
 from .commands import COMMANDS, CommandRefused, replan_outdated
 from .member import Member
-from .question_revisions import get_readable_question, note_capability
+from .question_revisions import announce_revision, get_readable_question, note_capability
 from .star_sum_runner import StarSumRunner
 from .stored_state import NAMESPACE, TAKING_PART, StudyLog, StudyRecord
 
@@ -52,8 +53,9 @@ class Studies(Extension):
     name = STUDIES
     messages = (StudyOffer, StudyState, StudyReport, StudyAsk, StudyAnswer, StudySpellings, Cells)
 
-    def __init__(self, context: NodeContext, saved: Saved) -> None:
+    def __init__(self, context: NodeContext, saved: Saved, ledger: LedgerCoordinator) -> None:
         super().__init__(context, saved)
+        self._ledger = ledger
         self.members: dict[bytes, Member] = {}
         self.analysts: dict[bytes, Analyst] = {}
         self.router = CircuitRouter(context, self)
@@ -140,7 +142,8 @@ class Studies(Extension):
                     return member.log.persist()
             case StudyReport() if message.study in self.analysts and _may_carry(link, self.members[message.study].log.card):
                 self.members[message.study].is_dirty = True
-                return note_capability(self.members[message.study].log, link) + self.analysts[message.study].on_report(link.peer, message)
+                actions = note_capability(self.members[message.study].log, link, message)
+                return actions + self.analysts[message.study].on_report(link.peer, message)
             case StudyState() if member := self._find_study(message.study, link):
                 if message.is_closed and not member.log.record.grant_name:
                     return self._forget(member.log)
@@ -273,7 +276,7 @@ class Studies(Extension):
     def _register(self, log: StudyLog) -> None:
         if log.card.is_large:
             self._star_sums[log.id] = StarSumRunner(self.context, self.router, log.analyst)
-        self.members[log.id] = Member(self.context, log, self._star_sums.get(log.id, self.context.exchanges.sums))
+        self.members[log.id] = Member(self.context, self._ledger, log, self._star_sums.get(log.id, self.context.sums))
         if log.analyst == self.context.me:
             self.analysts[log.id] = Analyst(self.members[log.id])
 
@@ -300,7 +303,7 @@ class Studies(Extension):
             return []
         if (
             not author == sender == card.analyst
-            or card.network != self.context.membership.identity.network
+            or not self.context.membership.identity.belongs_to(card.network)
             or card_id(signed) in self.members
         ):
             return []
@@ -347,7 +350,7 @@ class Studies(Extension):
         actions = member.advance(now)
         link = None if log.record.is_closed else self._find_channel(log, log.analyst)
         if link is not None and self._is_new(log.analyst, log.id, StudyReport, report := member.make_report()):
-            actions += self._post(link, report)
+            actions += self._post(link, announce_revision(report, link))
         return actions
 
     def _lead(self, member: Member, analyst: Analyst, now: Seconds) -> list[Action]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 import numpy as np
 
@@ -13,18 +13,42 @@ from protocol.studies.messages import Attempt
 
 from ...learning.secagg.multi_step_algorithm import Step
 from ...privacy.mechanism import GaussianMechanism
+from ..egress import Consent
 from ..events import Action, Notify, Persist, Seconds, Trained, merge_persists
+from ..privacy_budgets import BudgetExceeded
+from ..protocol_extension import NodeContext
+from ..release_rule.coordinator import LedgerCoordinator
+from ..secagg.sum_runner import SumRunner
 from ..secagg.trainer_jobs import Failed, Finished, StepJobs
-from .stored_state import Checkpoint
+from .star_sum_runner import StarSumRunner
+from .stored_state import Checkpoint, StudyLog
 
-if TYPE_CHECKING:
-    from .member import Member
+
+class SessionOwner(Protocol):
+    """The services that a session needs from this device's side of the study, `member.Member`."""
+
+    context: NodeContext
+    ledger: LedgerCoordinator
+    log: StudyLog
+    sums: SumRunner | StarSumRunner
+    is_dirty: bool
+
+    @property
+    def consent(self) -> Consent: ...
+
+    def describe_dataset(self) -> dict[str, Any]: ...
+
+    def get_cost(self, number: int) -> float: ...
+
+    def find_budget_problem(self, rho: float) -> BudgetExceeded | None: ...
+
+    def commit_permit(self, attempt: Attempt) -> tuple[str, list[Action]] | None: ...
 
 
 class QuerySession:
     """Runs this device's side of the secure aggregation that answers one statistical query, adding privacy noise if required."""
 
-    def __init__(self, member: Member, attempt: Attempt) -> None:
+    def __init__(self, member: SessionOwner, attempt: Attempt) -> None:
         self._member, self._context, self._log, self.attempt = member, member.context, member.log, attempt
         self._sums = member.sums
         self._enrolment = self._log.record.enrolment if self._context.me in attempt.members else None
@@ -54,7 +78,8 @@ class QuerySession:
         if version == self.id:
             if self._enrolment is not None and not log.card.epsilon:
                 if (committed := self._member.commit_permit(self.attempt)) is None:
-                    return self.on_abort("the release rule no longer permits this cohort", now)
+                    refusal = self._member.ledger.get_refusal(log.id)
+                    return self.on_abort(refusal or "the release rule no longer permits this cohort", now)
                 settings["view"], actions = committed
                 actions.append(Persist(self._context.gate.budgets.mark_exact(self._enrolment.origin, self._enrolment.label)))
             log.record.versions = {key: cohort for key, cohort in log.record.versions.items() if key == log.record.version}

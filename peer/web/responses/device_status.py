@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 from msgspec import UNSET, UnsetType
 
 from .base import ResponseModel
@@ -83,6 +85,27 @@ class Member(ResponseModel, frozen=True):
     python: str | UnsetType | None = UNSET
 
 
+class MembershipNotice(ResponseModel, frozen=True):
+    """A warning of the kind "expiring", "single-inviter" or "recovery-incomplete". `hint` says when or where to run the command `next`."""
+
+    kind: str
+    message: str
+    next: str
+    hint: str
+
+
+class MembershipStatus(ResponseModel, frozen=True):
+    """The devices on which the network's membership depends, by name.
+
+    `inviters` can invite devices and renew certificates. `awaiting_recovery` have not been seen since the network was recovered.
+    """
+
+    is_founder: bool
+    inviters: list[str]
+    awaiting_recovery: list[str]
+    warnings: list[MembershipNotice]
+
+
 class UpdateStatus(ResponseModel, frozen=True):
     """This device's software version and update state.
 
@@ -102,6 +125,26 @@ class UpdateStatus(ResponseModel, frozen=True):
     install_at: float | None
     is_automatic: bool
     is_launched: bool
+
+
+class FeedStatus(ResponseModel, frozen=True):
+    """A feed that keeps the file `source` of a dataset up to date from the database or broker at `address`.
+
+    `updated_at` is the time of the last query or reading. While `error` is set, the last good table stays in use, and `next` suggests a
+    repair. `warning` describes a problem that does not stop the feed.
+    """
+
+    dataset: str
+    kind: Literal["sql", "mqtt"]
+    address: str
+    source: str
+    every_s: int | None
+    rows: int
+    updated_at: float | None
+    failing_since: float | None
+    error: str | None
+    next: str | None
+    warning: str | None
 
 
 class Status(ResponseModel, frozen=True, kw_only=True):
@@ -129,12 +172,14 @@ class Status(ResponseModel, frozen=True, kw_only=True):
     is_revoked: bool
     may_invite: bool
     certificate_until: float
+    membership: MembershipStatus
     copy: Copy | None
     last_exchange: Exchange | None
     refused: dict[str, int]
     relays: list[Relay]
     vertical: VerticalStatus | UnsetType = UNSET
     updates: UpdateStatus | UnsetType = UNSET
+    feeds: list[FeedStatus] | UnsetType = UNSET
     published: list[Published]
     tasks: list[TaskStatus]
 

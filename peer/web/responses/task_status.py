@@ -6,6 +6,7 @@ from typing import Literal
 
 from msgspec import UNSET, UnsetType
 
+from ...learning.forecasting.report import ForecastSummary
 from .base import Number, ResponseModel
 
 
@@ -226,6 +227,7 @@ class TaskStatus(ResponseModel, frozen=True):
     is_included: bool | None
     is_current: bool | None
     snapshot: SnapshotStatus | None
+    unreadable: list[str]
     warning: str | None
     alarm: str | None
     notice: str | None
@@ -241,4 +243,5 @@ class TaskStatus(ResponseModel, frozen=True):
     joined: list[tuple[float, str]]
     custom: CustomProgress | UnsetType = UNSET
     cluster: str | UnsetType = UNSET
+    forecast: ForecastSummary | UnsetType | None = UNSET
     submodels: Submodels | UnsetType | None = UNSET

@@ -6,13 +6,18 @@ from typing import Literal
 
 from msgspec import UNSET, UnsetType
 
+from protocol.task_definitions import TaskDefinitions
+
 from ...consent.short_forms import ShortForm
 from .base import Number, ResponseModel
 from .device_status import Outlet
 
 
 class CustomModel(ResponseModel, frozen=True):
-    """A summary of a user-defined model: its parameter count, its memory use and, in `terms`, its training settings as text."""
+    """A summary of a user-defined model: its parameter count, its memory use and, in `terms`, its training settings as text.
+
+    `total_epsilon` is this device's privacy loss after all rounds, including those of earlier tasks, or null without noise.
+    """
 
     protocol: str
     parameters: int
@@ -20,6 +25,7 @@ class CustomModel(ResponseModel, frozen=True):
     memory_bytes: int
     terms: dict[str, str]
     earlier_rounds: int
+    total_epsilon: float | None
 
 
 class Column(ResponseModel, frozen=True):
@@ -102,6 +108,14 @@ class Leaving(ResponseModel, frozen=True):
     is_exact: bool
 
 
+class ForecastSettings(ResponseModel, frozen=True):
+    """The `step` of a forecast task in seconds and its `horizon` in steps. If `is_counter` is null, each device detects running totals."""
+
+    step: int
+    horizon: int
+    is_counter: bool | None
+
+
 class Task(ResponseModel, frozen=True, kw_only=True):
     """A learning task's definition, with the owner's decision on whether this device takes part.
 
@@ -133,6 +147,10 @@ class Task(ResponseModel, frozen=True, kw_only=True):
     cluster: str | UnsetType = UNSET
     extra_targets: list[str] | UnsetType = UNSET
     optional_columns: bool | UnsetType = UNSET
+    definitions: TaskDefinitions | UnsetType = UNSET
+    definition_lines: list[str] | UnsetType = UNSET
+    """The derived columns and the population as text."""
+    forecast: ForecastSettings | UnsetType = UNSET
     custom: CustomModel | UnsetType = UNSET
     privacy: str
     author: str

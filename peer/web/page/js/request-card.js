@@ -17,6 +17,14 @@ const STOP_CONTROLS = {
 
 const renderEntry = (label, content, className) => h("div", { class: className }, h("dt", {}, label), h("dd", {}, content));
 
+/** Return a form that names the owner's own columns, as in "Alter (as age)". `map` gives the local names. Absent columns are left out. */
+export function nameOwnColumns(form, map = {}) {
+	const getLocalName = (name) => (Object.hasOwn(map, name) && map[name]) || name;
+	const isPresent = (name) => name === "NA" || getLocalName(name) !== "NA";
+	const label = (name) => (getLocalName(name) === name ? name : `${getLocalName(name)} (as ${name})`);
+	return { ...form, columns: form.columns.filter(isPresent).map(label), targets: form.targets.filter(isPresent).map(label) };
+}
+
 function describeReading(form, dataset) {
 	if (form.reads) return form.reads;
 	const targets = form.targets.map((name) => [h("strong", {}, name), " (the target), "]);
@@ -34,13 +42,14 @@ function renderDetails(form, ...moreDetails) {
 	return details;
 }
 
-/** Render the five answers of a short form, followed by its details. `moreDetails` are further elements for those. */
+/** Render the answers of a short form, followed by its details. `moreDetails` are further elements for those. */
 export function renderShortForm(form, dataset, ...moreDetails) {
 	const control = STOP_CONTROLS[form.subject ?? form.kind];
 	const entries = h(
 		"dl",
 		{ class: "short-form" },
 		renderEntry("Why", form.about ? `${form.purpose} “${form.about}”` : form.purpose),
+		form.who && renderEntry("Who", form.who),
 		renderEntry("Reads", describeReading(form, dataset)),
 		renderEntry("Sends", form.sends),
 		renderEntry("Risk", form.risk, "risk"),

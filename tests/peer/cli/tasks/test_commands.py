@@ -63,7 +63,7 @@ def test_new_card_contains_schema_but_no_values(chinwag: Run, ready: Any, file: 
     assert card["target"] == {"name": "fault", "classes": ["maybe", "no", "yes"]}
     assert (card["model"], card["thresholds"]) == ("lda", {"min_rows": 20, "min_peers": 2})
     assert "1439" not in json.dumps(card)
-    assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {"source": str(file)}
+    assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {"source": str(file), "map": {"temp: unit": "°C"}}
     assert "33 rows to learn from, 8 held out for scoring; on its own, this device reaches accuracy 75 %" in ran.out
 
 
@@ -119,7 +119,8 @@ def test_non_interactive_consent_requires_yes(chinwag: Run, ready: Any, words: t
     ran = chinwag(*words)
     assert ran.code == 2
     assert ran.err.splitlines()[-1] == "next: chinwag " + " ".join(words) + " --yes"
-    assert not [path for method, path, _ in ready.asked if method == "POST"]
+    # Looking up the column mapping for the form changes nothing.
+    assert not [path for method, path, _ in ready.asked if method == "POST" and not path.endswith("/mapping")]
 
 
 def test_task_from_newer_version_suggests_update(chinwag: Run, ready: Any, sample: Any) -> None:

@@ -1,0 +1,211 @@
+"""The adapter that subjects training tasks to the release rule."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final
+
+from protocol.identity import PeerId
+from protocol.release_rule.plans import ACTIVE, Terms
+from protocol.release_rule.policies import BATCHED, POLICIES
+from protocol.release_rule.statements import Status
+from protocol.secagg.attendance import AbsenceTerms
+from protocol.secagg.cohort import ParticipantState
+
+from ..events import Action, Seconds, TaskId
+from ..secagg.absence_tracker import AbsenceTracker
+from ..secagg.model_coverage import CoverageReporter
+from ..secagg.statistics import SecureStatistics
+from ..tasks.participation import Participation
+
+if TYPE_CHECKING:
+    from .coordinator import LedgerCoordinator
+
+STALE_BOUND_S: Final = 3600
+"""Seconds by which an idle task's bound on cohort numbers may lag. The bound allows for a day of clock skew."""
+
+NO_LEDGER_STATUS: Final[Mapping[str, None]] = dict.fromkeys(
+    ("blocked", "approval", "contributors", "is_included", "is_current", "snapshot", "warning", "coverage")
+)
+"""The status keys of the ledger, for a task that does not use it."""
+
+
+class LedgerTasks:
+    """Reports the state of training tasks to the ledger, and turns its permits into the inputs of their sessions."""
+
+    def __init__(self, ledger: LedgerCoordinator, tasks: Mapping[TaskId, Participation]) -> None:
+        self._ledger, self._tasks = ledger, tasks
+        self._states: dict[TaskId, ParticipantState] = {}
+        self._accepted: set[TaskId] = set()
+        self._announced: dict[TaskId, int] = {}
+        self._trackers: dict[TaskId, AbsenceTracker] = {}
+
+    def get_tracker(self, participation: Participation) -> AbsenceTracker:
+        """Return the object that tracks a task's absent devices."""
+        if participation.task_id not in self._trackers:
+            assert isinstance(participation.statistics, SecureStatistics)
+            self._trackers[participation.task_id] = AbsenceTracker(self._ledger, participation, participation.statistics)
+        return self._trackers[participation.task_id]
+
+    @property
+    def partners(self) -> set[PeerId]:
+        """The devices with which this one will form the next cohort of any large task."""
+        return {peer for tracker in self._trackers.values() for peer in tracker.partners}
+
+    def report(
+        self,
+        participation: Participation,
+        part: SecureStatistics,
+        floor: int,
+        max_members: int,
+        status: Status,
+        absence: AbsenceTerms,
+        *,
+        is_called: bool = False,
+    ) -> None:
+        """Pass a task's thresholds, status and consent to the ledger, and schedule a download of any newer model.
+
+        `floor` and `max_members` are the minimum and maximum number of devices in an aggregate. `is_called` is True if a run over
+        groups needs this group's rows. Its starter has already waited for the expected devices.
+        """
+        task = participation.task
+        scope = participation.task_id
+        expected = () if participation.is_started or is_called else self._list_expected(participation)
+        terms = Terms(
+            scope,
+            task.name,
+            task.quorum,
+            floor,
+            task.thresholds.min_rows,
+            policy=POLICIES[task.updates or BATCHED.name],
+            expected=expected,
+            start_by=task.start_deadline if expected else 0.0,
+            group=part.group,
+            max_members=max_members,
+            is_exempt=task.epsilon is not None,
+            absence=absence,
+            sums_subsets=task.has_submodels,
+            is_called=is_called,
+        )
+        state = self._ledger.update(terms, status, participation.facts.get("view"), self._ledger.context.gate.get_consent(participation))
+        if state.latest > max(self._announced.get(scope, 0), state.record.number) and state.running is None:
+            self._announced[scope] = state.latest
+            participation.schedule_catch_up(0)
+
+    def _list_expected(self, participation: Participation) -> tuple[bytes, ...]:
+        """Return the ids of the devices that a task must wait for before its first secure aggregation."""
+        offers = (item for scope in participation.other_clusters for item in self._ledger.offers.get(scope, {}).items())
+        excused = participation.excused.union(peer for peer, offer in offers if offer.status in ACTIVE)
+        return tuple(peer for peer in participation.task.expected or () if peer not in excused)
+
+    def has_changed_cluster(self, participation: Participation) -> bool:
+        """Return True if this device left a task because its owner moved it to another cluster of devices, which trains separately."""
+        return participation.decision == "left" and self._ledger.context.table.lineage.is_superseded(participation.task_id)
+
+    def build_state(self, participation: Participation, part: SecureStatistics, highest: int) -> ParticipantState | None:
+        """Build the state, including the member list, with which this device joins a task's next secure aggregation.
+
+        Return None if the device is not ready. `highest` is the largest session number to accept from peers.
+        """
+        task = participation.task
+        scope = participation.task_id
+        state = self._ledger.scopes[scope]
+        if state.status != Status.READY and not self.get_tracker(participation).can_subtract:
+            return None
+        permit = state.running or state.permit
+        previous = self._states.get(scope)
+        if previous is None:
+            previous = ParticipantState((self._ledger.context.me,), task.quorum, task.colluders, 0, 0, None, False, needs_permit=True)
+        heard = max([min(state.latest, highest - 1), *(epoch.number for epoch in part.group_totals.epochs.values())])
+        if permit is None and previous.permit is None and previous.known == part.number and previous.highest > highest - STALE_BOUND_S:
+            return previous
+        members = previous.members
+        digest = None
+        if permit is not None:
+            members = permit.members
+            digest = permit.digest
+        self._states[scope] = replace(
+            previous,
+            members=members,
+            highest=highest,
+            known=part.number,
+            is_owed=bool(digest),
+            heard=heard,
+            group=part.group,
+            permit=digest,
+        )
+        return self._states[scope]
+
+    def describe(self, participation: Participation, status: Mapping[str, Any], now: Seconds) -> dict[str, Any]:
+        """Return the status fields that list a task's contributors and explain why its secure aggregation is blocked, if it is."""
+        report = self._ledger.describe(participation.task_id, now)
+        blocked = report["blocked"]
+        approval = report["approval"]
+        if blocked is not None:
+            state = status["state"] if participation.decision != "accepted" or not participation.has_rows else "blocked"
+            prefix = "" if state == "blocked" else "this device no longer contributes, but its rows are still in the model: "
+            report |= {"state": state, "why": prefix + blocked["why"], "next": blocked["next"]}
+        elif approval is not None:
+            report |= {"why": "the devices in this task are waiting for your approval", "next": approval["next"]}
+        elif status["state"] == "running" and (report["snapshot"] or {}).get("waiting_rows"):
+            report["why"] = f"new rows wait for more, so that no update reveals single rows: {report['snapshot']['waiting_rows']:,} so far"
+        elif status["state"] == "running" and not status["why"]:
+            report["why"] = self._describe_large_task(participation, report)
+        elif status["state"] == "listening" and participation.has_rows:
+            report |= {"state": "running", "why": None, "next": None}  # Offline devices stay in the model.
+        return report | CoverageReporter(self._ledger, participation, self.get_tracker(participation), now).describe({**status, **report})
+
+    def _describe_large_task(self, participation: Participation, report: Mapping[str, Any]) -> str | None:
+        """Return a message if local rows are missing from the model because the task has too many devices for one aggregation, or None."""
+        state = self._ledger.scopes.get(participation.task_id)
+        part = participation.statistics
+        if state is not None and not report["is_included"] and len(report["contributors"]) >= state.terms.max_members:
+            return f"the task has reached its limit of {state.terms.max_members} contributing devices: this device only uses their model"
+        if isinstance(part, SecureStatistics) and part.is_aggregated and not part.is_counted:
+            return "its rows go in as soon as the other groups of devices have also updated their sums"
+        return None
+
+    def delete_unused_copies(self, participation: Participation) -> list[Action]:
+        """Delete the stored snapshots of a dataset when the device's owner leaves the last task that reads it."""
+        task = participation.task_id
+        if participation.decision != "left" or task not in self._accepted:
+            if participation.decision == "accepted":
+                self._accepted.add(task)
+            return []
+        self._accepted.remove(task)
+        dataset = self._ledger.datasets.by_scope.get(task)
+        readers = [other for other in self._tasks.values() if dataset is not None and other.task_id in dataset.record.scopes]
+        is_needed = self.has_changed_cluster(participation) or any(other.decision == "accepted" for other in readers)
+        return [] if is_needed else self._ledger.delete_copies(task)
+
+    def warn_about_open_tasks(self, participation: Participation) -> str | None:
+        """Return a privacy warning if a task without secure aggregation reads the same data file as this task, or else None."""
+        origin = participation.facts.get("origin") if participation.decision == "accepted" else None
+        accepted = (other for other in self._tasks.values() if other.decision == "accepted" and not other.task.has_private_sums)
+        names = sorted(other.task.name for other in accepted if origin is not None and other.facts.get("origin") == origin)
+        dataset = self._ledger.datasets.by_scope.get(participation.task_id)
+        if origin is not None and dataset is not None and dataset.record.is_per_site and (names or dataset.has_immediate_scope):
+            other = f"the open task {names[0]}" if names else "a task or study with immediate updates"
+            return f"The same rows are in {other}, which reveals every edit, so per-site updates no longer hide single edits."
+        if not names:
+            return None
+        return (
+            f"The same rows are in the open task {names[0]}. Its members can subtract them from this task's aggregates, "
+            "so this device no longer helps to hide the others."
+        )
+
+
+def get_scope_status(participation: Participation, now: Seconds) -> Status:
+    """Return this device's readiness to aggregate for a task."""
+    if participation.has_ended(now):
+        return Status.FROZEN
+    if participation.decision != "accepted":
+        return Status.LEFT
+    if participation.denial is not None or participation.problem:
+        return Status.PAUSED
+    if participation.facts and not participation.has_rows:
+        return Status.LEFT
+    if participation.facts and participation.statistics.is_taking_part:
+        return Status.READY
+    return Status.LOADING
