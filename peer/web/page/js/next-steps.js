@@ -14,6 +14,7 @@ const COMMANDS = [
 	[/^task start/, "choose “Start without them” on Home"],
 	[/^task new/, "choose “New task”"],
 	[/^task revise/, "choose “Revise” under Sharing"],
+	[/^task take-over/, "choose “Take over” under Sharing"],
 	[/^task extend/, "choose “Add new rows” on Home"],
 	[/^resume/, "choose “Resume sharing” under Sharing"],
 	[/^grants?\b/, "check the limits under Sharing"],
@@ -24,6 +25,8 @@ const COMMANDS = [
 	[/^(compare|model use)/, "choose a model under Learning"],
 	[/^peers/, "see who is online under Devices"],
 	[/^(invite|admit)/, "choose “Add a device” under Devices"],
+	[/^recover/, "choose “Recover the network” under Devices"],
+	[/^revoke/, "remove the device under Devices"],
 	[/^start/, "switch the device on"],
 	[/^(status|watch|task (list|show))/, "see the task on Home"],
 ];

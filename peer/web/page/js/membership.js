@@ -1,0 +1,144 @@
+// The parts of the Devices view that keep a network alive: warnings, second inviters, shared invitations and recovery.
+
+import { actionButton } from "./action-button.js";
+import { get, post } from "./api.js";
+import { createInput, renderField, renderFold } from "./controls.js";
+import { h, renderCommand } from "./dom.js";
+import { formatDate, formatList, formatTime, pluralize } from "./format.js";
+import { renderNotice } from "./request-notices.js";
+import { isOnline, state } from "./state.js";
+
+const DAY_S = 86400;
+
+const EXPIRED = { kind: "expiring", message: "This device’s membership has expired, so it cannot connect to the others." };
+
+const ADVICE = {
+	expiring: "Switch on a device that can invite. If all of them are lost, recover the network under Devices.",
+	"single-inviter": "On the network’s founder, choose “Change” beside another device, and then “Let it invite”.",
+	"recovery-incomplete": "Give them a recovery link, and remove any device that is lost.",
+};
+
+// The daemon does not store links, so the last one of each kind survives re-rendering here.
+const links = { shared: null, recovery: null };
+
+function listWarnings() {
+	const { status } = state;
+	if (!status.is_revoked && status.certificate_until <= Date.now() / 1000) return [EXPIRED];
+	return status.membership.warnings;
+}
+
+/** Warn on Home when the membership is about to end. The other warnings are not urgent, and appear under Devices. */
+export const renderExpiryNotices = () =>
+	listWarnings()
+		.filter(({ kind }) => kind === "expiring")
+		.map(({ message }) => renderNotice(`${message} `, ADVICE.expiring, "#/devices", "See devices"));
+
+export function renderMembershipWarnings() {
+	const { inviters } = state.status.membership;
+	const advise = (kind) => (kind === "single-inviter" && !inviters.length ? ADVICE.expiring : ADVICE[kind]);
+	return listWarnings().map(({ kind, message }) => renderNotice(`${message} `, advise(kind)));
+}
+
+const formatExpiry = (seconds) => `${formatDate(seconds)}, ${formatTime(seconds)}`;
+
+/** Offer an invitation for several devices, and list the open invitations so that they can be withdrawn. */
+export function renderSharedInvitations() {
+	if (!state.status.may_invite) return null;
+	const devices = createInput("invite-devices", { type: "number", min: 1, value: 10 });
+	const days = createInput("invite-days", { type: "number", min: 1, max: 30, value: 1 });
+	const create = async () => {
+		links.shared = await post("/invites", { devices: Number(devices.value), ttl_s: Math.round(Number(days.value) * DAY_S) });
+	};
+	const open = h("div", { class: "stack" });
+	const fold = renderFold(
+		"Invite several devices, or withdraw an invitation",
+		renderField("Number of devices", devices),
+		renderField("Days for which the link works", days),
+		h("div", { class: "acts" }, actionButton("Create the link", "The link is ready.", create, { class: "button plain" })),
+		links.shared && [
+			h("p", {}, "Run this on each device. Anyone with the link can join without comparing words, so treat it like a password."),
+			renderCommand(`chinwag setup ${links.shared.link}`),
+		],
+		open,
+	);
+	fold.open = Boolean(links.shared);
+	get("/invites").then(
+		({ invites }) => open.replaceChildren(...invites.map(renderOpenInvitation)),
+		(error) => open.replaceChildren(h("p", {}, error.message)),
+	);
+	return fold;
+}
+
+function renderOpenInvitation({ id, devices, expires }) {
+	const admits = devices === null ? "former members" : pluralize(devices, "more device");
+	const withdraw = async () => {
+		await post(`/invites/${id}/withdraw`);
+		for (const kind of Object.keys(links)) if (links[kind]?.id === id) links[kind] = null;
+	};
+	const button = actionButton(`Withdraw ${id}`, "The invitation was withdrawn.", withdraw, { class: "button plain" });
+	return h("div", { class: "acts" }, h("p", {}, `Open for ${admits} until ${formatExpiry(expires)}.`), button);
+}
+
+/** Offer to make this device the founder, or to create another recovery link if it has become that. */
+export function renderRecovery() {
+	const { is_founder: isFounder, awaiting_recovery: awaited } = state.status.membership;
+	if (isFounder && !awaited.length && !links.recovery) return null;
+	const create = async () => {
+		links.recovery = await post("/recovery", { replace_root: true });
+	};
+	const label = isFounder ? "Create a recovery link" : "Make this device the founder";
+	const fold = renderFold(
+		"Recover the network",
+		!isFounder && [
+			h("p", {}, "If the device that founded the network is lost, one other device takes its place. Every device keeps its data, consent, privacy budgets and models."),
+			h("p", {}, "Do this on one device only. If another device has given you a recovery link, paste it under “This device was invited”."),
+		],
+		h("div", { class: "acts" }, actionButton(label, "The recovery link is ready.", create, { class: "button plain" })),
+		links.recovery && [
+			h("p", {}, `On each other device, paste this link under “This device was invited”. It admits only members, until ${formatExpiry(links.recovery.expires)}.`),
+			renderCommand(links.recovery.link, "Copy the link"),
+		],
+	);
+	fold.open = Boolean(links.recovery);
+	return fold;
+}
+
+/** Ask for the owner's agreement after a recovery link was pasted in place of an invitation. */
+export function renderRecoveryConsent(link) {
+	const follow = async () => {
+		await post("/recovery/join", { link });
+		location.hash = "#/devices";
+	};
+	return h(
+		"div",
+		{},
+		h("p", {}, "The device that made it becomes the network’s founder. This device keeps its data, consent, privacy budgets and models."),
+		actionButton("Follow the recovery", "This device is in the recovered network.", follow, { class: "button plain" }),
+	);
+}
+
+/** Let the founder make another device an inviter. */
+export function renderPromotion(peer) {
+	const member = state.status.members.find(({ id }) => id === peer.id);
+	if (member?.may_invite) return h("p", {}, "It can invite devices and renew memberships.");
+	if (!state.status.membership.is_founder || !isOnline(peer)) return null;
+	const promote = () => post(`/peers/${peer.id}/promote`);
+	return [
+		h("p", {}, "A second device that can invite keeps the network running if this one is lost. It can add any device to the network."),
+		actionButton("Let it invite", `${peer.name} can invite now.`, promote, { class: "button plain" }),
+	];
+}
+
+/** Warn that removing an inviter also removes the devices whose certificates it signed, and offer to renew those first. */
+export function renderDependents(peer) {
+	const dependents = state.peers.filter((other) => other !== peer && other.state !== "revoked" && other.certified_by === peer.id);
+	if (!dependents.length) return null;
+	const names = formatList(dependents.map(({ name }) => name));
+	const renew = async () => {
+		for (const { id } of dependents) await post(`/peers/${id}/renew`);
+	};
+	return [
+		h("p", {}, h("strong", {}, `Removing it also removes ${names}, because it signed their certificates.`)),
+		actionButton(`Keep ${names}`, "They have certificates from this device now.", renew, { class: "button plain" }),
+	];
+}
