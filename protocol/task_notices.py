@@ -45,7 +45,8 @@ class TaskNotice(Structure):
 
     `is_excused` asks the others not to wait for this member. `classes` and `categories` propose new labels and feature values. Only the
     task's author can mark it as started or closed, or name the task that replaces it (`successor`). `cluster` names the group of
-    members with which this member trains. `is_unreadable` says that its data file is short, missing or unreadable for now.
+    members with which this member trains. `is_unreadable` says that its data file is short, missing or unreadable for now. With
+    `is_taken_over`, the member acts in place of an author that was revoked.
     """
 
     task: bytes = wire(DIGEST)
@@ -58,6 +59,7 @@ class TaskNotice(Structure):
     successor: bytes | None = optional(DIGEST)
     cluster: str | None = optional(Text(64))
     is_unreadable: bool | None = optional(Bool())
+    is_taken_over: bool | None = optional(Bool())
 
 
 @register_message

@@ -67,7 +67,8 @@ _KNOWN_STUDY_FIELDS: Final = frozenset({
 class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
     """The most that the requests of one device may disclose about one dataset.
 
-    `device` and `dataset` are ids, and `columns` holds local column names. Nothing is accepted or shared from the Unix time `until` on.
+    `device` and `dataset` are ids, and `columns` holds local column names. Nothing is accepted or shared from the Unix time `until` on,
+    and null means no end date.
     `updates` is the least protective update policy allowed; null allows only requests with noise. `trees` allows boosted trees and
     k-means without noise. `exact_answers` allows studies without noise and tasks with definitions, and `exact_times` exact event times in
     such studies. `epsilon` is the largest privacy cost of one request; null allows no request with noise.
@@ -78,12 +79,16 @@ class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
     dataset: str
     dataset_name: str
     columns: list[str]
-    until: float
+    until: float | None
     updates: UpdatePolicy | None = "batched"
     trees: bool = False
     exact_answers: bool = False
     exact_times: bool = False
     epsilon: float | None = None
+
+    def has_ended(self, now: float) -> bool:
+        """Return True if the end date has passed at the Unix time `now`."""
+        return self.until is not None and not now < self.until
 
 
 def find_excess(terms: StandingTerms, card: Task | StudyCard, mapping: Mapping[str, str], now: float) -> str | None:
@@ -94,7 +99,7 @@ def find_excess(terms: StandingTerms, card: Task | StudyCard, mapping: Mapping[s
     author = card.author if isinstance(card, Task) else card.analyst
     if author.hex() != terms.device:
         return "it comes from another device"
-    if not now < terms.until:
+    if terms.has_ended(now):
         return "the standing consent has ended"
     unlisted = [name for name in list_local_columns(card, mapping) if name not in terms.columns]
     if unlisted:

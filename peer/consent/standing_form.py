@@ -16,10 +16,11 @@ _AUDIENCES: Final = {
 }
 
 
-def build_standing_form(terms: StandingTerms, last_day: str, total_epsilon: float | None = None) -> ShortForm:
+def build_standing_form(terms: StandingTerms, last_day: str | None, total_epsilon: float | None = None) -> ShortForm:
     """Build the short form of a standing grant.
 
-    `last_day` is its end as a local date. `total_epsilon` is the cap of the dataset's privacy budget, which limits all requests together.
+    `last_day` is its end as a local date, or None if it has none. `total_epsilon` is the cap of the dataset's privacy budget, which
+    limits all requests together.
     """
     risk = TRUST_WARNING
     if terms.updates is None:
@@ -29,7 +30,7 @@ def build_standing_form(terms: StandingTerms, last_day: str, total_epsilon: floa
         kind="standing",
         name=terms.device_name,
         request=f"accept requests from {terms.device_name} automatically",
-        purpose=f"Until {last_day}: {requests}. Anything else still asks.",
+        purpose=f"Until {last_day or 'revoked'}: {requests}. Anything else still asks.",
         who=describe_participants(),
         columns=list(terms.columns),
         sends=f"Encrypted sums and test scores. {_AUDIENCES[terms.updates]}",
@@ -55,14 +56,17 @@ def _list_requests(terms: StandingTerms, total_epsilon: float | None) -> list[st
     return requests
 
 
-def _list_details(terms: StandingTerms, last_day: str) -> list[str]:
+def _list_details(terms: StandingTerms, last_day: str | None) -> list[str]:
     covered = list_covered_kinds(terms)
     listed = "; ".join(kind.value for kind in Kind if kind in covered)
+    ending = "This consent has no end date. It lasts until you revoke it."
+    if last_day is not None:
+        ending = f"After {last_day}, nothing more is accepted, and nothing more is shared for the tasks and studies accepted this way."
     details = [
         f"A request is accepted only if it discloses nothing but these: {listed}.",
         "Each acceptance is announced on this device, and the audit log names this standing consent. Each task or study then has its own "
         "details.",
-        f"After {last_day}, nothing more is accepted, and nothing more is shared for the tasks and studies accepted this way.",
+        ending,
         "Anything else still asks, such as every waiver or approval, unmasked tasks, custom models, vertical tasks, cells with fewer "
         f"than {MIN_CELL} rows, and a request with the name of one that you have left or declined.",
         "If several other participants share what they know, they may be able to work out this device's own sums.",

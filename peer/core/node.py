@@ -67,6 +67,7 @@ from .protocol_extension import NodeContext
 from .release_rule.coordinator import LedgerCoordinator
 from .signed_document_sync import MAX_TASKS, CardSync
 from .status import StatusReporter
+from .tasks.lifecycle import TaskLifecycle
 from .tasks.summary import decode_stored_task
 from .tasks.table import TaskTable
 
@@ -481,7 +482,8 @@ class Node:
 
     def tasks(self) -> list[dict[str, Any]]:
         """Return each known task's definition and consent terms as JSON values, for `chinwag task list` and `chinwag task show`."""
-        return self._status.describe_tasks()
+        lifecycle = self.extensions.get(TaskLifecycle)
+        return [task | lifecycle.describe_maintainer(TaskId(bytes.fromhex(task["id"]))) for task in self._status.describe_tasks()]
 
     def get_model_arrays(self, task: TaskId) -> Arrays | None:
         """Return the arrays of a task's current model for local prediction, or None if there is no model yet."""

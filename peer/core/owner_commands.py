@@ -85,6 +85,10 @@ class OwnerCommands:
         """Store and announce a task definition that this device has signed."""
         return self._cards.add_task(card, None, now)
 
+    def adopt_task(self, task: TaskId, now: Seconds) -> list[Action]:
+        """Store and announce the definition of a revoked author's task, which a member has taken over."""
+        return self._cards.adopt_task(task, now)
+
     def pause(self, now: Seconds) -> list[Action]:
         """Suspend all disclosures. Other peers continue as if this device had left every task."""
         if self._gate.paused_since is not None:

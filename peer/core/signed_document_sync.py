@@ -37,6 +37,9 @@ LATEST_S: Final = 2**40
 MAX_TASKS: Final = 256
 """Maximum number of tasks that are neither closed nor superseded."""
 
+MAX_ORPHANS: Final = 64
+"""Maximum number of revoked authors' task definitions that are held in memory in case a member takes them over (4 MiB at most)."""
+
 
 class CardSync:
     """Validates and stores signed peer records, revocations and task definitions from neighbours, and forwards the new ones."""
@@ -57,6 +60,7 @@ class CardSync:
         self._connections, self._reputation, self._dissemination, self._deferred = connections, reputation, dissemination, deferred
         self._me = membership.identity.peer
         self._key = raw_public_key(membership.identity.key)
+        self._orphans: dict[TaskId, bytes] = {}
 
     def receive(self, kind: str, card: bytes, source: Link, now: Seconds) -> list[Action]:
         """Process a neighbour's signed peer record, revocation or task definition. Raises WireError if it violates the protocol."""
@@ -136,7 +140,12 @@ class CardSync:
             [a for k in self._links for a in self._connections.close(k, CloseCode.NORMAL, now)] if self._membership.is_silent(now) else []
         )
 
-    def add_task(self, card: bytes, source: Link | None, now: Seconds) -> list[Action]:
+    def adopt_task(self, task_id: TaskId, now: Seconds) -> list[Action]:
+        """Add the task of a revoked author because a member has taken it over. Neighbours send its definition before that notice."""
+        card = self._orphans.pop(task_id, None)
+        return [] if card is None else self.add_task(card, None, now, is_taken_over=True)
+
+    def add_task(self, card: bytes, source: Link | None, now: Seconds, *, is_taken_over: bool = False) -> list[Action]:
         """Validate, store and forward a signed task definition. Raises WireError if it is invalid.
 
         `source` is the connection on which it arrived, or None if it was created locally.
@@ -148,12 +157,16 @@ class CardSync:
         signer, task = open_task(card, __version__)
         if known is not None or self._table.count_open() >= MAX_TASKS or self._table.is_full:
             return []
-        if task.author != signer or not self._membership.identity.belongs_to(task.network) or self._membership.is_barred(signer):
+        if task.author != signer or not self._membership.identity.belongs_to(task.network):
             return []
         if not isinstance(task, UnsupportedTask):
             check_size(task)
             if task.amends is not None:
                 return []  # Each peer derives extended task definitions from the proposed categories (SPEC 12.2).
+        if self._membership.is_barred(signer) and not is_taken_over:
+            if len(self._orphans) < MAX_ORPHANS:
+                self._orphans[task_id] = card
+            return []
         record = KeepTask(task_id, card, "offered")
         self._table.add(record, task, Saved())
         if source is None and signer == self._me:  # Column and class names derive from local data.

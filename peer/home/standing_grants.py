@@ -82,7 +82,7 @@ class StandingGrant(msgspec.Struct):
             key.public_key().verify(self.signature, SIGNATURE_PREFIX + self.text.encode())
         except InvalidSignature:
             return "damaged"
-        return "active" if now < self.statement.terms.until else "ended"
+        return "ended" if self.statement.terms.has_ended(now) else "active"
 
 
 def load_standing_grants(home: Path) -> list[StandingGrant]:

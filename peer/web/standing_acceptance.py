@@ -36,7 +36,7 @@ log = logging.getLogger(__name__)
 
 TRIGGERS: Final = (
     "task.offered", "task.revised", "task.left", "study.offered", "questions.changed", "sharing.resumed", "data.read", "standing.changed",
-    "peer.connected", "gap",
+    "task.changed", "peer.connected", "gap",
 )  # fmt: skip
 """The events after which a request may have arrived, or have become acceptable."""
 
@@ -111,7 +111,12 @@ class StandingAcceptor:
             participation = self.studies.context.table.supported.get(task_id)
             if participation is not None and not summary["is_closed"]:
                 decision = "left" if summary["declined"] else summary["decision"]
-                requests.append(OwnerRequest(task_id, "task", participation.task, summary["author"], decision))
+                author = summary["maintainer"] or summary["author"]
+                card = participation.task
+                if author != summary["author"]:
+                    # A member that has taken the task over asks for no more than it could ask for with a task of its own.
+                    card = replace(card, author=bytes.fromhex(author))
+                requests.append(OwnerRequest(task_id, "task", card, author, decision))
         for study_id, member in self.studies.members.items():
             record = member.log.record
             if not record.is_closed:
@@ -151,7 +156,8 @@ class StandingAcceptor:
                 try:
                     await self.review()
                     now = self._daemon.clock.now()
-                    wait_s = min([wait_s, *(grant.statement.terms.until - now for grant in self.list_active())])
+                    ends = [grant.statement.terms.until for grant in self.list_active()]
+                    wait_s = min([wait_s, *(end - now for end in ends if end is not None)])
                     if self._is_awaiting_spellings:
                         wait_s = min(wait_s, SPELLINGS_POLL_S)
                 except ControlError as error:
@@ -271,7 +277,7 @@ class StandingAcceptor:
         earlier = self.studies.context.gate.get_restrictions(task_id) or Grant()
         until = standing.statement.terms.until
         if earlier.until is not None and not earlier.standing:
-            until = min(until, earlier.until)
+            until = earlier.until if until is None else min(until, earlier.until)
         return replace(earlier, until=until, standing=standing.id)
 
     def _require_spellings(self, study_id: bytes, card: StudyCard) -> None:

@@ -34,6 +34,7 @@ from .short_form import format_request
 @click.option("--epsilon", type=click.FloatRange(0.1, 100), help="Also accept differentially private requests up to this cost each.")
 @click.option("--noisy-only", is_flag=True, help="With --epsilon, accept nothing without noise.")
 @click.option("--until", type=DeadlineOption(["%Y-%m-%d"]), help="The last day of the consent (default: in 90 days).")
+@click.option("--no-end", is_flag=True, help="Keep the consent until you revoke it.")
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="Show the terms in full, but allow nothing.")
 @click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
 def allow(
@@ -47,6 +48,7 @@ def allow(
     epsilon: float | None,
     noisy_only: bool,
     until: datetime | None,
+    no_end: bool,
     is_dry_run: bool,
     is_sure: bool,
 ) -> None:
@@ -71,8 +73,12 @@ def allow(
         body["columns"] = [name.strip() for text in columns for name in text.split(",") if name.strip()]
     if updates is not None or noisy_only:
         body["updates"] = updates
+    if until is not None and no_end:
+        raise click.UsageError("--no-end excludes --until.")
     if until is not None:
         body["until"] = until.timestamp()
+    if no_end:
+        body["until"] = None
 
     control = Control.of(out.home)
     draft = control.post("/standing-grants", body | {"dry_run": True}, READ_TIMEOUT_S)

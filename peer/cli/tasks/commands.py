@@ -18,7 +18,7 @@ from ..vertical.display import build_offer_blocks
 from ..vertical.options import VERTICAL_ACCEPT_OPTIONS
 from .decline import decline
 from .leave import leave
-from .lifecycle import close, delete_copy, revise, start
+from .lifecycle import close, delete_copy, revise, start, take_over
 from .new import new
 from .options import share_rare_columns_option
 from .resolve import fetch_activities, resolve_activity
@@ -44,7 +44,7 @@ def task() -> None:
     """Create, accept and manage learning tasks."""
 
 
-for _command in (new, decline, leave, start, revise, close, delete_copy, extend, answer):
+for _command in (new, decline, leave, start, revise, close, take_over, delete_copy, extend, answer):
     task.add_command(_command)
 
 

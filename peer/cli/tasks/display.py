@@ -180,6 +180,10 @@ def format_task_card(out: CommandOutput, task: dict[str, Any]) -> list[str]:
     author = f" by {task.get('author_name') or task['author'][:8]}" if task.get("author") else ""
     created = f", {time.strftime('%Y-%m-%d', time.localtime(task['created']))}" if task.get("created") else ""
     lines = [f"task {out.strong(task['name'])}{author}{created}"]
+    if task.get("maintainer") not in (None, task.get("author")):
+        lines.append(f"  {task['maintainer_name']} has taken it over.")
+    elif "maintainer" in task and task["maintainer"] is None and not task["is_closed"]:
+        lines.append("  Its author was revoked. Any member can take it over with: chinwag task take-over TASK")
     if task["about"]:
         lines.append(f"  {task['about']}")
     ranges = _format_ranges(get_secagg_ranges(task), task["columns"])

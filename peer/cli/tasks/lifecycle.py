@@ -1,4 +1,4 @@
-"""The `chinwag task` subcommands that start, revise or close an existing task, or delete the local snapshot of its training data."""
+"""The `chinwag task` subcommands that start, revise, close or take over a task, or delete the local snapshot of its rows."""
 
 from __future__ import annotations
 
@@ -50,6 +50,25 @@ def close(name: str, is_sure: bool) -> None:
     answer = control.post(f"/tasks/{card['id']}/close")
     out.print_result(answer | {"closed": True}, f"Closed {card['name']}. Devices that have its model keep it.")
     out.print_info(*warn_of_older_members(control.get("/status"), card))
+
+
+@click.command("take-over", cls=Command, short_help="Take over the task of a revoked author.")
+@click.argument("names", metavar="TASK...", nargs=-1, required=True)
+def take_over(names: tuple[str, ...]) -> None:
+    """Take over tasks whose author was revoked, so that this device can start, revise and close them.
+
+    The tasks keep their models and every owner's consent, and devices that join later receive them. A revision has this device as its
+    author, so the other owners are asked about it.
+    """
+    from ...api_client import Control
+
+    out = get_output()
+    control = Control.of(out.home)
+    tasks = control.get("/tasks")["tasks"]
+    cards = [find_task(tasks, name) for name in names]
+    for card in cards:
+        answer = control.post(f"/tasks/{card['id']}/take-over")
+        out.print_result(answer, f"This device has taken over {card['name']} from {card['author_name']}.")
 
 
 @click.command(cls=Command)

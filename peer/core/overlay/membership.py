@@ -141,6 +141,10 @@ class Membership:
             return self.former.has_revoked_leaf(peer)
         return self.is_revoked(certificate)
 
+    def is_known_revoked(self, peer: PeerId) -> bool:
+        """Return True if the peer is barred, or if an inviter has revoked it and this device has seen no other certificate of it."""
+        return self.is_barred(peer) or (peer not in self.certificates and peer in self.revocations.subjects)
+
     def get_certificate(self, peer: PeerId) -> MemberCertificate | None:
         """Return the last certificate that a peer presented, or None if it has presented none under the present root."""
         leaf = self.certificates.get(peer)

@@ -73,12 +73,30 @@ class TaskLifecycle(Extension):
         partners = {neighbour.peer for cluster in clusters for neighbour in self.context.view.partners(cluster, with_lost=True)}
         return tuple(sorted({self.context.me, *expected, *partners})[:MAX_EXPECTED])
 
+    def find_maintainer(self, task: TaskId) -> PeerId | None:
+        """Return the member that answers for a task, preferring this device, or None if its author was revoked and nobody took it over."""
+        known = self._table.get(task)
+        assert known is not None
+        maintainers = self._board.list_maintainers(known.original_id, known.task.author)
+        if self.context.me in maintainers:
+            return self.context.me
+        return next((peer for peer in maintainers if not self.context.membership.is_known_revoked(peer)), None)
+
+    def describe_maintainer(self, task: TaskId) -> dict[str, Any]:
+        """Return the id and name of the member that answers for a task, as JSON values."""
+        maintainer = self.find_maintainer(task)
+        if maintainer is None:
+            return {"maintainer": None, "maintainer_name": None}
+        return {"maintainer": maintainer.hex(), "maintainer_name": self.context.view.name(maintainer)}
+
     # Gossip
 
     def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
         is_paused = self.context.gate.paused_since is not None
-        cards = [card for (_, signer), card in self._board.cards.items() if not (is_paused and signer == self.context.me)]
-        return self._send_notices([link], cards)
+        keys = [(task, signer) for task, signer in self._board.cards if not (is_paused and signer == self.context.me)]
+        # A takeover comes first, because a new member ignores the task and all other notices about it until then.
+        keys.sort(key=lambda key: not self._board.get(key[0])[key[1]].is_taken_over)
+        return self._send_notices([link], [self._board.cards[key] for key in keys])
 
     def on_message(self, link: Link, message: Message, now: Seconds) -> list[Action]:
         assert isinstance(message, Notices)
@@ -88,23 +106,39 @@ class TaskLifecycle(Extension):
     def _add_notices(self, notices: Iterable[tuple[bytes, PeerId, TaskNotice]], source: Link | None, now: Seconds) -> list[Action]:
         """Store, apply and forward members' announcements about tasks, skipping outdated ones and those about unknown tasks."""
         records, cards, tasks = [], [], set()
+        adopted: list[Action] = []
         for card, signer, notice in notices:
+            if notice.is_taken_over and not self.context.membership.is_barred(signer):
+                adopted += self._commands.adopt_task(TaskId(notice.task), now)
             known = self._table.get(TaskId(notice.task))
             if known is None or known.original_id != notice.task:
                 continue
-            is_author = signer == known.task.author
-            if self.context.membership.is_barred(signer) if is_author else notice.task in self._table.closed:
+            if not self._accepts_notice(known.task.author, signer, notice):
                 continue
-            if record := self._board.add(card, signer, notice, is_exempt=is_author or source is None):
+            is_exempt = signer == known.task.author or bool(notice.is_taken_over) or source is None
+            if record := self._board.add(card, signer, notice, is_exempt=is_exempt):
                 records.append(record)
                 cards.append(card)
                 tasks.add(known.task_id)
         if not records:
-            return []
+            return adopted
         is_withheld = source is None and self.context.gate.paused_since is not None
         forwarded = [] if is_withheld else self._send_notices([link for link in self.links.values() if link is not source], cards)
         changes = [Notify("task.changed", {"id": task.hex()}) for task in sorted(tasks)]
-        return merge_persists([Persist(tuple(records)), *forwarded, *self._apply_notices(tasks, now), *changes])
+        return merge_persists([*adopted, Persist(tuple(records)), *forwarded, *self._apply_notices(tasks, now), *changes])
+
+    def _accepts_notice(self, author: bytes, signer: PeerId, notice: TaskNotice) -> bool:
+        """Return True if a member's announcement about a task of `author` counts (SPEC 12.1.3, 12.1.5)."""
+        membership = self.context.membership
+        if signer == author and membership.is_barred(signer):
+            # A device that joins after a takeover needs the author's proposals to derive the same definition as the others.
+            is_taken_over = len(self._board.list_maintainers(notice.task, author)) > 1
+            return is_taken_over and signer not in self._board.get(notice.task) and not notice.is_closed
+        if signer == author:
+            return True
+        if notice.is_taken_over:
+            return membership.is_known_revoked(PeerId(author)) and not membership.is_barred(signer)
+        return notice.task not in self._table.closed
 
     def _send_notices(self, links: Iterable[Link], cards: Sequence[bytes]) -> list[Action]:
         starts = range(0, len(cards), MAX_NOTICES_PER_MESSAGE)
@@ -113,7 +147,7 @@ class TaskLifecycle(Extension):
     # This device's notices
 
     def on_command(self, command: ExtensionCommand, now: Seconds) -> list[Action]:
-        """Run a user command on a task: `start` or `close` it, `excuse` this device, `declare` its cluster, or `propose` new categories.
+        """Run a user command on a task: `start`, `close`, `take-over`, `excuse` (this device), `declare` (its cluster) or `propose`.
 
         Every command takes the argument `task`. `close` may also take `successor`, `excuse` takes `is_excused`, `declare` takes `cluster`,
         and `propose` takes `classes` and `categories`.
@@ -124,8 +158,8 @@ class TaskLifecycle(Extension):
         participation = self._tasks.get(task_id)
         if verb == "excuse":
             return [] if participation is None else self._excuse(participation, arguments["is_excused"], now)
-        # Tasks of every kind can be closed.
-        known = self._table.get(task_id) if verb == "close" else participation
+        # Tasks of every kind can be closed and taken over.
+        known = self._table.get(task_id) if verb in ("close", "take-over") else participation
         if known is None:
             return _refuse("only tasks with a built-in model support that")
         task = known.task
@@ -140,8 +174,17 @@ class TaskLifecycle(Extension):
             return _refuse(problem) if problem else self._declare(self._tasks[task_id], arguments["cluster"], now)
         if verb == "start" and (ended := self._exchanges.secagg.end_wait(task_id)):
             return ended  # Any member can end the wait for absent devices, because the author may be among them.
-        if task.author != self.context.me:
-            return _refuse(f"only {self.context.view.name(PeerId(task.author))}, the author of {task.name}, can {verb} it")
+        author_name = self.context.view.name(PeerId(task.author))
+        if verb == "take-over":
+            if not self.context.membership.is_known_revoked(PeerId(task.author)):
+                return _refuse(f"{task.name} can be taken over only after its author {author_name} has been revoked")
+            return self._add_notices([self._sign(known, now, is_taken_over=True)], None, now)
+        maintainer = self.find_maintainer(known.task_id)
+        if maintainer not in (self.context.me, task.author):
+            remedy = f"chinwag task take-over {task_id.hex()[:8]}"
+            return _refuse(f"the author of {task.name} was revoked; to {verb} it, first run: {remedy}")
+        if maintainer != self.context.me:
+            return _refuse(f"only {author_name}, the author of {task.name}, can {verb} it")
         changes = {"is_started": True} if verb == "start" else {"is_closed": True, "successor": arguments.get("successor")}
         return self._add_notices([self._sign(known, now, **changes)], None, now)
 
@@ -277,8 +320,8 @@ class TaskLifecycle(Extension):
             current = self._tasks[self._lineage.find_newest(original.task_id)]
             if current.original_id != original.task_id:
                 continue
-            notice = self._get_notice(original.task_id, original.task.author)
-            actions += self._close(current, notice.successor, now) if notice.is_closed else self._amend(original, current, now)
+            closer = self._board.find_closer(original.task_id, original.task.author)
+            actions += self._amend(original, current, now) if closer is None else self._close(current, closer, now)
         self._update_flags()
         return actions
 
@@ -325,22 +368,23 @@ class TaskLifecycle(Extension):
         grant = self.context.gate.get_restrictions(old.task_id)
         return [self.context.gate.allow(new, grant, now)] if grant is not None and grant.is_whole and new.decision != "accepted" else []
 
-    def _close(self, current: Participation, successor_id: bytes | None, now: Seconds) -> list[Action]:
-        """End a task that its author has closed, and switch to its successor if that task's definition has arrived."""
+    def _close(self, current: Participation, closer: PeerId, now: Seconds) -> list[Action]:
+        """End a task that the maintainer `closer` has closed, and switch to its successor if that task's definition has arrived."""
         task = current.task
+        successor_id = self._get_notice(current.original_id, closer).successor
         pruned = self._board.prune(current.original_id, task.author)
         actions: list[Action] = [Persist(tuple(pruned))] if pruned else []
         if not current.is_closed:
             actions += self._exchanges.abandon(current, task.parts, now)
         successor = self._tasks.get(self._lineage.find_newest(TaskId(successor_id or b"")))
-        if successor is None or successor is current or (successor.task.author, successor.task.name) != (task.author, task.name):
+        if successor is None or successor is current or (successor.task.author, successor.task.name) != (closer, task.name):
             return actions
         is_undecided = successor.decision == "offered" and successor.task.cluster is None
         if task.cluster is not None and is_undecided and self._check_cluster(successor, task.cluster) is None:
             actions += self._declare(successor, task.cluster, now)
             successor = self._tasks[self._lineage.find_newest(successor.task_id)]
         # The author accepts its own revision explicitly, possibly with other data.
-        needs_acceptance = task.author == self.context.me and successor_id not in self._consented_successors
+        needs_acceptance = closer == self.context.me and successor_id not in self._consented_successors
         is_covered = not needs_acceptance and is_covered_by_consent(task, successor.task)
         is_covered &= successor.task.cluster == task.cluster
         return actions + self._supersede(current, successor, now, keeps_consent=is_covered)
@@ -369,9 +413,8 @@ class TaskLifecycle(Extension):
         for task_id, participation in self._tasks.items():
             task = participation.task
             notices = self._board.get(participation.original_id)
-            authors = notices.get(PeerId(task.author))
             participation.is_closed = task_id in self._table.closed or self._lineage.is_superseded(task_id)
-            participation.is_started = authors is not None and bool(authors.is_started)
+            participation.is_started = self._board.is_started(participation.original_id, task.author)
             revoked = filter(self.context.membership.is_barred, map(PeerId, task.expected or ()))
             absent = (peer for peer, notice in notices.items() if notice.is_excused or notice.cluster not in (None, task.cluster))
             participation.excused = frozenset((*revoked, *absent))

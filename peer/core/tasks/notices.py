@@ -42,10 +42,27 @@ class NoticeBoard:
         """Return each member's latest announcement about a task, keyed by the member's id."""
         return self._notices.get(task, {})
 
+    def list_maintainers(self, task: bytes, author: bytes) -> list[PeerId]:
+        """Return the members that can start, revise and close a task: its author, and then those that have taken it over."""
+        successors = sorted(signer for signer, notice in self.get(task).items() if notice.is_taken_over and signer != author)
+        return [PeerId(author), *successors]
+
+    def find_closer(self, task: bytes, author: bytes) -> PeerId | None:
+        """Return the maintainer that has closed a task, or None if it is open."""
+        notices = self.get(task)
+        for maintainer in self.list_maintainers(task, author):
+            if maintainer in notices and notices[maintainer].is_closed:
+                return maintainer
+        return None
+
     def is_closed(self, task: bytes, author: bytes) -> bool:
-        """Return True if a task's author has closed it."""
-        notice = self.get(task).get(PeerId(author))
-        return notice is not None and bool(notice.is_closed)
+        """Return True if a task's author, or a member that has taken it over, has closed it."""
+        return self.find_closer(task, author) is not None
+
+    def is_started(self, task: bytes, author: bytes) -> bool:
+        """Return True if a maintainer has started a task without the devices that it expects."""
+        notices = self.get(task)
+        return any(notices[maintainer].is_started for maintainer in self.list_maintainers(task, author) if maintainer in notices)
 
     def add(self, card: bytes, signer: PeerId, notice: TaskNotice, *, is_exempt: bool) -> StoreValue | None:
         """Store a member's verified announcement about a task, and return the record to persist.
@@ -62,8 +79,9 @@ class NoticeBoard:
         return StoreValue(NOTICES, (notice.task + signer).hex(), card)
 
     def prune(self, task: bytes, author: bytes) -> list[StoreValue]:
-        """Delete the announcements about a closed task, except its author's, and return the deletions to persist."""
-        signers = [signer for signer in self.get(task) if signer != author]
+        """Delete the announcements about a closed task, except its maintainers', and return the deletions to persist."""
+        maintainers = self.list_maintainers(task, author)
+        signers = [signer for signer in self.get(task) if signer not in maintainers]
         for signer in signers:
             del self.cards[task, signer], self._notices[task][signer]
         return [StoreValue(NOTICES, (task + signer).hex(), None) for signer in signers]

@@ -155,6 +155,8 @@ class Task(ResponseModel, frozen=True, kw_only=True):
     privacy: str
     author: str
     author_name: str
+    maintainer: str | UnsetType | None = UNSET
+    maintainer_name: str | UnsetType | None = UNSET
     created: int
     ends: int | None
     leaves: str

@@ -114,8 +114,8 @@ def _find_obstacle(
         return f"{task.name} cannot be validated: {obstacle}.", remedy
     if summary["is_closed"]:
         return f"{task.name} is closed.", "create the task again with --validate"
-    if summary["author"] != device["peer"]:
-        author = summary["author_name"]
+    if summary["maintainer"] != device["peer"]:
+        author = summary["maintainer_name"] or "a member that takes it over"
         return f"{task.name} has not been validated, and only its author can request that.", f"ask {author} to run chinwag validate {name}"
 
     contributors = progress.get("contributors") or ()

@@ -43,14 +43,14 @@ class NewStandingGrant(RequestModel, frozen=True):
 
     `device` is a name or id, and `source` a dataset or file. By default, the grant covers all columns of the default dataset under the
     device's default update policy for 90 days. With `like`, the id of an accepted task or study, the defaults are the narrowest that
-    cover it. With `dry_run`, the consent text is returned and nothing is granted.
+    cover it. If `until` is null, the grant has no end date. With `dry_run`, the consent text is returned and nothing is granted.
     """
 
     device: str | None = None
     like: str | None = None
     source: str | None = None
     columns: Annotated[list[str], Meta(min_length=1)] | UnsetType = UNSET
-    until: Annotated[float, Meta(le=MAX_TIME)] | UnsetType = UNSET
+    until: Annotated[float, Meta(le=MAX_TIME)] | UnsetType | None = UNSET
     updates: UpdatePolicy | UnsetType | None = UNSET
     trees: bool | UnsetType = UNSET
     exact_answers: bool | UnsetType = UNSET
@@ -160,7 +160,7 @@ class StandingGrantApi:
         return {"draft": self._describe(self._sign(terms)) | {"id": ""}}
 
     def _sign(self, terms: StandingTerms) -> StandingGrant:
-        last_day = time.strftime("%Y-%m-%d", time.localtime(terms.until - 1))
+        last_day = None if terms.until is None else time.strftime("%Y-%m-%d", time.localtime(terms.until - 1))
         budget = self._daemon.datasets.require(terms.dataset).budget
         form = build_standing_form(terms, last_day, self._daemon.node.budgets.get_cap(budget))
         statement = Statement(terms, form, self._daemon.clock.now())
@@ -252,7 +252,7 @@ class StandingGrantApi:
         if unknown:
             message = f"{terms.dataset_name} has no column {unknown[0][:64]!r}. Its columns are: {', '.join(available)}."
             raise ControlError(message, None, Exit.USAGE)
-        if not terms.until > self._daemon.clock.now():
+        if terms.has_ended(self._daemon.clock.now()):
             raise ControlError("The end date has passed.", None, Exit.USAGE)
         if terms.exact_times and not terms.exact_answers:
             raise ControlError("Exact event times belong to studies with exact answers, so allow those too.", None, Exit.USAGE)

@@ -1,8 +1,10 @@
-"""REST endpoints that start, revise and close a task, and propose classes and categories for it."""
+"""REST endpoints that start, revise, close and take over a task, and propose classes and categories for it."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -76,6 +78,7 @@ def routes(daemon: Daemon) -> list[Route]:
     return [
         json_route("POST", "/tasks/{id}/start", tasks.start, TaskNamed, command="chinwag task start"),
         json_route("POST", "/tasks/{id}/close", tasks.close, TaskNamed, command="chinwag task close"),
+        json_route("POST", "/tasks/{id}/take-over", tasks.take_over, TaskNamed, command="chinwag task take-over"),
         json_route("POST", "/tasks/{id}/revise", tasks.revise, Revised, takes=Revision, command="chinwag task revise"),
         json_route("POST", "/tasks/{id}/compare", tasks.compare, FoundProposal, takes=ProposalQuery, command="chinwag task accept"),
         json_route("POST", "/tasks/{id}/propose", tasks.propose, TaskNamed, takes=Proposal, command="chinwag task accept --propose"),
@@ -85,7 +88,7 @@ def routes(daemon: Daemon) -> list[Route]:
 async def send_notice(daemon: Daemon, verb: str, task: bytes, **arguments: Any) -> None:
     """Announce a change to a task to all members. Raises ControlError if the change is refused.
 
-    `verb` is "start", "close", "excuse" (do not wait for this device) or "propose" (add classes or categories).
+    `verb` is "start", "close", "take-over", "excuse" (do not wait for this device) or "propose" (add classes or categories).
     """
     await submit_command(daemon, ExtensionCommand(NOTICES, verb, {"task": task, **arguments}))
 
@@ -101,7 +104,7 @@ def reject_revised(request: Request, task: Mapping[str, Any]) -> None:
 async def supersede_abandoned(daemon: Daemon, task_id: bytes, task: Task) -> None:
     """Announce that a new task replaces any earlier tasks with the same name and author that the author has left or closed."""
     for old in daemon.tasks():
-        is_namesake = (old["name"], old["author"]) == (task.name, task.author.hex()) and old["id"] != task_id.hex()
+        is_namesake = (old["name"], old["maintainer"]) == (task.name, task.author.hex()) and old["id"] != task_id.hex()
         if is_namesake and (old["decision"] == "left" or old["is_closed"]) and not old["obstacle"]:
             await send_notice(daemon, "close", bytes.fromhex(old["id"]), successor=task_id)
 
@@ -129,19 +132,35 @@ class LifecycleEndpoints:
         await send_notice(self._daemon, "close", task)
         return {"id": task.hex()}
 
+    async def take_over(self, request: Request) -> Mapping[str, Any]:
+        """Take over the task of a revoked author, so that this device can start, revise and close it, and new members receive it."""
+        task, summary = resolve_task(self._daemon, request)
+        if summary["author"] == self._daemon.identity.peer.hex():
+            raise ControlError(f"This device is the author of {summary['name']} already.", None, Exit.REFUSED)
+        if summary["maintainer"] == summary["author"]:
+            message = f"{summary['author_name']}, the author of {summary['name']}, is still a member."
+            remedy = f"if it is lost, on the network's founder: {shlex.join(['chinwag', 'revoke', summary['author_name']])}"
+            raise ControlError(message, remedy, Exit.REFUSED)
+        await send_notice(self._daemon, "take-over", task)
+        return {"id": task.hex()}
+
     async def revise(self, request: Request) -> Mapping[str, Any]:
         """Supersede a task by a revision of the same name. Only its author may do this, and must then accept the revision."""
         params, identity = await read_json_body(request, Revision), self._daemon.identity
         task_id, summary = resolve_task(self._daemon, request)
         check_task_supported(summary)
-        author, task = summary["author"], open_task(self._daemon.node.card(task_id))[1]
+        task = open_task(self._daemon.node.card(task_id))[1]
         if not isinstance(task, Task):
             raise ControlError("A custom model's task cannot be revised.", f"chinwag task close {task_id.hex()[:8]}", Exit.REFUSED)
-        if author != identity.peer.hex():
+        if summary["maintainer"] not in (identity.peer.hex(), summary["author"]):
+            raise ControlError(f"The author of {task.name} was revoked.", f"chinwag task take-over {task_id.hex()[:8]}", Exit.REFUSED)
+        if summary["maintainer"] != identity.peer.hex():
             raise ControlError(f"Only {summary['author_name']}, the author of {task.name}, can revise it.", None, Exit.REFUSED)
         now = self._daemon.clock.now()
         try:
             revised = params.apply(task, self._daemon.node.extensions.get(TaskLifecycle).list_participants(task_id, now), int(now))
+            if revised.author != identity.peer:
+                revised = replace(revised, author=identity.peer, network=identity.network)
             check_size(revised)
             card = sign_card(TASK, revised.encode(), identity.key)
         except WireError as error:
@@ -182,7 +201,7 @@ class LifecycleEndpoints:
         """
         task, summary = resolve_task(self._daemon, request)
         reject_revised(request, summary)
-        remedy = f"ask {summary['author_name']} to run chinwag task revise with --class or --category"
+        remedy = f"ask {summary['maintainer_name'] or 'a member that takes it over'} to run chinwag task revise with --class or --category"
         if not summary["accepts_proposals"]:
             raise ControlError(f"Only its author can add classes or categories to {summary['name']}.", remedy, Exit.REFUSED)
         members = self._daemon.node.extensions.get(TaskLifecycle).versions.describe()

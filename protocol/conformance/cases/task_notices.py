@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from protocol.identity import Identity
+from protocol.membership_messages import MEMBERSHIP
 from protocol.messages import CloseCode, Ping, Pong
 from protocol.signed_envelopes import sign_card
 from protocol.task_notices import NOTICE, NOTICES, Notices, TaskNotice
@@ -65,6 +66,17 @@ def notice_forwarded(t: Trial) -> None:
     send_notices(t, card := sign_notice(t.kit.new_member(), offer_task(t).id))
     if card not in collect_notices(capable) or collect_notices(older):
         raise Failed("the target did not forward the notice to exactly the peers with the capability")
+
+
+@case("12.1.5", "a takeover of a task whose author is still a member is ignored", profile=RECORDS)
+def premature_takeover(t: Trial) -> None:
+    notice = TaskNotice(offer_task(t).id, 1, is_closed=True, is_taken_over=True)
+    card = sign_card(NOTICE, notice.encode(), t.kit.new_member().key)
+    wire = t.handshake(needs=(NOTICES, MEMBERSHIP))
+    wire.send_messages(Notices((card,)))
+    wire.expect_alive()
+    if card in collect_notices(t.handshake(needs=(NOTICES,))):
+        raise Failed("the target stored the takeover")
 
 
 @case("12.1.2", "a notice that declares a cluster is stored and forwarded", profile=RECORDS)

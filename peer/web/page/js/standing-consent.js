@@ -95,6 +95,8 @@ function renderForm(peers) {
 	const exactTimes = createCheckbox();
 	const epsilon = h("input", { id: "standing-epsilon", type: "number", min: 0.1, max: 100, step: "any" });
 	const until = h("input", { id: "standing-until", type: "date" });
+	const hasNoEnd = createCheckbox();
+	hasNoEnd.onchange = () => (until.disabled = hasNoEnd.checked);
 	const review = h("div");
 	function showColumns() {
 		const names = state.datasets.find(({ id }) => id === dataset.value).columns;
@@ -111,7 +113,7 @@ function renderForm(peers) {
 			exact_answers: exactAnswers.checked,
 			exact_times: exactTimes.checked,
 			epsilon: epsilon.valueAsNumber || null,
-			until: readEndOfDay(until.value) ?? undefined,
+			until: hasNoEnd.checked ? null : (readEndOfDay(until.value) ?? undefined),
 		};
 		if (!body.columns.length) throw new Error("Tick at least one column.");
 		const close = () => (form = null);
@@ -132,6 +134,7 @@ function renderForm(peers) {
 		renderCheckbox(exactTimes, "Exact event times in the survival curves of such studies"),
 		renderField("Requests with noise, up to this epsilon (optional)", epsilon),
 		renderField("Last day of the consent (by default in 90 days)", until),
+		renderCheckbox(hasNoEnd, "No end date"),
 		h("div", {}, actionButton("Review the consent", "The terms are shown.", showReview, PLAIN)),
 		review,
 	);

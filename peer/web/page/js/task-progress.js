@@ -66,11 +66,16 @@ export const renderSnapshotForm = (task) =>
 		"delete-copy",
 	);
 
-/** Let the author end a task on all devices. */
-export const renderCloseForm = (task, card) =>
-	card.author === state.status.peer &&
-	!card.is_closed &&
-	renderConfirmation(task, "Close for everyone", "The task ends on all devices. They keep their models, which no longer change.", "close");
+/** Let the task's maintainer end it on all devices. If its author was removed and it has none, offer to take it over. */
+export function renderCloseForm(task, card) {
+	if (card.is_closed) return false;
+	if (card.maintainer === null) {
+		const text = `${card.author_name} was removed. This device can revise and close the task in its place, and new devices then receive it.`;
+		return renderConfirmation(task, "Take over", text, "take-over");
+	}
+	const text = "The task ends on all devices. They keep their models, which no longer change.";
+	return card.maintainer === state.status.peer && renderConfirmation(task, "Close for everyone", text, "close");
+}
 
 const renderConfirmation = (task, label, text, route) =>
 	h(

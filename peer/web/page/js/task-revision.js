@@ -13,7 +13,7 @@ import { capitalize } from "./task-summary.js";
 
 const NUMBER_LABELS = { min_rows: "Minimum rows on a device", min_peers: "Fewest devices in a model", alpha: "Regularization strength" };
 
-export const canRevise = (card) => card.author === state.status.peer && !card.is_closed && !card.custom && !card.obstacle;
+export const canRevise = (card) => card.maintainer === state.status.peer && !card.is_closed && !card.custom && !card.obstacle;
 
 export function revisionView(card) {
 	const fields = createFields(card),

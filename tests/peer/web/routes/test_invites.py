@@ -11,7 +11,7 @@ from peer.home.config import load_identity
 from peer.home.store import Store, read_saved
 from protocol.identity import Identity, found_network, issue_leaf, key_from_seed
 from protocol.revocations import revoke
-from tests.peer.daemon.test_process_lifecycle import ONE, OTHER, get, make_home, post, running, until
+from tests.peer.daemon.test_process_lifecycle import ONE, OTHER, TASK, get, make_home, post, running, until
 from tests.peer.web.routes.test_devices import expect_error
 
 pytestmark = pytest.mark.slow
@@ -57,7 +57,7 @@ def test_invite_admits_its_number_of_devices_across_a_restart(tmp_path):
 
 
 async def tour_membership_routes(folder):
-    """Withdraw an invite, promote a member, move a certificate to it and back, and recover the network."""
+    """Withdraw an invite, promote a member, revoke it, take over its task and recover the network."""
     homes = [make_home(folder / "founder", ONE), make_home(folder / "deputy", OTHER), make_home(folder / "sensor", OTHER)]
     async with running(homes[0]) as founder, running(homes[1]) as deputy, running(homes[2]) as sensor:
         withdrawn = await post(founder, "/invites", {"devices": 5})
@@ -80,9 +80,14 @@ async def tour_membership_routes(folder):
         assert "only the network's founder" in (await expect_error(post(deputy, "/peers/sensor/promote"))).sentence.lower()
         await asyncio.sleep(1)  # A renewed certificate is accepted only if it expires at least a second later.
         await post(founder, "/peers/sensor/renew")
+        await post(deputy, "/tasks", TASK)
+        await until(sensor, lambda found: found["tasks"], "/tasks")
+        assert "still a member" in (await expect_error(post(sensor, "/tasks/pumps/take-over"))).sentence
         await post(founder, "/revocations", {"peer": "deputy"})
         await until(sensor, lambda found: {peer["name"]: peer["state"] for peer in found["peers"]}["deputy"] == "revoked", "/peers")
         assert not (await get(sensor))["is_revoked"]
+        await post(sensor, "/tasks/pumps/take-over")
+        assert (await get(sensor, "/tasks"))["tasks"][0]["maintainer_name"] == "sensor"
 
         await until(deputy, lambda status: status["is_revoked"])
         assert "revoked" in (await expect_error(post(deputy, "/recovery", {"replace_root": True}))).sentence

@@ -1,0 +1,61 @@
+"""The option `--allow` of `chinwag setup` and `recover`, which gives the device that made the link standing consent without an end date."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from .consent.short_form import format_request
+from .output import CommandOutput
+from .tasks.display import require_consent
+
+if TYPE_CHECKING:
+    from ..api_client import Control
+
+CONNECT_TIMEOUT_S: Final = 30.0
+"""Seconds to wait for the first connection to the inviter, which supplies its name for the consent form."""
+
+allow_option = click.option(
+    "--allow", is_flag=True, help="Accept the inviter's tasks on the default dataset without asking, until you run `chinwag disallow`."
+)
+trees_option = click.option("--trees", is_flag=True, help="With --allow, also accept boosted trees and k-means, which can reveal rows.")
+
+
+def check_consent_options(out: CommandOutput, *, allow: bool, trees: bool, will_ask: bool) -> None:
+    """Refuse options that would fail only after the device has joined. `will_ask` is true if the consent needs a confirmation."""
+    if trees and not allow:
+        raise click.UsageError("--trees needs --allow.")
+    if allow and will_ask and not out.is_terminal:
+        require_consent(out, False, "")  # Without a terminal, this raises the error that names --yes.
+
+
+def allow_inviter(out: CommandOutput, control: Control, inviter: str, *, trees: bool, is_sure: bool) -> dict[str, Any]:
+    """Show the terms, give the device with the id `inviter` standing consent without an end date, and return the grant."""
+    from ..api_client import READ_TIMEOUT_S
+
+    with out.busy("connecting …"):
+        _wait_for_name(control, inviter)
+    body = {"device": inviter, "trees": trees, "until": None}
+    draft = control.post("/standing-grants", body | {"dry_run": True}, READ_TIMEOUT_S)
+    out.print_info(*format_request(out, draft, dataset=draft["terms"]["dataset_name"], details="afterwards, chinwag grants --details"), "")
+    require_consent(out, is_sure, "Give this standing consent?")
+    # Sending the displayed columns keeps a file that changes meanwhile from widening the grant.
+    return control.post("/standing-grants", body | {"columns": draft["terms"]["columns"]}, READ_TIMEOUT_S)
+
+
+def format_grant(grant: dict[str, Any]) -> str:
+    """Confirm a standing consent without an end date."""
+    return f"{grant['terms']['device_name']} has standing consent for {grant['terms']['dataset_name']}, until you revoke it."
+
+
+def _wait_for_name(control: Control, peer_id: str) -> None:
+    from ..api_client import ControlError, Exit
+
+    deadline = time.monotonic() + CONNECT_TIMEOUT_S
+    while not any(peer["id"] == peer_id and peer["own_name"] for peer in control.get("/peers")["peers"]):
+        if time.monotonic() > deadline:
+            message = "This device is a member, but has not reached the inviter since, so no consent was given."
+            raise ControlError(message, "repeat the command when the inviter is online", Exit.TIMEOUT)
+        time.sleep(0.1)
