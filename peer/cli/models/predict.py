@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import json
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +16,7 @@ from ..tasks.evaluation_options import add_variant_options, resolve_variant
 from ..vertical.handlers import predict_jointly
 from ..vertical.options import reject_vertical_options, require_all_option, timezone_option
 from ..vertical.selection import find_vertical_task
+from .forecast_display import reject_forecast
 from .input_errors import explain_missing_inputs
 from .metric_display import METRIC_NAMES, format_estimate, format_number, list_advice, list_validation_rows
 
@@ -71,13 +72,14 @@ def predict(
     A classifier also adds `probability`, which is that of the predicted class and so measures confidence, not risk. To rank rows by the
     risk of one class, use --probabilities.
 
-    Columns are matched by name, using the mapping from `data map`. FILE may be - for standard input.
+    Columns are matched by name, using the mapping from `data map`. FILE may be - for standard input, whose lines are answered
+    as they arrive unless you pass --out.
 
     Unknown categories get a neutral prediction, and invalid numbers and dates count as missing values. Both are reported.
     """
     from ...api_client import ControlError, Exit
-    from ...tabular.io.output_format import write_table
     from ...worker.file_prediction import predict_table
+    from .input_stream import answer_standard_input, write_rows
     from .loader import StoredModel, load_model, open_source
     from .training_rows import build_input_mapping
 
@@ -88,22 +90,29 @@ def predict(
         return
     reject_vertical_options()
     loaded = load_model(out.home, name, exported, resolve_variant(use, personalized))
+    reject_forecast(loaded.task)
     per_target = getattr(loaded, "per_target", ())
     if probabilities and not any(model.task.is_classification for model in (loaded.model, *per_target)):
         raise ControlError(f"A {loaded.task.model} model has no classes.", "leave out --probabilities", Exit.USAGE)
-    with open_source(file, sheet) as source, explain_missing_inputs(loaded, file):
-        is_default = click.get_current_context().get_parameter_source("form") is click.core.ParameterSource.DEFAULT
-        mapping = build_input_mapping(loaded)
-        header, rows, style, notes = predict_table(
-            loaded.model, source, mapping, target, None if is_default else form, per_target, with_probabilities=probabilities
-        )
-        for note in notes:
-            out.note(note)
-        if target == "-" and out.is_json:
-            for row in rows:
-                click.echo(json.dumps(dict(zip(header, row, strict=True))))
+    is_default = click.get_current_context().get_parameter_source("form") is click.core.ParameterSource.DEFAULT
+    predict_source = partial(
+        predict_table,
+        loaded.model,
+        mapping=build_input_mapping(loaded),
+        target=target,
+        form=None if is_default else form,
+        per_target=per_target,
+        with_probabilities=probabilities,
+    )
+    with explain_missing_inputs(loaded, file):
+        if file == "-" and target == "-":
+            answer_standard_input(out, predict_source, sheet)
         else:
-            count = write_table(target, header, rows, style)
+            with open_source(file, sheet) as source:
+                header, rows, style, notes = predict_source(source)
+                for note in notes:
+                    out.note(note)
+                count = write_rows(out, target, header, rows, style)
     if target != "-":
         result = {"task": loaded.task.name, "rows": count, "out": str(Path(target).absolute()), "epoch": loaded.epoch}
         out.print_result(result, f"{plural(count, 'row')} predicted into {target}")
@@ -134,6 +143,7 @@ def evaluate(
 
     out = get_output()
     loaded = load_model(out.home, name, exported, resolve_variant(use, personalized))
+    reject_forecast(loaded.task)
     if isinstance(loaded, StoredModel):
         loaded = select_target_model(loaded, target)
     elif target not in (None, loaded.task.target.name):
