@@ -15,15 +15,18 @@ if TYPE_CHECKING:
     from scenarios.notebook import Run, Scenario
 
     from .custom_models.training_loop import participate
+    from .forecaster import GossipForecaster
     from .networks import GossipClassifier, GossipClusterer, GossipRegressor, GossipTransformer, Network, NetworkWarning
+    from .served_models import load_model
     from .standing_consent import allow, disallow
     from .studies import Study, StudyError
     from .validation import validate
     from .vertical import VerticalTask, VerticalTaskError
 
 __all__ = [
-    "GossipClassifier", "GossipClusterer", "GossipRegressor", "GossipTransformer", "Network", "NetworkWarning", "Run", "Scenario",
-    "Study", "StudyError", "VerticalTask", "VerticalTaskError", "__version__", "allow", "disallow", "main", "participate", "validate",
+    "GossipClassifier", "GossipClusterer", "GossipForecaster", "GossipRegressor", "GossipTransformer", "Network", "NetworkWarning", "Run",
+    "Scenario", "Study", "StudyError", "VerticalTask", "VerticalTaskError", "__version__", "allow", "disallow", "load_model", "main",
+    "participate", "validate",
 ]  # fmt: skip
 
 _LAZY_MODULES = {
@@ -31,6 +34,8 @@ _LAZY_MODULES = {
     **dict.fromkeys(("Study", "StudyError"), "chinwag.studies"),
     **dict.fromkeys(("VerticalTask", "VerticalTaskError"), "chinwag.vertical"),
     **dict.fromkeys(("allow", "disallow"), "chinwag.standing_consent"),
+    "GossipForecaster": "chinwag.forecaster",
+    "load_model": "chinwag.served_models",
     "participate": "chinwag.custom_models.training_loop",
     "validate": "chinwag.validation",
 }

@@ -89,7 +89,7 @@ def _add_raw_spellings(column: Any, spellings: Mapping[str, str]) -> dict[str, s
     return dict(spellings) | {text: spellings[cell] for text, cell in zip(texts, cells, strict=True) if cell in spellings}
 
 
-def _find_time_zone(column: Any) -> str | None:
+def find_time_zone(column: Any) -> str | None:
     """Return the name of the time zone in a column's dtype, such as Europe/Berlin, or None if it has none or only a fixed offset."""
     dtype = getattr(column, "dtype", None)
     name = str(getattr(dtype, "tz", None) or getattr(dtype, "time_zone", None))
@@ -148,7 +148,7 @@ class FrameReader:
 
     def learn_conventions(self, X: Any) -> FrameReader:
         """Return a copy of this encoder that knows how the training frame X spells its categories, and its time zones."""
-        named_zones = {remove_controls(str(name)): zone for name in getattr(X, "columns", ()) if (zone := _find_time_zone(X[name]))}
+        named_zones = {remove_controls(str(name)): zone for name in getattr(X, "columns", ()) if (zone := find_time_zone(X[name]))}
         conventions = self._encode(X, add_time_zones({}, named_zones))[2]
         names = {remove_controls(str(name)): name for name in X.columns}
         spellings = {source: _add_raw_spellings(X[names[source]], known) for source, known in conventions.spellings.items()}

@@ -30,6 +30,9 @@ class InputValidationMixin:
     network: Any
     _on_card: tuple[Column, ...]
     model_: Any
+    feature_names_in_: Any
+    _selects_columns = False
+    """True for a loaded model. Its user never passed a frame to `fit`, so a frame may have further columns, in any order."""
     _does: ClassVar[str]
     _default_model: ClassVar[str]
     """Name of the default model."""
@@ -98,8 +101,20 @@ class InputValidationMixin:
     def _validate_for_predict(self, X: Any) -> Any:
         """Validate and encode rows for prediction. Missing values are accepted if the model family allows them in training."""
         check_is_fitted(self, "model_")
+        if self._selects_columns:
+            X = self._select_columns(X)
         X = self._validate_input(pop_site_column(X, getattr(self, "_site_column", None))[0], is_first=False)
         return inmemory.encode_categories(X, self.model_.words()) if self._is_categorical() else X
+
+    def _select_columns(self, X: Any) -> Any:
+        """Return the columns of a data frame that the model reads, in its order. Raises ValueError if one is absent."""
+        if not hasattr(X, "columns"):
+            return X
+        names = list(self.feature_names_in_)
+        missing = [name for name in names if name not in X.columns]
+        if missing:
+            raise ValueError(f"X has no column {missing[0]}; the model reads {', '.join(names)}")
+        return X[names]
 
     def _validate_input(self, X: Any, *y: Any, is_first: bool, **settings: Any) -> Any:
         kind = self._kind()

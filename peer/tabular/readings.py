@@ -24,6 +24,7 @@ from ..learning.stats.sufficient_statistics import Floats
 from .encoders import DAYS_TO_2000, YEAR_DAYS
 from .io.file_validation import source_label
 from .io.growing_file_reader import ProgressCallback
+from .io.source_spec import SourceLike
 from .io.table import Table
 from .loader import read_rows_and_table
 from .time_zones import load_zone, parse_offsets
@@ -88,7 +89,7 @@ def read_readings(
 
 
 def read_timed_values(
-    task: Task, source: str, mapping: Mapping[str, str], *, is_growing: bool = False, on_progress: ProgressCallback | None = None
+    task: Task, source: SourceLike, mapping: Mapping[str, str], *, is_growing: bool = False, on_progress: ProgressCallback | None = None
 ) -> TimedValues:
     """Read the time and the value of each row that has both. The task's columns are a date's `years` and a number."""
     time_name, value_name = (column.origin for column in task.columns)

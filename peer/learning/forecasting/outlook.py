@@ -35,6 +35,12 @@ def build_predictor(series: Series, settings: Forecast, coefficients: Floats | N
     return Predictor(History(recent), settings, coefficients, _find_floor(recent.values))
 
 
+def score_series(series: Series, predictor: Predictor) -> Scores:
+    """Compare the methods on the held-out periods of the series from which `predictor` was built."""
+    first_held_out = int(series.periods[count_training_periods(series)])
+    return score_methods(predictor, first_held_out - predictor.history.first)
+
+
 def compute_outlook(series: Series, settings: Forecast, coefficients: Floats | None, leads: Integers) -> Outlook:
     """Forecast a series that is not empty.
 
@@ -47,8 +53,7 @@ def compute_outlook(series: Series, settings: Forecast, coefficients: Floats | N
     """
     predictor = build_predictor(series, settings, coefficients)
     history = predictor.history
-    first_held_out = int(series.periods[count_training_periods(series)]) - history.first
-    scores = score_methods(predictor, first_held_out)
+    scores = score_series(series, predictor)
 
     forecast = predictor.predict(scores.best, np.full(len(leads), len(history) - 1), leads)
     margins = estimate_margins(predictor, scores.best, leads)

@@ -8,6 +8,7 @@ release rule counts an edited reading as one changed row, although it enters the
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 
@@ -22,6 +23,7 @@ from ..encoded_dataset import Rows
 from ..errors import DataError
 from ..fitted_models import Model
 from ..forecasting.features import N_FEATURES
+from ..forecasting.outlook import build_predictor, score_series
 from ..forecasting.regression import solve_coefficients, sum_products
 from ..forecasting.series import Series
 from ..stats.pooled_moments import mean_row_count
@@ -43,6 +45,15 @@ class ForecastModel(Model):
 
     def predict(self, X: Floats) -> NDArray[Any]:
         raise DataError(f"{self.task.name} forecasts a log of readings and does not predict single rows.", "chinwag forecast --help")
+
+    def score(self, rows: Rows) -> float:
+        """Return the skill on the held-out periods of a log: one minus the error relative to the better naive forecast's, or else 0."""
+        series = to_series(self.task, rows)
+        errors = score_series(series, build_predictor(series, get_settings(self.task), self.coef)).errors
+        naive_error = min(errors.get("last_value", 0.0), errors.get("previous_cycle", 0.0))
+        if not naive_error:
+            return 0.0
+        return 1.0 - errors["model"] / naive_error
 
     def arrays(self) -> dict[str, Floats]:
         return {"coef": self.coef}
@@ -74,6 +85,13 @@ class Forecasting(Kind):
         products = n_devices * np.array([unpack_triangle(triangle) for triangle in statistics["products"]])
         about = {**about, "predicts": "the latest reading + coef @ features, for each lead (SPEC 22)"}
         return ForecastModel(task, np.zeros(len(task.columns)), about, solve_coefficients(products, task.alpha))
+
+
+def fit_pooled(task: Task, logs: Sequence[Rows]) -> ForecastModel:
+    """Fit the model that devices with these training rows would get from aggregation."""
+    products = np.sum([sum_products(to_series(task, rows), get_settings(task)) for rows in logs], axis=0)
+    about = {"peers": len(logs), "rows": sum(map(len, logs))}
+    return ForecastModel(task, np.zeros(len(task.columns)), about, solve_coefficients(products, task.alpha))
 
 
 def get_settings(task: Task) -> Forecast:

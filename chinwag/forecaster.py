@@ -1,0 +1,274 @@
+"""The estimator for forecasts of readings in data frames."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+from sklearn.base import BaseEstimator
+from sklearn.utils.validation import check_is_fitted
+
+from peer.learning.encoded_dataset import Rows
+from peer.learning.errors import DataError
+from peer.learning.forecasting.methods import count_training_periods
+from peer.learning.forecasting.outlook import Outlook
+from peer.learning.models.forecast import fit_pooled, get_settings, to_rows
+from peer.learning.stats.sufficient_statistics import Floats
+from peer.tabular.encoders import DAYS_TO_2000, YEAR_DAYS
+from peer.tabular.forecast_proposal import ForecastChoices, build_columns, choose_settings
+from peer.tabular.readings import Readings, TimedValues, read_readings, resample
+from peer.worker.forecasts import fit_coefficients, forecast_readings
+from protocol.forecasts import DAY_S, FORECAST_MODEL
+from protocol.task_drafts import NO_TARGET, draft_task
+from protocol.tasks import Task
+
+from .backend_interface import NetworkUnavailable, StoppingCriteria
+from .caller_warnings import warn_caller
+from .daemon_backend import TaskNetwork
+from .frame_readings import FrameLayout, find_layout, read_frame
+from .networks import Network, SiteNetwork
+
+if TYPE_CHECKING:
+    from peer.cli.models.forecast_tasks import StoredForecastTask
+
+FORECAST_COLUMNS: Final = ["time", "forecast", "low", "high"]
+UNUSUAL_COLUMNS: Final = ["time", "kind", "value", "expected"]
+
+
+class GossipForecaster(BaseEstimator):  # type: ignore[misc]  # scikit-learn has no annotations.
+    """A forecaster of the readings of one device or many, with one model for all of them. It needs pandas.
+
+    Parameters
+    ----------
+    column : str, optional
+        The column to forecast. The default is the task's, or the only numeric one.
+    horizon : str, timedelta or int, optional
+        How far ahead to forecast, such as "24h", or a number of steps. The default is the task's, or a day, or a week of daily readings.
+    step : str or timedelta, optional
+        The time between forecast values, from a minute to a day. The default is the task's, or that of the readings.
+    time : str, optional
+        The column of times. The default is the task's, the index if it holds times, or the only such column.
+    device : str, optional
+        The column that names each row's device, if the frame holds several.
+    counter : bool, optional
+        Whether the readings are running totals, of which the increase per step is forecast. By default this is detected.
+    network : str or backend, optional
+        A task name, `Network.task(...)`, or `Network.local(site=COLUMN)` to simulate one peer per device. None fits locally.
+    timeout_s : float
+        Maximum time to wait for the network, in seconds.
+
+    Attributes
+    ----------
+    task_
+        The task card, whose `forecast` holds the step in seconds and the horizon in steps.
+    coef_ : ndarray of shape (n_leads, n_features), or None
+        The shared coefficients, or None if the task has no model yet.
+    scores_ : pandas.DataFrame
+        For each device, the served `method` and the mean absolute errors of the `model`, the `last_value` and the `previous_cycle` on
+        its latest readings, which are held out from training.
+    """
+
+    def __init__(
+        self,
+        column: str | None = None,
+        *,
+        horizon: str | timedelta | int | None = None,
+        step: str | timedelta | None = None,
+        time: str | None = None,
+        device: str | None = None,
+        counter: bool | None = None,
+        network: Any = None,
+        timeout_s: float = 60.0,
+    ) -> None:
+        self.column = column
+        self.horizon = horizon
+        self.step = step
+        self.time = time
+        self.device = device
+        self.counter = counter
+        self.network = network
+        self.timeout_s = timeout_s
+
+    def fit(self, X: Any, y: None = None) -> GossipForecaster:
+        """Fit the model to a data frame with a row per reading, or to a series with times as its index.
+
+        With a task, X replaces this device's data for it. If the daemon cannot be reached, the model is fitted locally, with a warning.
+        """
+        if y is not None:
+            raise ValueError("a forecaster takes no y; name the readings with column=")
+        network = self._resolve_network()
+        card = self._fetch_card(network)
+        self._layout = self._find_layout(X, card, network)
+        logs = read_frame(X, self._layout)
+        if card is not None and len(logs) > 1:
+            raise ValueError("a device contributes only its own readings to a task; pass those of one device")
+        self.task_ = card or self._draft_task(logs)
+        self._readings = self._resample(logs)
+        self.coef_ = self._learn(network if card or isinstance(network, SiteNetwork) else None, logs)
+        return self
+
+    def predict(self, X: Any = None) -> Any:
+        """Return a data frame with `time`, `forecast`, `low` and `high` (90 %) for each step after the last reading of each device.
+
+        X holds the readings to continue, by default those of `fit`. They may come from devices that the model has never seen.
+        """
+        frames = []
+        for name, readings in self._get_readings(X).items():
+            times, outlook = self._forecast(name, readings)
+            frames.append(self._build_frame(name, FORECAST_COLUMNS, [times, outlook.forecast, outlook.low, outlook.high]))
+        return import_module("pandas").concat(frames, ignore_index=True)
+
+    def find_unusual(self, X: Any = None) -> Any:
+        """Return a data frame with the `time`, `kind` ("spike" or "stuck"), `value` and `expected` value of recent unusual readings.
+
+        The last week is checked, or the last seven weeks of daily readings. X is as for `predict`.
+        """
+        frames = []
+        for name, readings in self._get_readings(X).items():
+            found = self._forecast(name, readings)[1].unusual
+            times = [readings.to_datetime(each.period * readings.series.step_s) for each in found]
+            values = [[getattr(each, field) for each in found] for field in UNUSUAL_COLUMNS[1:]]
+            frames.append(self._build_frame(name, UNUSUAL_COLUMNS, [times, *values]))
+        return import_module("pandas").concat([frame for frame in frames if len(frame)] or frames[:1], ignore_index=True)
+
+    @property
+    def scores_(self) -> Any:
+        records: dict[Any, dict[str, Any]] = {}
+        for name, readings in self._get_readings(None).items():
+            scores = self._forecast(name, readings)[1].scores
+            records[name] = {"method": scores.best} | {str(method): error for method, error in scores.errors.items()}
+        columns = ["method", "model", "last_value", "previous_cycle"]
+        return import_module("pandas").DataFrame(list(records.values()), index=list(records), columns=columns)
+
+    def __sklearn_is_fitted__(self) -> bool:
+        return hasattr(self, "coef_")
+
+    # Fitting
+
+    def _resolve_network(self) -> TaskNetwork | SiteNetwork | None:
+        if isinstance(self.network, str):
+            return Network.task(self.network)
+        if self.network is not None and not isinstance(self.network, TaskNetwork | SiteNetwork):
+            raise ValueError("network is a task's name, Network.local(site=COLUMN) or None; a log cannot be partitioned at random")
+        if isinstance(self.network, SiteNetwork) and self.device not in (None, self.network.site):
+            raise ValueError(f"device={self.device!r} contradicts the network's site={self.network.site!r}")
+        return self.network
+
+    def _fetch_card(self, network: TaskNetwork | SiteNetwork | None) -> Task | None:
+        """Return the card of the network's task, if it has one. Raises ValueError if the parameters contradict it."""
+        try:
+            card = network.card() if network is not None else None
+        except NetworkUnavailable as error:
+            warn_caller(f"{error} The model was fitted on local data only.")
+            return None
+        if card is None:
+            return None
+        if card.forecast is None:
+            raise ValueError(f"{card.name} is not a forecast task")
+        settings = card.forecast
+        if self.step is not None and _to_seconds("step", self.step) != settings.step:
+            raise ValueError(f"the task {card.name} has a step of {settings.step} s")
+        if self._get_horizon_s(settings.step) not in (None, settings.step * settings.horizon):
+            raise ValueError(f"the task {card.name} has a horizon of {settings.horizon} steps")
+        if self.counter not in (None, settings.is_counter):
+            raise ValueError(f"the task {card.name} decides whether the readings are a counter; leave out counter=")
+        return card
+
+    def _find_layout(self, X: Any, card: Task | None, network: TaskNetwork | SiteNetwork | None) -> FrameLayout:
+        device = network.site if isinstance(network, SiteNetwork) else self.device
+        preferred = [column.origin for column in card.columns] if card is not None else []
+        return find_layout(X, self.time, self.column, device, preferred)
+
+    def _draft_task(self, logs: dict[Any, TimedValues]) -> Task:
+        """Build a card whose step suits the device with the most readings. Each device detects a counter by itself."""
+        longest = max(logs.values(), key=lambda log: len(log.values))
+        choices = ForecastChoices("", step_s=None if self.step is None else _to_seconds("step", self.step), is_counter=self.counter)
+        try:
+            step_s = choices.step_s or choose_settings(longest, choices).step
+            settings = choose_settings(longest, replace(choices, horizon_s=self._get_horizon_s(step_s)))
+        except DataError as error:
+            raise ValueError(f"{error.sentence} Next: {error.next}") from None
+        return draft_task(build_columns("time", "value"), NO_TARGET, FORECAST_MODEL, encoding="f32", forecast=settings)
+
+    def _get_horizon_s(self, step_s: int) -> int | None:
+        if self.horizon is None:
+            return None
+        if isinstance(self.horizon, int | np.integer):
+            return int(self.horizon) * step_s
+        return _to_seconds("horizon", self.horizon)
+
+    def _learn(self, network: TaskNetwork | SiteNetwork | None, logs: dict[Any, TimedValues]) -> Floats | None:
+        """Return the coefficients of the model of all devices."""
+        criteria = StoppingCriteria(None, self.timeout_s)
+        training = {name: to_rows(each.series.head(count_training_periods(each.series))) for name, each in self._readings.items()}
+        try:
+            if isinstance(network, SiteNetwork):
+                splits = {name: (rows, rows) for name, rows in training.items() if len(rows)}
+                result = network.learn_by_site(self.task_, splits, criteria, lambda message: None)
+            elif network is not None:
+                [log] = logs.values()
+                years = (log.times_s / DAY_S - DAYS_TO_2000) / YEAR_DAYS
+                rows = Rows(np.column_stack([years, log.values]), np.zeros(len(years)))
+                result = network.learn(self.task_, rows, criteria, lambda message: None, is_partial=False)
+            else:
+                return fit_pooled(self.task_, list(training.values())).coef
+        except NetworkUnavailable as error:
+            warn_caller(f"{error} The model was fitted on local data only.")
+            return fit_pooled(self.task_, list(training.values())).coef
+        if result.warning is not None:
+            warn_caller(result.warning)
+        return fit_coefficients(self.task_, result.statistics)
+
+    def _load(self, stored: StoredForecastTask) -> GossipForecaster:
+        """Take the model from a device's store, and the default readings from its data file. Raises DataError."""
+        self.task_ = stored.task
+        self.coef_ = fit_coefficients(stored.task, stored.statistics)
+        self._layout = FrameLayout(stored.task.columns[0].origin, stored.task.columns[1].name, None)
+        self._readings = {}
+        if stored.table.source:
+            self._readings = {None: read_readings(stored.task, stored.table.source, stored.table.map)}
+        if self.coef_ is None:
+            warn_caller(f"There is no model of {stored.task.name} on this device yet, so the forecasts are naive.")
+        return self
+
+    # Forecasting
+
+    def _resample(self, logs: dict[Any, TimedValues]) -> dict[Any, Readings]:
+        return {name: resample(log, get_settings(self.task_), str(self._layout.column)) for name, log in logs.items()}
+
+    def _get_readings(self, X: Any) -> dict[Any, Readings]:
+        check_is_fitted(self)
+        if X is None and not self._readings:
+            raise ValueError("this device has no readings for the task; pass them as X")
+        if X is None:
+            return self._readings
+        device = self._layout.device if self._layout.device in getattr(X, "columns", ()) else None
+        layout = find_layout(X, self.time, self.column, device, [self._layout.time, self._layout.column])
+        return self._resample(read_frame(X, layout))
+
+    def _forecast(self, name: Any, readings: Readings) -> tuple[list[Any], Outlook]:
+        try:
+            return forecast_readings(self.task_, readings, self.coef_)
+        except DataError as error:
+            raise ValueError(error.sentence if name is None else f"{name}: {error.sentence}") from None
+
+    def _build_frame(self, name: Any, columns: list[str], values: list[Any]) -> Any:
+        frame = import_module("pandas").DataFrame(dict(zip(columns, values, strict=True)))
+        if name is not None:
+            frame.insert(0, self._layout.device, name)
+        return frame
+
+
+def _to_seconds(parameter: str, duration: Any) -> int:
+    if isinstance(duration, str):
+        duration = duration.removesuffix("d") + "D" if duration.endswith("d") else duration
+    try:
+        seconds: float = import_module("pandas").Timedelta(duration).total_seconds()
+    except ValueError:
+        seconds = 0.0
+    if not seconds >= 1.0:
+        raise ValueError(f'{parameter} is a duration such as "15min", "24h" or "7d", not {duration!r}')
+    return round(seconds)

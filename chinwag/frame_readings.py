@@ -1,0 +1,113 @@
+"""Logs of readings in data frames, for `GossipForecaster`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from importlib import import_module
+from typing import Any
+
+from peer.learning.errors import DataError
+from peer.tabular.dates import DateFormatDetector
+from peer.tabular.forecast_proposal import build_columns
+from peer.tabular.readings import TimedValues, read_timed_values
+from peer.tabular.time_zones import add_time_zones
+from protocol.forecasts import DAY_S, FORECAST_MODEL, Forecast
+from protocol.task_drafts import NO_TARGET, draft_task
+
+from .caller_warnings import warn_caller
+from .dataframe_encoding import build_memory_source, find_time_zone
+
+SAMPLE_CELLS = 200
+"""Number of cells from which a text column is recognized as times."""
+
+
+@dataclass(frozen=True, slots=True)
+class FrameLayout:
+    """The labels of a frame's columns with the times, the readings and the devices. `time` is None if the index holds the times."""
+
+    time: Any
+    column: Any
+    device: Any
+
+
+def find_layout(X: Any, time: Any, column: Any, device: Any, preferred: Sequence[Any] = ()) -> FrameLayout:
+    """Complete the labels that are None. `preferred` holds labels for the times and the readings, which are used if X has them.
+
+    Raises ValueError if a column is absent or cannot be chosen.
+    """
+    pd = import_module("pandas")
+    frame = _to_frame(X)
+    for label in (time, column, device):
+        if label is not None and label not in frame.columns:
+            raise ValueError(f"X has no column {label!r}; it has {', '.join(map(str, frame.columns[:12]))}")
+    if preferred and time is None and preferred[0] in frame.columns:
+        time = preferred[0]
+    if preferred and column is None and preferred[1] in frame.columns:
+        column = preferred[1]
+
+    others = [label for label in frame.columns if label not in (time, column, device)]
+    if time is None and not isinstance(frame.index, pd.DatetimeIndex):
+        time = _choose_only([label for label in others if _holds_times(frame[label])], "column of times", "time")
+    if column is None:
+        numeric = [label for label in others if pd.api.types.is_numeric_dtype(frame[label])]
+        column = _choose_only(numeric, "numeric column", "column")
+    return FrameLayout(time, column, device)
+
+
+def read_frame(X: Any, layout: FrameLayout) -> dict[Any, TimedValues]:
+    """Return each device's readings, or those of the only one under the key None. Raises ValueError if one has no usable rows."""
+    frame = _to_frame(X)
+    if not len(frame):
+        raise ValueError("X has no rows")
+    if layout.device is None:
+        return {None: _read_log(frame, layout, "X")}
+    if frame[layout.device].isna().any():
+        raise ValueError(f"{layout.device} is missing in some rows")
+    return {name: _read_log(rows, layout, str(name)) for name, rows in frame.groupby(layout.device, sort=False, observed=True)}
+
+
+def _read_log(frame: Any, layout: FrameLayout, label: str) -> TimedValues:
+    """Read one device's rows with the loader for files, so that text is understood in the same way."""
+    times = frame.index if layout.time is None else frame[layout.time]
+    log = import_module("pandas").DataFrame({"time": times.array, "value": frame[layout.column].array})
+    probe = draft_task(build_columns("time", "value"), NO_TARGET, FORECAST_MODEL, forecast=Forecast(DAY_S, 1))
+    zone = find_time_zone(log["time"])
+    mapping = add_time_zones({}, {"time": zone} if zone else {})
+    try:
+        timed = read_timed_values(probe, build_memory_source(log, ("time", "value"), label), mapping)
+    except DataError as error:
+        raise ValueError(error.sentence) from None
+    for note in timed.notes:
+        warn_caller(note.partition(" If it ")[0], UserWarning)  # The commands that the notes suggest apply only to files.
+    return replace(timed, notes=())
+
+
+def _to_frame(X: Any) -> Any:
+    pd = import_module("pandas")
+    if isinstance(X, pd.Series):
+        return X.to_frame("value" if X.name is None else X.name)
+    if isinstance(X, pd.DataFrame):
+        return X
+    if hasattr(X, "to_pandas"):
+        return X.to_pandas()
+    raise ValueError("X is a data frame with times and readings, or a series with times as its index")
+
+
+def _holds_times(column: Any) -> bool:
+    types = import_module("pandas").api.types
+    if types.is_datetime64_any_dtype(column):
+        return True
+    if types.is_numeric_dtype(column):
+        return False
+    detector = DateFormatDetector()
+    detector.add([str(cell) for cell in column.dropna().head(SAMPLE_CELLS)])
+    return detector.form is not None and detector.form.has_date
+
+
+def _choose_only(labels: list[Any], description: str, parameter: str) -> Any:
+    if not labels:
+        raise ValueError(f"X has no {description}; name one with {parameter}=")
+    if len(labels) > 1:
+        raise ValueError(f"X has more than one {description} ({', '.join(map(str, labels[:6]))}); name one with {parameter}=")
+    return labels[0]

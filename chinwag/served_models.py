@@ -1,0 +1,104 @@
+"""Loading of the model that a device serves, as a fitted estimator."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Final
+
+import numpy as np
+
+from peer.api_client import ControlError
+from peer.cell_text import parse_float
+from peer.cli.models.forecast_tasks import load_forecast_task
+from peer.cli.models.loader import StoredModel, load_served_model
+from peer.cli.models.training_rows import load_conventions
+from peer.cli.tasks.display import describe_model_caveat, load_saved_task
+from peer.cli.tasks.evaluation_options import VARIANTS
+from peer.home.config import ConfigError, Home
+from peer.home.store import StoreError
+from peer.learning.errors import DataError
+from peer.learning.fitted_models import Model
+
+from .backend_interface import TrainingResult
+from .caller_warnings import warn_caller
+from .dataframe_encoding import FrameReader
+from .forecaster import GossipForecaster
+from .networks import GossipClassifier, GossipClusterer, GossipRegressor, GossipTransformer, Network
+
+ESTIMATORS: Final = {
+    "classifies": GossipClassifier,
+    "estimates": GossipRegressor,
+    "transforms": GossipTransformer,
+    "clusters": GossipClusterer,
+}
+
+
+def load_model(task: str, *, home: str | Path | None = None, use: str | None = None) -> Any:
+    """Return the model that this device serves for a task, as a fitted estimator. Nothing is sent, and the daemon need not run.
+
+    Parameters
+    ----------
+    task : str
+        The task's name, or a prefix of its id.
+    home : str or Path, optional
+        The device's home folder, if it is not the default one.
+    use : {"shared", "personalized", "local", "best"}, optional
+        The variant of the model. The default is the one that `chinwag model use` has set.
+
+    Returns
+    -------
+    estimator
+        A `GossipClassifier`, `GossipRegressor`, `GossipTransformer`, `GossipClusterer` or `GossipForecaster`. It takes data frames with
+        the task's column names and units, or arrays in the order of the task's columns. Call this function again for a newer model.
+
+    Raises
+    ------
+    ValueError
+        If there is no such task, or it has no model on this device yet.
+    """
+    if use not in (None, *VARIANTS):
+        raise ValueError(f"use is None or one of {', '.join(VARIANTS)}, not {use!r}")
+    folder = Home.find(None if home is None else str(home)).path
+    network = Network.task(task, home)
+    try:
+        if load_saved_task(folder, task)[1].forecast is None:
+            return _wrap(load_served_model(folder, task, use), network)
+        if use not in (None, "shared"):
+            raise ValueError("a forecast has only a shared model")
+        return GossipForecaster(network=network)._load(load_forecast_task(folder, task))
+    except (ControlError, ConfigError, StoreError, DataError) as error:
+        raise ValueError(error.sentence + (f" Next: {error.next}" if error.next else "")) from None
+
+
+def _wrap(stored: StoredModel, network: Any) -> Any:
+    model = stored.model
+    task = model.task
+    estimator = ESTIMATORS[task.does](task.model, network=network)
+    estimator._store_result(model, stored.task, TrainingResult({}, None, peers=float(stored.result.facts["peers"])), is_own=False)
+    names = list(dict.fromkeys(column.origin for column in task.columns))
+    estimator.feature_names_in_ = np.array(names, dtype=object)
+    estimator.n_features_in_ = len(names)
+    estimator._selects_columns = True
+    estimator._reader = None
+    if any(column.source is not None for column in task.columns):
+        estimator._reader = FrameReader(task.columns, {}, conventions=load_conventions(stored))
+
+    models = [each for each in stored.per_target if each.task.does == task.does]
+    if len(models) > 1:
+        estimator.target_models_ = models
+    if task.is_classification:
+        estimator.classes_ = list(map(_list_classes, models)) if len(models) > 1 else _list_classes(model)
+    caveat = describe_model_caveat(stored.saved, stored.task_id, stored.task)
+    if caveat is not None:
+        warn_caller(caveat)
+    return estimator
+
+
+def _list_classes(model: Model) -> Any:
+    """Return a classifier's labels, as numbers if a data frame read from the task's file would hold numbers."""
+    classes = model.task.target.classes
+    numbers = [parse_float(label) for label in classes]
+    if any(number is None or f"{number:.15g}" != label for number, label in zip(numbers, classes, strict=True)):
+        return np.array(classes, dtype=object)
+    values = np.array(numbers, dtype=np.float64)
+    return values.astype(np.int64) if np.array_equal(values, np.round(values)) else values

@@ -1,0 +1,87 @@
+"""Tests of `GossipForecaster` without a daemon."""
+
+import pickle
+
+import numpy as np
+import pandas as pd
+import pytest
+from sklearn.base import clone
+
+from chinwag import GossipForecaster, Network
+from scenarios.synthetic_readings import generate_load
+
+
+def make_log(seed, days=21, **zone):
+    times = pd.date_range("2026-03-10", periods=24 * days, freq="h", **zone)
+    return pd.DataFrame({"time": times, "kwh": generate_load(len(times), np.random.default_rng(seed))})
+
+
+@pytest.fixture(scope="module")
+def fleet():
+    return pd.concat(make_log(seed).assign(meter=name) for seed, name in enumerate("abc"))
+
+
+def test_every_device_gets_a_forecast_from_one_model(fleet):
+    forecaster = GossipForecaster(horizon="6h", device="meter").fit(fleet.sample(frac=1.0, random_state=0))
+    forecast = forecaster.predict()
+    assert list(forecast.columns) == ["meter", "time", "forecast", "low", "high"]
+    assert list(forecast[forecast["meter"] == "b"]["time"]) == list(pd.date_range("2026-03-31", periods=6, freq="h"))
+    assert list(forecaster.scores_["method"]) == ["model"] * 3
+    newcomer = pickle.loads(pickle.dumps(forecaster)).predict(make_log(9, days=3))  # noqa: S301
+    assert (list(newcomer.columns), len(newcomer)) == (["time", "forecast", "low", "high"], 6)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("updates", [None, "batched"])
+def test_simulated_peers_learn_the_pooled_model(fleet, updates):
+    pooled = GossipForecaster(device="meter").fit(fleet)
+    federated = GossipForecaster(network=Network.local(site="meter", updates=updates)).fit(fleet)
+    np.testing.assert_allclose(federated.coef_, pooled.coef_, atol=1e-5)
+
+
+def test_series_text_and_polars_give_the_same_forecast():
+    import polars
+
+    log = make_log(0)
+    forecaster = GossipForecaster(horizon=3)
+    expected = clone(forecaster).fit(log).predict()
+    for other in (log.set_index("time")["kwh"], log.astype({"time": str}), polars.from_pandas(log)):
+        pd.testing.assert_frame_equal(clone(forecaster).fit(other).predict(), expected)
+
+
+def test_times_keep_their_zone():
+    log = make_log(0, tz="Europe/Berlin")
+    first = GossipForecaster().fit(log).predict()["time"][0]
+    assert (first, str(first.tz)) == (log["time"].iloc[-1] + pd.Timedelta(hours=1), "Europe/Berlin")
+
+
+def test_counter_gives_the_forecast_of_its_increases():
+    log = make_log(0)
+    from_totals = GossipForecaster().fit(log.assign(kwh=log["kwh"].cumsum())).predict()
+    pd.testing.assert_frame_equal(from_totals, GossipForecaster().fit(log[1:]).predict())
+
+
+def test_unusual_readings_are_listed_by_device(fleet):
+    forecaster = GossipForecaster(device="meter").fit(fleet)
+    faulty = make_log(1).assign(meter="b")
+    faulty.loc[500, "kwh"] = 53.0
+    *_, found = forecaster.find_unusual(faulty).itertuples()
+    assert (found.meter, found.time, found.kind) == ("b", faulty["time"][500], "spike")
+
+
+@pytest.mark.parametrize(
+    ("parameters", "change", "message"),
+    [
+        ({}, lambda log: log.drop(columns="time"), "no column of times"),
+        ({}, lambda log: log.assign(volts=1.0), "more than one numeric column"),
+        ({}, lambda log: log["kwh"].to_numpy(), "X is a data frame"),
+        ({}, lambda log: log.head(0), "no rows"),
+        ({"column": "kw"}, lambda log: log, "no column 'kw'"),
+        ({"horizon": "soon"}, lambda log: log, "horizon is a duration"),
+        ({"horizon": "90min"}, lambda log: log, "not a whole number of steps"),
+        ({"network": Network.local(3)}, lambda log: log, "cannot be partitioned at random"),
+    ],
+)
+def test_unusable_input_is_explained(parameters, change, message):
+    with pytest.raises(ValueError, match=message):
+        GossipForecaster(**parameters).fit(change(make_log(0, days=2)))

@@ -1,0 +1,44 @@
+"""Tests of `load_model` on a stored home folder."""
+
+import numpy as np
+import pandas as pd
+import pytest
+
+import chinwag
+from tests.peer.cli.models.test_predict import HEADER, ROWS, store_model
+
+
+@pytest.fixture
+def home(tmp_path, capsys):
+    (tmp_path / "rows.csv").write_text(HEADER + "".join(ROWS))
+    assert chinwag.main(["--home", str(tmp_path / "home"), "init"]) == 0
+    for model in ("lda", "ridge", "pca"):
+        store_model(tmp_path / "home", tmp_path / "rows.csv", model, model)
+    capsys.readouterr()
+    return tmp_path / "home"
+
+
+@pytest.mark.parametrize("task", ["lda", "ridge"])
+def test_loaded_model_predicts_like_the_command(home, task):
+    rows = home.with_name("rows.csv")
+    assert chinwag.main(["--home", str(home), "predict", str(rows), "--task", task, "-o", str(home.with_name("out.csv"))]) == 0
+    expected = pd.read_csv(home.with_name("out.csv"))["prediction"]
+    model = chinwag.load_model(task, home=home)
+    assert list(model.predict(pd.read_csv(rows).rename(columns={"Temp": "temp"}))) == pytest.approx(list(expected))
+    assert model.peers_ == 2
+
+
+def test_loaded_models_have_the_methods_of_their_kind(home):
+    frame = pd.DataFrame({"rpm": [1460], "temp": [29]})
+    classifier = chinwag.load_model("lda", home=home)
+    assert classifier.classes_[np.argmax(classifier.predict_proba(frame))] == "yes"
+    assert chinwag.load_model("pca", home=home).transform(frame).shape == (1, 2)
+    with pytest.raises(ValueError, match="no column temp"):
+        classifier.predict(frame[["rpm"]])
+
+
+def test_unknown_task_and_home_are_explained(home):
+    with pytest.raises(ValueError, match="There is no task 'svm' here"):
+        chinwag.load_model("svm", home=home)
+    with pytest.raises(ValueError, match="chinwag init"):
+        chinwag.load_model("lda", home=home / "absent")
