@@ -42,10 +42,16 @@ class ForecastInputs:
     settings: Mapping[str, Any]
     arrays: Arrays
 
+    @property
+    def basis(self) -> object:
+        """The part of the inputs without which a forecast is wrong, and not merely late: the data settings, and having a model."""
+        return self.settings, bool(self.arrays)
+
 
 @dataclass(slots=True)
 class _Entry:
     version: object = None
+    basis: object = None
     report: ForecastReport | None = None
     error: ControlError | None = None
     renewal: asyncio.Task[None] | None = None
@@ -71,8 +77,10 @@ class ForecastCache:
     async def get(self, task: TaskId) -> ForecastReport:
         """Return a task's forecast. That of a large source may lack the readings of the last minute. Raises ControlError."""
         entry = self._entries.setdefault(task, _Entry())
-        _, size_bytes, _ = stat_source(self._get_inputs(task).settings["source"]) or (0, 0, 0)
-        if entry.report is None or size_bytes <= QUICK_SOURCE_BYTES:
+        inputs = self._get_inputs(task)
+        _, size_bytes, _ = stat_source(inputs.settings["source"]) or (0, 0, 0)
+        is_usable = entry.report is not None and entry.basis == inputs.basis
+        if not is_usable or size_bytes <= QUICK_SOURCE_BYTES:
             # A renewal that is under way may have read the file before its last change.
             for _ in range(2):
                 await asyncio.shield(self._renew_if_outdated(task, entry))
@@ -124,5 +132,6 @@ class ForecastCache:
             entry.error = ControlError(result.error, result.facts.get("next"), Exit(result.facts.get("exit", Exit.FAILED)))
             return
         entry.report = msgspec.convert(result.facts["report"], ForecastReport)
+        entry.basis = inputs.basis
         entry.error = None
         entry.duration_s = result.facts["duration_s"]

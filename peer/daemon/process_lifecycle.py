@@ -47,6 +47,7 @@ from .dataset_catalog import DatasetCatalog
 from .default_dataset import DataFile
 from .desktop_notifications import build_notification, show_notification
 from .event_stream import EventRing
+from .forecast_cache import ForecastCache
 from .logs import log_event
 from .membership_warnings import find_membership_warnings
 from .runtime import PeerRuntime
@@ -169,6 +170,7 @@ class Daemon:
         result = self._active_runtime.node.status(self.clock.now())
         declined = {task["id"] for task in self.tasks() if task["declined"]} if self.declined else set()
         tasks = [task | DECLINED if task["id"] in declined else task for task in result["tasks"]]
+        tasks = self.forecasts.add_summaries(tasks, self.clock.now())
         status = {**result, "tasks": self._sources.add_serving(tasks), **own}
         status["membership"] = self.node.extensions.get(MembershipCommands).describe(status["members"], self.clock.now())
         status["membership"]["warnings"] = [warning._asdict() for warning in find_membership_warnings(status, self.clock.now())]
@@ -231,6 +233,11 @@ class Daemon:
         """
         result = await self._active_runtime.ask_model(task, job, settings)
         return _unwrap_result(result) if result is not None else None
+
+    @property
+    def forecasts(self) -> ForecastCache:
+        """The current forecasts of this device's forecast tasks."""
+        return self._active_runtime.forecasts
 
     async def read_file(self, job: str, settings: Mapping[str, Any]) -> Mapping[str, Any]:
         """Inspect a local data file in the worker process and return the result. `job` names the operation, such as "preview".

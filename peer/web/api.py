@@ -43,6 +43,7 @@ from .routes import (
     device_name,
     devices,
     disclosure_approvals,
+    forecasts,
     models,
     predict,
     privacy_budgets,
@@ -103,6 +104,7 @@ class Api:
             *disclosure_approvals.routes(self._daemon),
             *task_lifecycle.routes(self._daemon),
             *predict.routes(self._daemon),
+            *forecasts.routes(self._daemon),
             *models.routes(self._daemon),
             *datasets.routes(self._daemon),
             *prometheus_metrics.routes(self._daemon),
@@ -225,6 +227,10 @@ class Api:
         task_lifecycle.reject_revised(request, summary)
         if params.holdout is not None and not 0 <= params.holdout < 1:
             raise ControlError("holdout must be a fraction of the rows: at least 0 and less than 1.", None, Exit.USAGE)
+        if "forecast" in summary and (params.test or params.holdout is not None or params.split_by or params.split_time):
+            raise ControlError("A forecast always holds out the latest readings.", "leave out the options on test rows", Exit.USAGE)
+        if "forecast" in summary and params.sample_weight:
+            raise ControlError("A forecast does not support sample weights.", None, Exit.USAGE)
         table = self._daemon.table_for(task, summary["name"], params.source, params.map, params.test, params.holdout)
         table = params.apply(table, summary)
         if not table.source:

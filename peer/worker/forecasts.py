@@ -2,14 +2,16 @@
 
     job                  input                                                  output
     forecasts.compute    card, source, map; statistics/… if there is a model    report, duration_s
+    forecasts.propose    source, choices, home                                  card, notes
 
-The job reads the file by itself, so it does not wait for the task's rows to be opened, and it also works while sharing is paused.
+The first job reads the file by itself, so it does not wait for the task's rows to be opened, and it also works while sharing is paused.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from dataclasses import asdict
 from datetime import datetime
 from typing import Any, Final
 
@@ -29,7 +31,11 @@ from ..learning.models import fit
 from ..learning.models.forecast import ForecastModel, get_settings
 from ..learning.stats.pooled_moments import NothingLearned
 from ..learning.stats.sufficient_statistics import Floats
+from ..tabular.dataset_profile import profile_source
+from ..tabular.forecast_proposal import ForecastChoices, propose_forecast
+from ..tabular.new_task_request import propose_card
 from ..tabular.readings import Readings, read_readings
+from .dataset_registration import add_saved_recodes
 
 STALE_INTERVALS: Final = 3
 MIN_STALE_S: Final = 900
@@ -45,6 +51,8 @@ SIGNIFICANT_DIGITS: Final = 9
 
 
 def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) -> tuple[dict[str, Any], dict[str, Any]]:
+    if job == "forecasts.propose":
+        return {}, _propose(settings)
     began = time.process_time()
     _, card = open_task(settings["card"])
     assert isinstance(card, Task)
@@ -52,6 +60,14 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
     readings = read_readings(card, settings["source"], settings["map"])
     report = build_report(card, readings, fit_coefficients(card, statistics))
     return {}, {"report": msgspec.to_builtins(report), "duration_s": time.process_time() - began}
+
+
+def _propose(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the request for a new forecast task on a source, without its name, and notes on what was chosen."""
+    recodes = add_saved_recodes(settings["home"], settings["source"], {"map": {}})["map"]
+    profile = profile_source(settings["source"], overrides=recodes)
+    fields, forecast = propose_forecast(profile, ForecastChoices(**settings["choices"]), recodes)
+    return {"card": propose_card(fields) | {"forecast": asdict(forecast)}, "notes": list(fields.notes)}
 
 
 def fit_coefficients(task: Task, statistics: Arrays | None) -> Floats | None:

@@ -134,3 +134,33 @@ def test_discovery_messages_follow_home_assistant_schema(classes):
         assert payload["state_topic"].startswith("home/pump/")
     answers = next(payload for topic, payload in found.items() if "/prediction/" in topic)
     assert ("state_class" in answers) == (not classes)
+
+
+@pytest.mark.slow
+def test_forecast_and_unusual_reading_are_published(tmp_path, broker):
+    log = tmp_path / "log.csv"
+    log.write_text(
+        "time,kwh\n" + "".join(f"2026-03-{1 + n // 24:02} {n % 24:02}:00,{1 + abs(n % 24 - 12) / 10 + n % 7 / 100}\n" for n in range(240))
+    )
+
+    async def run_scenario():
+        home = Reader(broker.port)
+        async with running(make_home(tmp_path / "pi", ONE)) as pi:
+            columns = [{"name": "time: years", "is_gappy": True, "source": "time", "part": "years"}, {"name": "kwh", "unit": "kWh"}]
+            card = {"name": "load", "model": "forecast", "columns": columns, "forecast": {"step": 3600, "horizon": 24}}
+            task = (await post(pi, "/tasks", card))["id"]
+            await post(pi, f"/tasks/{task}/accept", {"source": str(log)})
+            await post(pi, "/relays", {"url": broker.url})
+            await post(pi, f"/tasks/{task}/grant", {"publish": {"broker": broker.url, "topic": "home/load"}})
+            payload = await home.hears("home/load/prediction")
+            assert (payload["time"], len(payload["forecast"]), payload["is_unusual"]) == ("2026-03-11T00:00:00", 24, False)
+            [unusual] = [json.loads(message) for topic, message in home.found.items() if topic.endswith("/unusual/config")]
+            assert (unusual["device_class"], unusual["state_topic"]) == ("problem", "home/load/prediction")
+
+            with log.open("a") as file:
+                file.write("2026-03-11 00:00,41.5\n")
+            assert (await get(pi, "/forecast/load"))["summary"]["unusual"][-1]["value"] == 41.5
+            await home.hears("home/load/prediction", lambda payload: payload["is_unusual"])
+        home.client.loop_stop()
+
+    asyncio.run(run_scenario())
