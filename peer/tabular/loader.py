@@ -25,7 +25,7 @@ from .derived_table import derive_table
 from .feature_builder import FeatureBuilder
 from .io.growing_file_reader import ProgressCallback
 from .io.memory_source import MemorySource
-from .io.source_spec import Source
+from .io.source_spec import Source, SourceLike
 from .io.table import Table, process_table, quote_cell, read_table
 from .mapped_table import DateFormats, MappedTable, map_table
 from .number_format_inference import split_progress
@@ -64,7 +64,7 @@ def read_rows(
 
 
 def read_rows_and_table(
-    task: Task, source: str, mapping: Mapping[str, str], *,
+    task: Task, source: SourceLike, mapping: Mapping[str, str], *,
     is_growing: bool = False, allow_missing: bool = False, on_progress: Callable[[float], None] | None = None,
 ) -> tuple[Rows, Table, NDArray[np.bool_]]:  # fmt: skip
     """Load a task's features and targets from a data file, with the same arguments as `read_rows`.

@@ -65,7 +65,7 @@ def test_unusual_readings_are_listed_by_device(fleet):
     forecaster = GossipForecaster(device="meter").fit(fleet)
     faulty = make_log(1).assign(meter="b")
     faulty.loc[500, "kwh"] = 53.0
-    *_, found = forecaster.find_unusual(faulty).itertuples()
+    [*_, found] = forecaster.find_unusual(faulty).itertuples()
     assert (found.meter, found.time, found.kind) == ("b", faulty["time"][500], "spike")
 
 

@@ -64,12 +64,16 @@ class History:
         The same over the last cycle.
     """
 
-    def __init__(self, series: Series) -> None:
+    def __init__(self, series: Series, glitches: Integers | None = None) -> None:
+        """Prepare a series. The readings at the indices `glitches` stay in `observed`, but count as gaps everywhere else."""
         self.first = int(series.periods[0])
         self.cycle = count_cycle_periods(series.step_s)
         self.observed = np.full(series.periods[-1] - self.first + 1, np.nan)
         self.observed[series.periods - self.first] = series.values
-        self.filled = _carry_forward(self.observed, count_bridged_periods(series.step_s))
+        usable = self.observed.copy()
+        if glitches is not None:
+            usable[series.periods[glitches] - self.first] = np.nan
+        self.filled = _carry_forward(usable, count_bridged_periods(series.step_s))
 
         cycle = self.cycle
         self._has_weeks = series.step_s < DAY_S

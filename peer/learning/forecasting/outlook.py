@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
 import numpy as np
 
@@ -12,8 +13,11 @@ from ..stats.sufficient_statistics import Floats
 from .features import History, count_cycle_periods, count_lookback_periods
 from .intervals import ERROR_CYCLES, estimate_margins
 from .methods import Predictor, Scores, count_training_periods, score_methods
-from .series import Integers, Series
+from .series import Integers, Series, count_bridged_periods
 from .unusual import UnusualReading, find_unusual_readings
+
+GLITCH_RANGES: Final = 10.0
+"""The distance of a glitch from the usual readings, as a multiple of their range."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -32,7 +36,8 @@ def build_predictor(series: Series, settings: Forecast, coefficients: Floats | N
     lookback = count_lookback_periods(series.step_s) + ERROR_CYCLES * count_cycle_periods(series.step_s) + settings.horizon
     last = int(series.periods[-1])
     recent = series.between(last - lookback, last)
-    return Predictor(History(recent), settings, coefficients, _find_floor(recent.values))
+    glitches = _find_glitches(recent)
+    return Predictor(History(recent, glitches), settings, coefficients, _find_floor(np.delete(recent.values, glitches)))
 
 
 def score_series(series: Series, predictor: Predictor) -> Scores:
@@ -61,6 +66,17 @@ def compute_outlook(series: Series, settings: Forecast, coefficients: Floats | N
     if predictor.floor is not None:
         low = np.maximum(low, predictor.floor)
     return Outlook(forecast, low, forecast + margins[:, 1], scores, find_unusual_readings(predictor, scores.best))
+
+
+def _find_glitches(series: Series) -> Integers:
+    """Return the indices of single readings far outside the usual range, which would spoil the features for days."""
+    low, high = np.quantile(series.values, [0.02, 0.98], method="nearest")
+    if low == high:
+        return np.empty(0, np.int64)
+    is_extreme = np.abs(series.values - (low + high) / 2) > GLITCH_RANGES * (high - low)
+    # The previous period stands in for a glitch. A second extreme reading shows that the level has really changed.
+    has_substitute = ~is_extreme[:-1] & (np.diff(series.periods) <= count_bridged_periods(series.step_s))
+    return np.flatnonzero(is_extreme[1:] & has_substitute) + 1
 
 
 def _find_floor(values: Floats) -> float | None:

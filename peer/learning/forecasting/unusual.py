@@ -79,16 +79,15 @@ def find_unusual_readings(predictor: Predictor, method: Method) -> list[UnusualR
 def _measure_surprise(predictor: Predictor, method: Method, positions: Integers) -> tuple[Floats, Floats]:
     """Return each reading's absolute error, which is zero if it has no forecast, and its forecast for one step ahead.
 
-    The forecast from before the previous reading counts too. Otherwise the return to normal after a spike would be another spike.
+    The error is at most the distance to either of the two previous readings. Otherwise a spike would have echoes, when the readings
+    return to normal and wherever it enters the features.
     """
-    if method == "previous_cycle":
-        method = "last_value"  # Every spike would have an echo one cycle later.
     values = predictor.history.observed[positions]
     expected = predictor.predict(method, positions - 1, np.array([1]))
-    earlier_origins = np.concatenate([[-1, -1], positions])[: len(positions)]
-    earlier = predictor.predict(method, earlier_origins, np.minimum(positions - earlier_origins, predictor.history.cycle))
-    errors = np.fmin(np.abs(values - expected), np.abs(values - earlier))
-    errors[np.isnan(gather(predictor.history.filled, positions - 1))] = 0.0
+    errors = np.abs(values - expected)
+    for lag in (1, 2):
+        errors = np.fmin(errors, np.abs(values - gather(values, np.arange(len(values)) - lag)))
+    errors[np.isnan(expected)] = 0.0
     return errors, np.where(np.isnan(expected), values, expected)
 
 

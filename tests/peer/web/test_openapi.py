@@ -93,6 +93,7 @@ def test_every_route_is_documented_and_matches_its_schema(tmp_path: Path, called
                 assert (await get(pi, "/data"))["data"]["card"]
                 word = (await post(laptop, "/links"))["url"].partition("#t=")[2]
                 await post(laptop, "/session", {"word": word})
+                await tour_forecast_routes(laptop)
                 link = (await post(laptop, "/invites", {"confirm": True}))["link"]
                 for path in ("/pause", "/resume", "/reload", f"/tasks/{task}/leave", "/data/delete"):
                     await post(pi, path)
@@ -183,3 +184,13 @@ def test_rest_reference_lists_all_routes_and_only_real_events() -> None:
     [events] = re.findall(r"\| Subject \| Events \|\n(.*?)\n\n", text, re.DOTALL)
     source = "".join(path.read_text("utf-8") for path in (ROOT / "peer").rglob("*.py"))
     assert [kind for kind in re.findall("`(.+?)`", events) if f'"{kind}"' not in source] == []
+
+
+async def tour_forecast_routes(daemon: Any) -> None:
+    readings = "".join(f"2026-03-{1 + hour // 24:02} {hour % 24:02}:00,{hour * 7 % 11}.5\n" for hour in range(96))
+    await asyncio.to_thread(upload_file, daemon, "meter.csv", f"time,kwh\n{readings}".encode())
+    proposal = await post(daemon, "/forecasts/proposal", {"column": "kwh", "horizon_s": 7200})
+    task = (await post(daemon, "/tasks", proposal["card"] | {"name": "load"}))["id"]
+    await post(daemon, f"/tasks/{task}/accept")
+    assert len((await get(daemon, f"/forecast/{task}"))["steps"]) == 2
+    assert any(status.get("forecast") for status in (await get(daemon))["tasks"])

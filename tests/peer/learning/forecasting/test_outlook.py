@@ -96,3 +96,14 @@ def test_stuck_value_stays_flagged_but_nights_without_sun_are_not(coefficients):
     assert [each.kind for each in unusual] == ["stuck"] * 67
     sun = np.maximum(np.sin(np.arange(500) * np.pi / 12), 0.0) * np.random.default_rng(0).uniform(0.7, 1.0, 500)
     assert forecast(sun.round(6), coefficients).unusual == []
+
+
+@pytest.mark.parametrize("position", [-1, -20])
+def test_glitch_is_flagged_but_does_not_spoil_the_forecast(coefficients, position):
+    values = make_load(21, 0)
+    clean = forecast(values, coefficients)
+    values[position] = 1e6
+    outlook = forecast(values, coefficients)
+    assert [each.value for each in outlook.unusual] == [1e6]
+    np.testing.assert_allclose(outlook.forecast, clean.forecast, rtol=0.3)
+    np.testing.assert_allclose(outlook.high, clean.high, rtol=0.3)
