@@ -38,7 +38,7 @@ FORECAST_COLUMNS: Final = ["time", "forecast", "low", "high"]
 UNUSUAL_COLUMNS: Final = ["time", "kind", "value", "expected"]
 
 
-class GossipForecaster(BaseEstimator):  # type: ignore[misc]  # scikit-learn has no annotations.
+class GossipForecaster(BaseEstimator):
     """A forecaster of the readings of one device or many, with one model for all of them. It needs pandas.
 
     Parameters
