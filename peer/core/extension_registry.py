@@ -7,6 +7,7 @@ from typing import TypeVar
 
 from protocol.identity import PeerId
 from protocol.messages import Message
+from protocol.secagg.attendance import RESTORED_DEVICES
 from protocol.studies.messages import LARGE_STUDIES, STUDIES_2, STUDIES_3
 
 from .custom_models.training_coordinator import CustomModels
@@ -60,7 +61,7 @@ class ExtensionRouter:
 
     @property
     def capabilities(self) -> tuple[str, ...]:
-        return (*self._by_name, STUDIES_2, STUDIES_3, LARGE_STUDIES)
+        return (*self._by_name, RESTORED_DEVICES, STUDIES_2, STUDIES_3, LARGE_STUDIES)
 
     @property
     def wanted(self) -> set[PeerId]:

@@ -104,15 +104,36 @@ class _AbsencePlanner:
         if not total:
             return self._plan_among(self._offers)
         offers = self._relate_offers(total)
+        offline = self._find_offline(total)
+        if not offline:
+            # With everybody present, starting from zero gives the same total and also renews the scaling.
+            return self._plan_among(offers)
+        # A restored device cannot subtract its snapshot, so its new rows need a total from zero, which loses the offline devices.
+        # It is therefore carried like them, until its wait is over and it has rows to add.
+        restored = self._find_restored(total)
+        overdue = restored & self._local.overdue
+        decision = self._decide_on_update(total, holders, offers, offline | restored)
+        if decision.cause == Cause.OFFLINE and not restored.isdisjoint(decision.peers):
+            # The others are too few for an update without the restored devices.
+            decision = self._plan_among(offers) if overdue else Decision(cause=Cause.ABSENT, peers=tuple(sorted(offline)))
+        elif any(offers[peer].is_fresh or self._terms.policy.reveals_edits for peer in overdue):
+            decision = self._plan_among(offers)
+        return replace(decision, restored=tuple(sorted(restored)))
+
+    def _decide_on_update(
+        self, total: tuple[StandingSnapshot, ...], holders: list[PeerId], offers: Offers, absent: frozenset[PeerId]
+    ) -> Decision:
+        """Decide on an update of `total` that carries the devices `absent`."""
         listed = tuple(snapshot.peer for snapshot in total)
-        absent = self._find_carried(total)
         leaving = self._find_leaving(total)
         staying = tuple(peer for peer in listed if peer not in leaving)
-        if not absent or self._has_departures(staying):
-            # With everybody present, starting from zero gives the same total and also renews the scaling.
+        if self._has_departures(staying):
             return self._plan_among(offers)
         stand_ins = {snapshot.peer: self._make_stand_in(snapshot, listed) for snapshot in total if snapshot.peer in absent}
         decision = self._plan_among({**offers, **stand_ins}, absent)
+        present = {peer for peer, offer in self._group.items() if offer.status == Status.READY and peer in self._graph.online}
+        if decision.cause == Cause.APPROVAL and len((present | leaving) - absent) < self._terms.quorum:
+            return Decision(cause=Cause.OFFLINE, peers=tuple(sorted(absent)))  # No approval would give the session enough members.
         plan = decision.plan
         if plan is None:
             return decision
@@ -185,23 +206,21 @@ class _AbsencePlanner:
             related[peer] = replace(offer, number=self._latest, members=tuple(sessions), is_current=is_current)
         return related
 
-    def _find_carried(self, total: tuple[StandingSnapshot, ...]) -> frozenset[PeerId]:
-        """Return the listed devices that must stay in the total without contributing.
+    def _find_offline(self, total: tuple[StandingSnapshot, ...]) -> frozenset[PeerId]:
+        """Return the listed devices that are switched off, or of which no offer is known."""
+        listed = [snapshot.peer for snapshot in total]
+        return frozenset(peer for peer in listed if peer not in self._offers or self._is_switched_off(peer))
 
-        A device that was restored from a backup may lack its standing snapshot. It is carried too, until all the others are present
-        and a total starts from zero.
-        """
-        offline = set()
+    def _find_restored(self, total: tuple[StandingSnapshot, ...]) -> frozenset[PeerId]:
+        """Return the listed devices that are online and ready, but no longer have their snapshots."""
         restored = set()
         for snapshot in total:
             offer = self._offers.get(snapshot.peer)
-            if offer is None or self._is_switched_off(snapshot.peer):
-                offline.add(snapshot.peer)
-            elif offer.status == Status.READY and snapshot.session not in _get_attendance(offer).kept:
+            if offer is None or offer.status != Status.READY or self._is_switched_off(snapshot.peer):
+                continue
+            if snapshot.session not in _get_attendance(offer).kept:
                 restored.add(snapshot.peer)
-        if not offline:
-            return frozenset()
-        return frozenset(offline | restored)
+        return frozenset(restored)
 
     def _make_stand_in(self, snapshot: StandingSnapshot, listed: tuple[PeerId, ...]) -> Offer:
         """Return the offer that a carried device would make if its rows were still those of its standing snapshot."""

@@ -57,6 +57,7 @@ class ReleasePlanner:
         self._terms = terms
         self._graph = graph
         self._absences = absences
+        self._carried = carried
         in_group = [peer for peer in offers if is_in_group(terms.group, peer) and peer not in absences.revoked]
         self._offers = {peer: offers[peer] for peer in sorted(in_group)}
         self.latest, self._included = find_latest(self._offers.values())
@@ -65,7 +66,9 @@ class ReleasePlanner:
         ready = [peer for peer in available if self._offers[peer].status == Status.READY]
         ready.sort(key=lambda peer: peer not in self._included)  # A full cohort keeps its contributors.
         self._inputs = {peer: graph.resolve(peer + terms.scope) for peer in sorted(ready[: terms.max_members])}
-        self._current = {peer for peer in self._inputs if self._offers[peer].is_current and self._offers[peer].number == self.latest}
+        # Both sides of a partition can reach the same number, so the number alone does not identify the latest aggregate.
+        up_to_date = {peer for peer, offer in self._offers.items() if offer.is_current and offer.number == self.latest}
+        self._current = up_to_date.intersection(self._inputs, self._included)
 
         self._left = {peer for peer, offer in offers.items() if offer.status == Status.LEFT}
         self._left.update(absences.revoked)
@@ -86,7 +89,7 @@ class ReleasePlanner:
         if self._find_missing(best).is_empty:
             return self._proceed(best, Decision())
 
-        blocked = self._explain(best)
+        blocked = replace(self._explain(best), can_use_fresh_rows=self._can_use_fresh_rows(), is_removal=self._has_departures)
         candidates = [self._plan_partial(version) for version in bases]
         partial = [plan for plan in candidates if plan is not None]
         if not partial:
@@ -335,6 +338,15 @@ class ReleasePlanner:
             corrections=roles.count(Role.CORRECTION),
             uses_fresh_rows=Role.NEW in roles,
         )
+
+    def _can_use_fresh_rows(self) -> bool:
+        """Return True if enough of the present devices could be fresh in a new version."""
+        if not self._terms.policy.hides_device_totals:
+            return False
+        possible = [peer for peer, input_ in self._inputs.items() if peer not in self._carried and input_ not in self._graph.begun]
+        if self._terms.sums_subsets:
+            return len(possible) == len(self._inputs)
+        return len(possible) >= self._terms.quorum
 
     def _explain(self, plan: Plan) -> Decision:
         """Return the decision to wait for what a plan lacks."""

@@ -175,6 +175,12 @@ class Decision:
     earlier: tuple[bytes, ...] = ()
     """The other scopes whose aggregates stand in the way."""
     request: Request | None = None
+    can_use_fresh_rows: bool = False
+    """True if fresh rows on the present devices would make the awaited devices and approvals unnecessary."""
+    is_removal: bool = False
+    """True if the blocked update would remove the rows of a device that has left."""
+    restored: tuple[PeerId, ...] = ()
+    """The online devices that cannot replace their snapshots in a carried total, because they were restored from backups."""
 
 
 def find_latest(offers: Iterable[Offer]) -> tuple[int, tuple[PeerId, ...]]:

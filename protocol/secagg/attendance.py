@@ -17,6 +17,12 @@ from ..wire import Bool, Bytes, Many, Nested, Structure, UInt, optional, wire
 ABSENT_DEVICES: Final = "absent-devices"
 """The HELLO capability, and the requirement on a card, of peers that carry totals and resume runs."""
 
+RESTORED_DEVICES: Final = "restored-devices"
+"""The HELLO capability of peers that carry a restored device only for a bounded time."""
+
+MAX_UPDATES_WITHOUT_RESTORED: Final = 2
+"""Number of batched updates that may leave out a restored device's new rows. Each takes a batch on a quorum, so they are rare."""
+
 DEFAULT_WAIT_FOR_ABSENT_S: Final = 3 * 86_400
 """Seconds for which an update waits for absent contributors. Three days span a weekend."""
 
@@ -135,14 +141,18 @@ class AbsenceTerms:
         This device's part of its offer, or None if the offer must stay readable for release 0.3.0.
     carries_totals
         True if the model is fitted from one carried total.
-    is_wait_over
-        True if the pending update has waited long enough for absent devices.
+    is_waiting, is_wait_over
+        True if the pending update still waits for absent devices, or has waited long enough for them.
+    overdue
+        The devices whose own wait is over. If one of them was restored from a backup, it is carried no longer.
     surplus, is_surplus
         The devices for which a full cohort has no room, and whether this device is one of them.
     """
 
     attendance: Attendance | None = None
     carries_totals: bool = False
+    is_waiting: bool = False
     is_wait_over: bool = False
+    overdue: frozenset[PeerId] = frozenset()
     surplus: frozenset[PeerId] = frozenset()
     is_surplus: bool = False

@@ -83,6 +83,8 @@ class LoggerFleet(Consortium):
         super().__init__(size + spares, seed)
         self.loggers = self._all[:size]
         """The devices in service, whether or not they are awake. The first one has founded the network."""
+        self.just_restored: list[Logger] = []
+        """The devices that were restored from a backup since the delays were last checked."""
         self._spares = self._all[size:]
         self._barrier: Barrier | None = None
         for spare in self._spares:
@@ -111,6 +113,7 @@ class LoggerFleet(Consortium):
         logger.power_off(is_silent=False)
         self.run(1.0)
         backup.restore()
+        self.just_restored.append(logger)
         logger.trainer.last_reads = LastReads(logger.trainer.snapshots)
         self.wake(logger)
 
@@ -149,6 +152,7 @@ class LoggerFleet(Consortium):
         self._barrier = None
         for first, second in combinations(self.online, 2):
             first.feed(ev.Candidate(second.address))
+        self.run(2 * DEAD_S)  # Dials that began during the partition must time out first.
 
     def draw_rows(self, count: int) -> Rows:
         features = self._generator.random((count, 2))

@@ -26,6 +26,7 @@ class DelayChecker:
     The documented waits are these. An update needs `QUORUM` devices that can reach each other. Under `per-site`, a device's new rows
     wait until there are `MIN_ROWS` of them. Trees wait `wait_s` for absent contributors, and an exact model waits as long only if the
     latest total is on absent devices. Under `batched`, rows can wait longer, and the status must then give the true cause.
+    Under both policies, the rows that a device has when it is restored count as released, and enter with its next new ones.
     """
 
     def __init__(self, fleet: LoggerFleet, policy: str, wait_s: float) -> None:
@@ -34,6 +35,8 @@ class DelayChecker:
         self._wait_s = wait_s
         self._lacking_since: dict[tuple[TaskId, int, int], dict[float, float]] = {}
         """The time from which a task's model on one device has lacked each row of another, reachable device."""
+        self._restored_rows: dict[Logger, Rows] = {}
+        """The rows that each device had when it was restored from a backup. It cannot tell which of them it has released."""
         self.longest_s = 0.0
         """The longest delay so far."""
         self.explained = 0
@@ -49,6 +52,9 @@ class DelayChecker:
         fleet = self._fleet
         now = fleet.queue.now
         logs = {logger: set(fingerprint_rows(logger.rows).tolist()) for logger in fleet.loggers if logger.has_usable_log}
+        if self._policy != "immediate":
+            self._restored_rows |= {logger: logs.get(logger, set()) for logger in fleet.just_restored}
+        fleet.just_restored.clear()
         earlier = self._lacking_since
         self._lacking_since = {}
         for task in fleet.tasks:
@@ -77,7 +83,7 @@ class DelayChecker:
         min_rows = MIN_ROWS if self._policy == "per-site" else 1
         lacking = {}
         for owner in self._list_reachable(holder):
-            rows = logs.get(owner, set()).difference(inputs.get(owner.number, ()))
+            rows = logs.get(owner, set()).difference(inputs.get(owner.number, ()), self._restored_rows.get(owner, ()))
             if len(rows) >= min_rows:
                 lacking[owner] = rows
         return lacking

@@ -244,9 +244,10 @@ class Month:
             self._follow_advice()
 
     def _follow_advice(self) -> None:
+        blocks = []
         for _ in range(MAX_ADVICE_ROUNDS):
             self.world.run(SETTLE_S)
-            if self._release_waiting_rows() or self._approve_site_changes():
+            if self._release_waiting_rows() or self._approve_site_changes() or self._supply_awaited_rows():
                 continue
             outdated = [(t, d) for t in self.world.tasks for d in self.world.online if d.has_accepted(t) and not self._is_current(t, d)]
             blocks = [(task, device, self._check_cause(task, device)) for task, device in outdated]
@@ -262,7 +263,8 @@ class Month:
                 self._start({task for task, _, blocked in blocks if blocked["cause"] == "start"})
             elif self.world.queue.now < 55 * DAY_S:  # Certificates last for 90 days.
                 self.world.skip_days(30.1)
-        raise InvariantViolation(f"liveness: the advice does not help: {blocks[0][2]['why']}")
+        why = blocks[0][2]["why"] if blocks else "rows keep waiting"
+        raise InvariantViolation(f"liveness: the advice does not help: {why}")
 
     def _approve_site_changes(self) -> bool:
         """Let the owners approve what the per-site rule asks them, for which no other device waits. Return True if any was asked."""
@@ -282,11 +284,25 @@ class Month:
             for task in self.world.tasks:
                 status = device.get_status(task)
                 if (status.get("snapshot") or {}).get("waiting_rows") and not status["approval"]:
-                    waiting += [(device, task)] if device.node.ledger.find_approval(device.resolve(task)) else []
+                    optional = device.node.ledger.find_approval(device.resolve(task))
+                    if optional is not None and optional.kind == "correction":
+                        waiting.append((device, task))
         for device, task in waiting:
             self._consents["correction"].add(device.number)
             device.feed(ev.Approve(device.resolve(task)))
         return bool(waiting)
+
+    def _supply_awaited_rows(self) -> bool:
+        """Add a batch of rows on every device if a status says that an update waits for more. Return True if any did."""
+        statuses = [device.get_status(task) for device in self.world.online for task in self.world.tasks]
+        causes = {(status.get("blocked") or {}).get("cause") for status in statuses}
+        waiting = [status for status in statuses if status.get("state") == "running" and (status["snapshot"] or {}).get("waiting_rows")]
+        if "new-rows" not in causes and not any(status["blocked"] is None for status in waiting):
+            return False
+        self.counts["blocked by new-rows"] += 1
+        for device in self.world.online:
+            self.world.edit(device, add=2 * MIN_ROWS)
+        return True
 
     def _end_waits(self, waiting: list[tuple[TaskId, Device]]) -> None:
         """End the waits for absent devices, either with `chinwag task start` or by letting them expire."""

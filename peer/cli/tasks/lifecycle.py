@@ -21,7 +21,7 @@ yes_option: Final = click.option("--yes", "-y", "is_sure", is_flag=True, help="D
 @click.argument("name", metavar="TASK")
 @yes_option
 def start(name: str, is_sure: bool) -> None:
-    """Start TASK without the devices that it still waits for. Only its author can do this."""
+    """Start or update TASK without the devices that it still waits for. Only its author can start it."""
     from ...api_client import Control
 
     out = get_output()
@@ -32,6 +32,11 @@ def start(name: str, is_sure: bool) -> None:
         require_consent(out, is_sure, "Start now?")
     answer = control.post(f"/tasks/{card['id']}/start")
     out.print_result(answer, f"{card['name']} no longer waits for absent devices. It needs {card['thresholds']['min_peers']} to take part.")
+    if card.get("updates") == "batched":
+        # Another task on the same file may have used the rows that this update was waiting with.
+        blockers = [task.get("blocked") for task in control.get("/status")["tasks"] if task["id"] == card["id"]]
+        if any(blocked and blocked["cause"] in ("absent", "offline", "new-rows") and blocked["tasks"] for blocked in blockers):
+            out.print_info("Another task has used the present rows, so the update comes with the next batch of new rows.")
     out.next("chinwag status")
 
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from protocol.release_rule.statements import Status
 
 from ..events import Action, Notify
 from .blocking_reasons import LedgerReporter
 from .ledger_state import LedgerState
-from .owner_approvals import ApprovalKind, PendingApproval, find_pending_approval
+from .owner_approvals import ApprovalKind, PendingApproval, find_pending_approval, list_requests
 
 
 class ApprovalNotices:
@@ -25,9 +27,13 @@ class ApprovalNotices:
         notices: list[Action] = []
         correcting = set()
         for scope, offers in ledger.offers.items():
-            pending = find_pending_approval(ledger.context.me, offers, ledger.graph, ledger.absences.lost)
-            ledger.pending[scope] = pending
             state = ledger.scopes.get(scope)
+            requests = list_requests(ledger.context.me, offers, ledger.graph)
+            if state is not None and state.waits_for_rows and state.decision.request is not None and ledger.is_waiver_requested(scope):
+                # Another member cannot wait, and its waiver needs the approval of everybody whom it would expose.
+                requests.append(replace(state.decision.request, corrections=()))
+            pending = find_pending_approval(ledger.context.me, requests, offers, ledger.graph, ledger.absences.lost)
+            ledger.pending[scope] = pending
             if state is not None:
                 pending.is_correction |= state.asks_owner
                 pending.change = state.choice.change

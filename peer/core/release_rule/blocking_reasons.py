@@ -30,6 +30,7 @@ class LocalCause(StrEnum):
 
     STORAGE = "storage"  # The rows could not be compared with the ledger.
     OWN_APPROVAL = "own-approval"  # Too few devices remain while some wait for their owners under the per-site policy.
+    NEW_ROWS = "new-rows"  # The next fresh rows will settle the update, so nobody is asked.
     FAILED = "failed"  # The last session was aborted.
     UNREACHABLE = "unreachable"  # No session forms.
 
@@ -56,6 +57,13 @@ def join_names(names: Iterable[str]) -> str:
 def _asks_itself(peer: PeerId, offer: Offer) -> bool:
     """Return True if a device's offer says that its own owner is asked to approve a correction."""
     return offer.request is not None and peer in map(get_owner, offer.request.corrections)
+
+
+def _describe_batch(state: ScopeState) -> str:
+    """Return a phrase for the rows that would start a new version."""
+    if state.terms.sums_subsets:
+        return f"{state.terms.min_rows} new rows on every device"
+    return f"{state.terms.min_rows} new rows on each of {state.terms.quorum} devices"
 
 
 class LedgerReporter:
@@ -156,6 +164,8 @@ class LedgerReporter:
             return Block(LocalCause.STORAGE, (self._context.me,))
         if state.asks_owner:
             return Block(Cause.APPROVAL, (self._context.me,))
+        if state.turn is not None or self._is_waiting_for_rows(state):
+            return Block(LocalCause.NEW_ROWS, ())
         if decision.cause == Cause.APPROVAL:
             is_settled = state.status != Status.READY or state.request == state.wanted_request
             asked = self._list_asked(state)
@@ -171,6 +181,13 @@ class LedgerReporter:
         if now < state.decided_at + PATIENCE_S:
             return None
         return self._find_slow_step(state)
+
+    def _is_waiting_for_rows(self, state: ScopeState) -> bool:
+        """Return True if only waivers or fresh rows would allow the update, and no member asks for the waivers."""
+        request = state.decision.request
+        if not state.waits_for_rows or request is None or not (request.waivers or request.lost):
+            return False
+        return not self._ledger.is_waiver_requested(state.terms.scope)
 
     def _find_slow_step(self, state: ScopeState) -> Block | None:
         """Return the step that normally takes a moment, but has not finished."""
@@ -215,11 +232,19 @@ class LedgerReporter:
                 return Explanation(f"{describe_change(state.choice.change)}, so this device {outcome} until you approve")
             case Cause.APPROVAL:
                 why = f"comparing the next total with earlier ones could reveal data, so it needs approval on {names}"
-                return Explanation(why + self._describe_alternative(state), approve)
+                if state.decision.can_use_fresh_rows:
+                    why += f", or {_describe_batch(state)}"
+                return Explanation(why, approve)
             case LocalCause.OWN_APPROVAL:
                 return Explanation(f"too few devices can contribute while {names} must approve a small change to its own rows", approve)
+            case LocalCause.NEW_ROWS if state.turn is not None:
+                return Explanation(
+                    f"the new rows go to {state.turn.name} first, which reads the same rows and has missed their last update"
+                )
+            case LocalCause.NEW_ROWS:
+                return Explanation(f"the next update waits for {_describe_batch(state)}, so that it reveals no device's rows")
             case Cause.OFFLINE:
-                return self._explain_absence(block.peers, names)
+                return self._explain_absence(state, block.peers, names)
             case Cause.LOADING:
                 return Explanation(f"the rows are still being read on {names}")
             case Cause.WAIVING:
@@ -253,20 +278,7 @@ class LedgerReporter:
             why += "; until there are more, the model stays as it is"
         return Explanation(why, command)
 
-    def _describe_alternative(self, state: ScopeState) -> str:
-        """Return the end of a sentence that says how many new rows would make an approval unnecessary, or "" if none would."""
-        terms = state.terms
-        if not terms.policy.hides_device_totals:
-            return ""
-        if not terms.sums_subsets:
-            return f", or {terms.min_rows} new rows on each of {terms.quorum} devices"
-        graph = self._ledger.graph
-        ready = [peer for peer, offer in self._ledger.offers[terms.scope].items() if offer.status == Status.READY]
-        if graph.resolve_all(peer + terms.scope for peer in ready) & graph.begun:
-            return ""
-        return f", or {terms.min_rows} new rows on every device"
-
-    def _explain_absence(self, peers: tuple[PeerId, ...], names: str) -> Explanation:
+    def _explain_absence(self, state: ScopeState, peers: tuple[PeerId, ...], names: str) -> Explanation:
         offline = [peer for peer in peers if peer not in self._ledger.graph.online]
         if not offline:
             why = f"the next aggregate is waiting for {names} (paused, or unable to read its rows)"
@@ -274,11 +286,18 @@ class LedgerReporter:
         later = "after 30 days of absence, the other owners can agree to go on without a device"
         if set(offline) <= self._ledger.absences.revoked:
             return Explanation(f"an aggregate without {names} (revoked) could expose its data and needs new rows; {later}")
+        offline = [peer for peer in offline if peer not in self._ledger.absences.revoked]
+        names = join_names(self._list_names(offline))
         # A device that is connected but takes no part in the ledger runs a release without it.
         outdated = [peer for peer in offline if self._context.view.is_linked(peer)]
         if outdated:
             return Explanation(f"{names} must approve the next aggregate", f"update Chinwag on {join_names(self._list_names(outdated))}")
-        return Explanation(f"the next aggregate is waiting for {names} (offline); {later}", f"on {names}: chinwag start")
+        why = f"the next aggregate is waiting for {names} (offline)"
+        if state.decision.can_use_fresh_rows:
+            why += f", or for {_describe_batch(state)}"
+        else:
+            why += f"; {later}"
+        return Explanation(why, f"on {names}: chinwag start")
 
     def _explain_start(self, state: ScopeState, now: float) -> Explanation:
         terms = state.terms

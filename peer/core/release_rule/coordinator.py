@@ -15,6 +15,7 @@ from protocol.identity import PeerId
 from protocol.release_rule.absence_planner import plan_aggregate
 from protocol.release_rule.check import ReleaseRefused, may_omit
 from protocol.release_rule.comparison import Comparison
+from protocol.release_rule.log_progress import LogProgress
 from protocol.release_rule.plans import ACTIVE, Cause, Decision, Permit, Terms
 from protocol.release_rule.policies import PER_SITE
 from protocol.release_rule.statements import Account, Offer, Statement, Status, Version, get_scope
@@ -31,9 +32,10 @@ from .checked_release import check_and_record
 from .interrupted_versions import InterruptedVersions
 from .ledger import DatasetLedger
 from .ledger_state import LedgerState
-from .owner_approvals import ApprovalKind, PendingApproval
+from .owner_approvals import ApprovalKind, PendingApproval, find_pending_approval
 from .restored_backups import recover_releases
 from .scope_state import ComparisonKey, ScopeState
+from .turns import update_turn
 
 RESERVATION_S: Final = 20.0
 """Seconds for which one scope has the sole right to put a new snapshot of a dataset into a version."""
@@ -201,12 +203,19 @@ class LedgerCoordinator(LedgerState):
         return self._log_approval(scope, pending.kind.value, subject, now)
 
     def find_approval(self, scope: bytes) -> PendingApproval | None:
-        """Return what the owner can approve for a scope: a pending request, or else the early release of rows that wait for more."""
+        """Return what the owner can approve for a scope: a pending request, or else whatever would end a wait for more rows."""
         pending = self.pending.get(scope)
         if pending is not None and pending.kind is not None:
             return pending
         state = self.scopes.get(scope)
-        if state is None or state.status == Status.LEFT or not state.choice.waiting_rows or state.choice.change is None:
+        if state is None or state.status == Status.LEFT:
+            return None
+        if state.waits_for_rows and state.decision.request is not None:
+            optional = find_pending_approval(self.context.me, [state.decision.request], self.offers[scope], self.graph, self.absences.lost)
+            if optional.kind is not None:
+                optional.change = state.choice.change
+                return optional
+        if not state.choice.waiting_rows or state.choice.change is None:
             return None
         return PendingApproval(is_correction=True, change=state.choice.change)
 
@@ -336,6 +345,7 @@ class LedgerCoordinator(LedgerState):
                 decision = plan_aggregate(terms, self.offers, self.graph, self.absences, now)
             state.set_decision(decision, now)
 
+        state.waits_for_rows = state.can_wait_for_rows(self.graph)
         previous_request = state.request
         if state.status in ACTIVE:
             self._wake_at(state.update_request(now), now)
@@ -349,7 +359,10 @@ class LedgerCoordinator(LedgerState):
         reserved: set[DatasetLedger] = set()
         for state in states:
             permit = None
-            if state.decision.plan is not None:
+            update_turn(self, state, now)
+            if state.turn is not None:
+                self._wake_at(state.turn.until, now)
+            elif state.decision.plan is not None:
                 permit = state.make_permit(state.decision.plan, state.latest)
             if permit is not None and permit.revision is not None:
                 if state.dataset in reserved:
@@ -448,6 +461,7 @@ class LedgerCoordinator(LedgerState):
             self.datasets.merge([*facts["related"], result.task])
         else:
             state.comparison = Comparison.from_facts(facts)
+            state.progress = LogProgress(*facts["progress"]) if facts.get("progress") else None
             state.compared = state.comparing
             state.error = result.error
             state.advice = facts.get("next")

@@ -38,6 +38,12 @@ class LedgerState(StatementGossip):
         peers = [peer for peer in offers if peer not in self.absences.revoked and is_in_group(group, peer)]
         return find_latest(offers[peer] for peer in peers)
 
+    def is_waiver_requested(self, scope: bytes) -> bool:
+        """Return True if any online member asks for a waiver, or to give up a device, instead of waiting for more rows."""
+        offers = self.offers.get(scope, {})
+        requests = [offer.request for peer, offer in offers.items() if offer.request is not None and peer in self.graph.online]
+        return any(request.waivers or request.lost for request in requests)
+
     def find_requester(self, scope: bytes) -> bytes:
         """Return the scope whose request for approval concerns a task. Each cluster of devices runs the task under its own id."""
         candidates = [scope]

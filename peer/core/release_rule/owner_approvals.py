@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections.abc import Iterable, Set
 from dataclasses import dataclass, field
 from enum import StrEnum
 
@@ -56,10 +56,12 @@ def list_requests(me: PeerId, offers: Offers, graph: WaiverGraph) -> list[Reques
     return [offer.request for peer, offer in offers.items() if offer.request is not None and peer in senders]
 
 
-def find_pending_approval(me: PeerId, offers: Offers, graph: WaiverGraph, lost: Set[PeerId]) -> PendingApproval:
+def find_pending_approval(
+    me: PeerId, requests: Iterable[Request], offers: Offers, graph: WaiverGraph, lost: Set[PeerId]
+) -> PendingApproval:
     """Return what the requests of a scope ask of this device's owner. `lost` holds the devices that have been absent for 30 days."""
     pending = PendingApproval()
-    for request in list_requests(me, offers, graph):
+    for request in requests:
         for input_ in graph.resolve_all(request.waivers):
             is_known = input_ in graph.accounts or bool(graph.get_versions(input_))
             if get_owner(input_) != me:

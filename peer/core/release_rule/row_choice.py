@@ -38,20 +38,30 @@ class RowChoice:
         return self.is_local and self.change is not None and not self.waiting_rows
 
 
-def choose_rows(terms: Terms, dataset: DatasetLedger, record: ScopeRecord, view: str, comparison: Comparison) -> RowChoice:
-    """Choose the rows to offer, given the comparison of the current rows `view`."""
+def choose_rows(
+    terms: Terms, dataset: DatasetLedger, record: ScopeRecord, view: str, comparison: Comparison, logged_rows: int
+) -> RowChoice:
+    """Choose the rows to offer, given the comparison of the current rows `view`.
+
+    `logged_rows` is the number of rows that the file has gained if it is a log, which may also have dropped its oldest ones.
+    """
     outcome = comparison.site
     if dataset.policy.has_local_rule and outcome is not None:
         if record.approves_small_edit(view) or outcome.view == view:
             return RowChoice(view, is_local=True)
-        return RowChoice(outcome.view, outcome.waiting_rows, outcome.change, is_local=True)
+        waiting_rows = outcome.waiting_rows
+        if not waiting_rows and outcome.view is not None:
+            waiting_rows = logged_rows
+        return RowChoice(outcome.view, waiting_rows, outcome.change, is_local=True)
 
     offered = [key for key in (*comparison.unchanged, *comparison.copies, *comparison.correctable) if key in dataset.versions]
     if dataset.record.stage == Stage.WAIVED or not offered:
         return RowChoice(view)
     newest = max(offered, key=lambda key: dataset.versions[key].number)
     change = comparison.correctable.get(newest)
-    added = comparison.appended.get(newest, 0)
+    added = 0
+    if newest in comparison.copies:
+        added = comparison.appended.get(newest, logged_rows)
     if not added or not terms.policy.hides_device_totals or record.approves_correction(view):
         return RowChoice(view, change=change)
     if added < terms.min_rows and not comparison.is_fresh:

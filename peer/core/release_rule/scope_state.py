@@ -10,6 +10,7 @@ from msgspec.structs import astuple
 
 from protocol.identity import PeerId
 from protocol.release_rule.comparison import Comparison
+from protocol.release_rule.log_progress import REGULAR_VERSIONS, LogProgress
 from protocol.release_rule.plans import Cause, Decision, Permit, Plan, Role, Terms
 from protocol.release_rule.statements import MAX_LISTED, Offer, Request, Stage, Status, Version, get_owner
 from protocol.release_rule.waivers import WaiverGraph
@@ -32,6 +33,13 @@ class ComparisonKey(NamedTuple):
     revision: int
 
 
+class Turn(NamedTuple):
+    """The task for which a scope leaves the dataset's fresh rows, and the time until which it does."""
+
+    name: str
+    until: float
+
+
 class ScopeState:
     """Turns the comparison of a scope's rows into this device's offer, and the planner's decision into a permit."""
 
@@ -45,6 +53,8 @@ class ScopeState:
         self.disclosed_flags: tuple[object, ...] | None = None
         """The `Offer.data_change_fields` that last passed the egress gate."""
         self.comparison = Comparison()
+        self.progress: LogProgress | None = None
+        """How the file has moved on since the scope's last release, if it behaves like a log."""
         self.compared: ComparisonKey | None = None
         self.comparing: ComparisonKey | None = None
         self.has_current_copy = False
@@ -65,6 +75,11 @@ class ScopeState:
         self.basis: object = None
         """The inputs of `decision`, which is recomputed only if they change."""
         self.request: Request | None = None
+        self.waits_for_rows = False
+        """True if the decision lacks approvals, but this device does not ask for them because the next rows will do."""
+        self.turn: Turn | None = None
+        self.held_since: tuple[int, float] | None = None
+        """The number of the last planned version that had to wait for its turn, and the time at which it began to."""
         self.permit: Permit | None = None
         self.running: Permit | None = None
         self.issued: dict[bytes, Permit] = {}
@@ -102,7 +117,22 @@ class ScopeState:
         """The rows that this device offers, according to the last comparison of its current rows."""
         if self.terms.is_exempt or not self.has_compared_view:
             return RowChoice(self.view)
-        return choose_rows(self.terms, self.dataset, self.record, self.view, self.comparison)
+        return choose_rows(self.terms, self.dataset, self.record, self.view, self.comparison, self._logged_rows)
+
+    @property
+    def _logged_rows(self) -> int:
+        """The number of rows that a task's log has gained, or 0 if the file has changed otherwise. A study never waits for a log."""
+        if self.terms.is_study or self.progress is None or not self.progress.is_routine(self.dataset.record.highest):
+            return 0
+        return self.progress.added
+
+    @property
+    def is_passed_over(self) -> bool:
+        """True if the scope hides device totals, and has released nothing in the newest version of its dataset."""
+        numbers = [(release.scope, release.version.number) for release in self.dataset.releases if release.version is not None]
+        if not numbers or self.terms.is_exempt or not self.terms.policy.hides_device_totals:
+            return False
+        return (self.terms.scope, max(number for _, number in numbers)) not in numbers
 
     @property
     def asks_owner(self) -> bool:
@@ -163,7 +193,7 @@ class ScopeState:
     def _describe_rows(self, offer: Offer, view: str, graph: WaiverGraph) -> Offer:
         """Add to a ready offer how the chosen rows `view` relate to the dataset's versions."""
         comparison = self.comparison
-        inexact = self.dataset.list_unrepeatable()
+        inexact = self.dataset.list_unrepeatable() | self.dataset.carried
         if self.terms.sums_subsets:
             inexact |= self.dataset.list_corrected()  # A retry could put this device in another subset than before.
         unchanged = [key for key in comparison.unchanged if key not in inexact]
@@ -201,12 +231,32 @@ class ScopeState:
             self.decision = decision
             self.decided_at = now
 
+    def can_wait_for_rows(self, graph: WaiverGraph) -> bool:
+        """Return True if a task lacks approvals only through routine, such as a partition, a sleep or a log that has moved on.
+
+        A departure or an edit must take effect even if no row ever follows, and an owner who has approved wants the update now.
+        """
+        decision = self.decision
+        if decision.cause != Cause.APPROVAL or not decision.can_use_fresh_rows or decision.is_removal:
+            return False
+        if self.terms.is_study or self.terms.sums_subsets or self.status != Status.READY:
+            return False
+        if self.terms.scope in self.dataset.record.waivers or self.record.approves_correction(self.view):
+            return False
+        if self.record.number > 0:
+            return self.is_current or self._logged_rows > 0
+        # A newcomer has no history of its own, so it goes by that of the other members.
+        numbers = [version.number for version in graph.versions.values() if version.scope == self.terms.scope]
+        return max(numbers, default=0) >= REGULAR_VERSIONS
+
     @property
     def wanted_request(self) -> Request | None:
-        """The approvals that the decision lacks, except that rows which were only added here wait without asking the owner."""
+        """The approvals that the decision lacks, except those that this device's next rows will make unnecessary."""
         request = self.decision.request
-        if request is None or not self.choice.waiting_rows:
+        if request is None or not (self.waits_for_rows or self.choice.waiting_rows):
             return request
+        if self.waits_for_rows:
+            request = replace(request, waivers=(), lost=())
         return replace(request, corrections=tuple(input_ for input_ in request.corrections if get_owner(input_) != self._me))
 
     def update_request(self, now: float) -> float:

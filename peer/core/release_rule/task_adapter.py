@@ -18,6 +18,7 @@ from ..secagg.absence_tracker import AbsenceTracker
 from ..secagg.model_coverage import CoverageReporter
 from ..secagg.statistics import SecureStatistics
 from ..tasks.participation import Participation
+from .blocking_reasons import LocalCause
 
 if TYPE_CHECKING:
     from .coordinator import LedgerCoordinator
@@ -142,7 +143,9 @@ class LedgerTasks:
         report = self._ledger.describe(participation.task_id, now)
         blocked = report["blocked"]
         approval = report["approval"]
-        if blocked is not None:
+        if blocked is not None and blocked["cause"] == LocalCause.NEW_ROWS and status["state"] == "running":
+            report["why"] = blocked["why"]  # This is routine, so the task does not count as blocked.
+        elif blocked is not None:
             state = status["state"] if participation.decision != "accepted" or not participation.has_rows else "blocked"
             prefix = "" if state == "blocked" else "this device no longer contributes, but its rows are still in the model: "
             report |= {"state": state, "why": prefix + blocked["why"], "next": blocked["next"]}

@@ -10,7 +10,16 @@ from protocol.identity import PeerId
 from protocol.release_rule.absence_planner import rank_devices
 from protocol.release_rule.plans import ACTIVE, Cause, Decision
 from protocol.release_rule.statements import Status
-from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S, AbsenceTerms, Attendance, Carry, Wait
+from protocol.secagg.attendance import (
+    ABSENT_DEVICES,
+    DEFAULT_WAIT_FOR_ABSENT_S,
+    MAX_UPDATES_WITHOUT_RESTORED,
+    RESTORED_DEVICES,
+    AbsenceTerms,
+    Attendance,
+    Carry,
+    Wait,
+)
 from protocol.secagg.session import Effect, SecureAggregation
 
 from ..overlay.neighbour import is_unresponsive
@@ -47,7 +56,8 @@ class AbsenceTracker:
         """True while this device has left the task and offers to subtract its snapshot from the carried total."""
         self.subtraction: SnapshotSubtraction | None = None
         """The latest session in which it has done so. It outlives the session, because slower members still ask for its input."""
-        self._older_peers: set[PeerId] = set()
+        self._older_peers: dict[str, set[PeerId]] = {}
+        """The connected peers that lack each capability."""
         self._link_changes = -1
 
     @property
@@ -58,18 +68,38 @@ class AbsenceTracker:
         """
         if self._task.wait_for_absent is not None:
             return self._task.wait_for_absent
-        if self._has_older_participant():
+        if not self._is_supported(ABSENT_DEVICES):
             return 0
         return DEFAULT_WAIT_FOR_ABSENT_S
 
-    def _has_older_participant(self) -> bool:
+    def _is_supported(self, capability: str) -> bool:
+        """Return False if a connected participant lacks a capability, and would therefore reach another plan."""
         links = self._ledger.context.links
         if self._link_changes != links.changes:
             self._link_changes = links.changes
-            older = [link for link in links if link.hello is not None and ABSENT_DEVICES not in link.hello.capabilities]
-            self._older_peers = {link.peer for link in older if link.peer is not None}
+            self._older_peers = {}
+        if capability not in self._older_peers:
+            older = [link for link in links if link.hello is not None and capability not in link.hello.capabilities]
+            self._older_peers[capability] = {link.peer for link in older if link.peer is not None}
         offers = self._ledger.offers.get(self._scope, {})
-        return any(peer in offers and offers[peer].status in ACTIVE for peer in self._older_peers)
+        return not any(peer in offers and offers[peer].status in ACTIVE for peer in self._older_peers[capability])
+
+    def find_restore_deadline(self, peer: PeerId) -> float | None:
+        """Return the time until which a restored device is carried, or None if its wait has not begun or cannot end."""
+        offer = self._ledger.offers[self._scope][peer]
+        wait = offer.attendance.wait if offer.attendance is not None else None
+        state = self._ledger.scopes.get(self._scope)
+        if wait is None or state is None or not self._is_supported(RESTORED_DEVICES):
+            return None
+        if state.terms.policy.hides_device_totals and state.latest >= wait.after + MAX_UPDATES_WITHOUT_RESTORED:
+            return 0.0
+        return wait.since + self.wait_s
+
+    def _list_overdue(self, now: float) -> frozenset[PeerId]:
+        if not self._task.carries_totals:
+            return frozenset()
+        deadlines = {peer: self.find_restore_deadline(peer) for peer in self._ledger.offers.get(self._scope, {})}
+        return frozenset(peer for peer, deadline in deadlines.items() if deadline is not None and now >= deadline)
 
     def get_wait(self) -> Wait | None:
         """Return the wait of the pending update, or None if it has not begun."""
@@ -94,10 +124,13 @@ class AbsenceTracker:
             self.subtraction = None
         wait = self.get_wait()
         wait_s = self.wait_s
+        is_wait_over = not wait_s or (wait is not None and now >= wait.since + wait_s)
         return AbsenceTerms(
             attendance=self._build_attendance(wait if wait_s else None),
             carries_totals=self._task.carries_totals,
-            is_wait_over=not wait_s or (wait is not None and now >= wait.since + wait_s),
+            is_waiting=wait is not None and not is_wait_over and self._has_absent_contributor(),
+            is_wait_over=is_wait_over,
+            overdue=self._list_overdue(now),
             surplus=self._surplus,
             is_surplus=self._ledger.context.me in self._surplus,
         )
@@ -125,27 +158,49 @@ class AbsenceTracker:
         self.subtraction = SnapshotSubtraction(self._ledger, sums, self._participation, carry)
         return self.subtraction.start(now)
 
+    def _has_absent_contributor(self) -> bool:
+        """Return True if an update now would lose the rows of a device that is switched off."""
+        if self._task.carries_totals:
+            return self._ledger.scopes[self._scope].decision.cause == Cause.ABSENT
+        return bool(self.list_absent_contributors())
+
+    def list_absent_contributors(self) -> list[PeerId]:
+        """Return the devices in the latest aggregate that are offline, but have neither left nor been revoked."""
+        _, members = self._ledger.get_latest(self._scope)
+        offers = self._ledger.offers.get(self._scope, {})
+        active = [peer for peer in members if peer in offers and offers[peer].status in ACTIVE]
+        return [peer for peer in active if peer not in self._ledger.graph.online and peer not in self._ledger.absences.revoked]
+
     def update_wait(self, now: float) -> list[HoldState]:
         """Begin the wait when an update first lacks absent devices, and adopt the earliest beginning that any member reports."""
         state = self._ledger.scopes[self._scope]
+        decision = state.decision
         wait = self.get_wait()
-        if state.decision.cause == Cause.ABSENT:
-            beginnings = [wait.since if wait is not None else int(now)]
-            for offer in self._ledger.offers[self._scope].values():
-                reported = offer.attendance.wait if offer.attendance is not None else None
-                if reported is not None and reported.after == state.latest:
-                    beginnings.append(reported.since)
-            return self._part.attendance.set_wait(Wait(state.latest, min(beginnings)))
-        if wait is not None and state.decision == Decision() and state.status == Status.READY:
+        if self._ledger.context.me in decision.restored:
+            # This wait outlasts the updates that carry this device, and ends when it contributes again.
+            return self._continue_wait(self._part.attendance.current.wait or Wait(state.latest, int(now)))
+        # Another task may use every fresh batch before this one plans with it. The update is overdue all the same.
+        is_passed_over = decision.can_use_fresh_rows and state.is_passed_over and self._has_absent_contributor()
+        if decision.cause == Cause.ABSENT or is_passed_over:
+            return self._continue_wait(wait or Wait(state.latest, int(now)))
+        if wait is not None and decision == Decision() and state.status == Status.READY:
             return self._part.attendance.set_wait(None)  # No update is due any more, so the next one gets its full wait.
         return []
 
+    def _continue_wait(self, wait: Wait) -> list[HoldState]:
+        since = wait.since
+        for offer in self._ledger.offers[self._scope].values():
+            reported = offer.attendance.wait if offer.attendance is not None else None
+            if reported is not None and reported.after >= wait.after:
+                since = min(since, reported.since)
+        return self._part.attendance.set_wait(Wait(wait.after, since))
+
     def end_wait(self) -> list[HoldState]:
         """End the wait on the owner's request. Return the records to persist, or [] if no update is waiting."""
-        wait = self.get_wait()
-        if wait is None:
+        state = self._ledger.scopes.get(self._scope)
+        if state is None or (self.get_wait() is None and not state.decision.restored):
             return []
-        return self._part.attendance.set_wait(Wait(wait.after, 0))
+        return self._part.attendance.set_wait(Wait(state.latest, 0))
 
     def _rank(self, max_members: int, now: float) -> None:
         offers = self._ledger.offers.get(self._scope, {})

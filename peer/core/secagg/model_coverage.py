@@ -11,7 +11,7 @@ from protocol.release_rule.plans import ACTIVE, Cause
 from protocol.release_rule.statements import Status
 from protocol.secagg.groups import is_in_group
 
-from ..release_rule.blocking_reasons import join_names
+from ..release_rule.blocking_reasons import LocalCause, join_names
 from ..tasks.activity import Blocker
 from ..tasks.participation import Participation
 from ..tasks.references import format_reference
@@ -136,10 +136,22 @@ class CoverageReporter:
     def _describe_wait(self, status: Mapping[str, Any]) -> dict[str, Any]:
         """Return the explanation of a blocked task if absent devices are the cause, or else {}."""
         blocked = status["blocked"]
+        state = self._ledger.scopes.get(self._participation.task_id)
+        if state is None:
+            return {}
+        if state.decision.restored and (blocked is None or blocked["cause"] == Cause.ABSENT):
+            changes = self._describe_restored(status, state.decision.restored)
+            if changes:
+                return changes
         if blocked is None:
             return {}
         task = self._participation.task
-        peers = self._ledger.scopes[self._participation.task_id].decision.peers
+        peers = state.decision.peers
+        absence = state.terms.absence
+        if blocked["cause"] in (Cause.OFFLINE, LocalCause.NEW_ROWS) and state.is_passed_over and absence is not None and absence.is_waiting:
+            absent = self._tracker.list_absent_contributors()
+            why = f"the next update would lose the rows of {self._name_some(absent)} (offline)"
+            return self._describe_bounded_wait(status, why, self._list_names(absent))
         if blocked["cause"] == Cause.ABSENT:
             names = self._name_some(peers)
             paused = self._list_paused()
@@ -159,15 +171,32 @@ class CoverageReporter:
             return _replace_block(status, {**blocked, "why": why})
         return {}
 
+    def _describe_restored(self, status: Mapping[str, Any], restored: tuple[PeerId, ...]) -> dict[str, Any]:
+        """Return the explanation of why a restored device's new rows wait, or {} if they do not."""
+        deadlines = [self._tracker.find_restore_deadline(peer) for peer in restored]
+        deadline = min((each for each in deadlines if each is not None), default=math.inf)
+        absent = self._tracker.list_absent_contributors()
+        if not absent or self._now >= deadline or status["state"] not in ("running", "blocked"):
+            return {}
+        names = self._name_some(absent)
+        why = f"adding the new rows of {self._name_some(restored)} (restored from a backup) would lose the rows of {names} (offline)"
+        command = f"on {names}: chinwag start"
+        if math.isfinite(deadline):
+            why += f", so they wait for up to {format_duration(deadline - self._now)} more"
+            command = self._format_start()
+        blocked = Blocker(Cause.ABSENT.value, why, command, self._list_names(absent))
+        return {"blocked": blocked.to_json(), "why": why, "next": command}
+
+    def _format_start(self) -> str:
+        return f"chinwag task start {format_reference(self._participation.task.name, self._participation.task_id)}"
+
     def _describe_bounded_wait(self, status: Mapping[str, Any], why: str, devices: list[str]) -> dict[str, Any]:
         """Return the status fields of an update that waits for absent devices, with the remaining time and the command that ends it."""
         wait = self._tracker.get_wait()
         since = wait.since if wait is not None else self._now
         remaining_s = max(since + self._tracker.wait_s - self._now, 0)
-        task = self._participation.task
-        command = f"chinwag task start {format_reference(task.name, self._participation.task_id)}"
         why += f", so it waits for up to {format_duration(remaining_s)} more"
-        return _replace_block(status, Blocker(Cause.ABSENT, why, command, devices).to_json())
+        return _replace_block(status, Blocker(Cause.ABSENT.value, why, self._format_start(), devices, status["blocked"]["tasks"]).to_json())
 
     def _list_names(self, peers: Iterable[PeerId]) -> list[str]:
         return sorted(self._ledger.context.view.name(peer) for peer in peers)

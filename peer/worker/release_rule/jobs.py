@@ -2,7 +2,7 @@
 
 job              input                                         output
 ledger.compare   view, releases, scopes, min_rows, in_use,     related, or else the fields of a `Comparison` with has_copy,
-                 idle, retired, is_per_site                    has_current_copy and forgettable
+                 idle, retired, is_per_site                    has_current_copy, forgettable and the log's progress
 ledger.delete    scopes
 """
 
@@ -20,6 +20,7 @@ from ...learning.secagg.table_cell_hashes import Cells
 from ..dataset_snapshots import REREAD_ADVICE, SnapshotStore, View, get_store
 from ..last_reads import get_last_reads
 from .history_checkpoints import HistoryTracker, read_released_rows, track_history
+from .log_progress import find_log_progress
 from .release_history import Release
 from .row_comparison import RowComparison
 
@@ -57,6 +58,10 @@ def run_ledger_job(store: SnapshotStore, job: str, settings: Mapping[str, Any]) 
     if comparison.site is not None and comparison.site.needs_all and not store.is_unsplit(current.scope):
         store.mark_unsplit(current.scope)
         report["must_reload"] = True
+    last = tracker.history.find_last(current.scope)
+    if last is not None and not comparison.equal:
+        progress = find_log_progress(last.view, current)
+        report["progress"] = None if progress is None else list(progress)
     kept = _select_copies(tracker, settings)
     _prune(store, tracker, current, kept, settings)
     forgettable = tracker.included.difference(each.release for each in tracker.history.remembered)

@@ -10,6 +10,7 @@ import numpy as np
 from protocol.release_rule.comparison import Comparison, LocalRuleOutcome
 
 from ..dataset_snapshots import SnapshotStore, View
+from .log_progress import find_log_progress
 from .release_history import Candidate, ReleaseHistory, Remembered
 
 
@@ -114,14 +115,15 @@ class RowComparison:
     def _find_previous(self, releases: Sequence[Remembered], *, hides_totals: bool) -> View | None:
         """Return the scope's rows in a kept copy of the file, if they repeat one of `releases`.
 
-        Rows that have since been changed or removed may stay in a task that has released them, but they enter no other.
+        Rows that have since been changed or removed may stay in a task that has released them, but they enter no other. The
+        exception is the oldest end of a log, so that all running tasks can repeat a version while the log moves on.
         """
         scope = self._view.scope
         newest_first = [release.view for release in reversed(releases)]
         own = next((view for view in newest_first if view.scope == scope), None)
         for base in newest_first:
             derived = self._store.derive(scope, base) if base.snapshot in self._store.copies else None
-            if derived is not None and self._only_adds_to(derived):
+            if derived is not None and (self._only_adds_to(derived) or self._continues_log(derived)):
                 candidate = self._resolve(derived)
                 if self._history.repeats(candidate, releases, self._min_rows, hides_totals=hides_totals):
                     return derived
@@ -131,6 +133,12 @@ class RowComparison:
 
     def _resolve(self, view: View) -> Candidate:
         return self._current if view.id == self._view.id else self._history.resolve(view)
+
+    def _continues_log(self, earlier: View) -> bool:
+        if self._history.find_last(self._view.scope) is None:
+            return False
+        progress = find_log_progress(earlier, self._view)
+        return progress is not None and progress.kept > 0
 
     def _only_adds_to(self, earlier: View) -> bool:
         return self._view.cells.contains(earlier.cells)

@@ -13,7 +13,7 @@ ABSENT_DEVICE_MUTANTS = (
         "return True",
         ("20.1.1",),
     ),
-    Mutant("forgets-sleepers", PLANNING, "if not absent or self._has_departures(staying):", "if True:", ("20.1.2",)),
+    Mutant("forgets-sleepers", PLANNING, "if self._has_departures(staying):", "if True:", ("20.1.2",)),
     Mutant("adds-its-snapshot-twice", TOTALS, "Step(limbs + offset[first_size:],", "Step(limbs,", ("20.1.3",)),
     Mutant(
         "leaves-its-statistics-in-the-total", TOTALS, "yield Step(offset[first_size:],", "yield Step(0 * offset[first_size:],", ("20.1.4",)

@@ -123,7 +123,7 @@ def test_check_stops_what_would_expose_a_device(monkeypatch, fault, is_checked):
 @pytest.mark.parametrize("is_checked", [True, False])
 def test_check_stops_a_single_row_under_the_per_site_policy(monkeypatch, is_checked):
     world, _ = start(monkeypatch, "per-site", is_checked)
-    monkeypatch.setattr(scope_state, "choose_rows", lambda terms, dataset, record, view, comparison: RowChoice(view, is_local=True))
+    monkeypatch.setattr(scope_state, "choose_rows", lambda terms, dataset, record, view, *_: RowChoice(view, is_local=True))
     world.edit(world.devices[0], add=1)
     world.run()
     assert count_isolated_rows(world.exposure.site_totals[0], (), MIN_ROWS) == (0 if is_checked else 1)

@@ -32,6 +32,14 @@ def requests(world, task):
     return {d.config.name: approval["kind"] for d in world.online if (approval := d.get_status(task)["approval"])}
 
 
+def change_first_rows(world, device, count, *, start=0, add=0):
+    """Edit rows in place, which a log never does."""
+    world.edit(device, add=add)
+    edited = device.rows.X.copy()
+    edited[start : start + count] /= 2
+    world.set_rows(device, replace(device.rows, X=edited))
+
+
 def approve(world, task, *devices):
     for device in devices:
         device.feed(ev.Approve(task))
@@ -100,7 +108,7 @@ def test_one_logged_correction_updates_all_tasks_until_most_rows_have_changed():
     world, first, a, b, _ = start(3)
     second = world.create_task(world.devices)
     world.run()
-    world.edit(b, add=7, remove=6)
+    change_first_rows(world, b, 6, add=1)
     world.run()
     assert requests(world, first) == {"b": "correction"}
     assert (a.get_status(first)["next"], b.get_status(first)["next"]) == ("on b: chinwag approve task-0", "chinwag approve task-0")
@@ -108,7 +116,7 @@ def test_one_logged_correction_updates_all_tasks_until_most_rows_have_changed():
     assert (rows(a, first), rows(a, second), world.exposure.waiving) == (61, 61, set())
     unmasked = [entry.part for entry in b.disk.sent if not entry.is_masked and not entry.is_result]
     assert [part for part in unmasked if part not in ("offer", "account")] == ["correction approval"]
-    world.edit(b, add=6, remove=6)
+    change_first_rows(world, b, 6, start=6)
     world.run()
     assert requests(world, first) == dict.fromkeys("abc", "waiver")
 
@@ -187,7 +195,7 @@ def test_first_aggregate_waits_for_expected_devices_for_a_day():
     assert rows(a, task) == 60
 
 
-def test_sleeping_device_that_an_update_has_omitted_is_asked_on_its_return():
+def test_sleeping_device_that_an_update_has_omitted_waits_for_new_rows_unless_it_waives():
     world, task, a, _, _, d = start(4)
     d.power_off(is_silent=False)
     for device in world.online:
@@ -201,13 +209,16 @@ def test_sleeping_device_that_an_update_has_omitted_is_asked_on_its_return():
     assert rows(a, task) == 75
     world.wake(d)
     world.run()
-    assert (rows(d, task), requests(world, task)) == (75, {"d": "waiver"})
+    assert (rows(d, task), requests(world, task)) == (75, {})
+    assert block(d, task) == ("new-rows", "")
+    approve(world, task, d)
+    assert rows(d, task) == 95
 
 
 def test_lost_device_is_given_up_after_thirty_days_if_all_agree():
     world, task, a, b, c, d = start(4)
     d.power_off(is_silent=False)
-    world.edit(a, add=2, remove=1)
+    change_first_rows(world, a, 1, add=1)
     world.run(10)
     world.skip_days(29)
     world.run(20)
