@@ -6,9 +6,12 @@ current rows or renounce it. A carried member must do neither, because the versi
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from protocol.identity import PeerId
-from protocol.release_rule.origins import find_origins
+from protocol.release_rule.origins import find_origins, list_origins
 from protocol.release_rule.statements import Version
+from protocol.secagg.attendance import MAX_RECENT_VERSIONS
 
 from ..events import TaskId
 from .ledger import DatasetLedger
@@ -32,7 +35,7 @@ def list_carried(ledger: LedgerState, version: Version) -> set[PeerId]:
 def record_carried_versions(ledger: LedgerState, dataset: DatasetLedger) -> frozenset[bytes]:
     """Record this device's standing snapshot in each version that carried it, so that other tasks can repeat the version.
 
-    Return the ids of the versions that carried or may have carried this device and that it could not record.
+    Return the ids of the versions that carried or may have carried this device and that its ledger does not record with those rows.
     """
     me = ledger.context.me
     unrecorded = set()
@@ -40,21 +43,28 @@ def record_carried_versions(ledger: LedgerState, dataset: DatasetLedger) -> froz
     for version in sorted(versions, key=lambda version: version.number):
         if me not in list_carried(ledger, version):
             continue
-        view = _find_standing_view(ledger, dataset, version)
+        origins = find_origins(version, ledger.offers)
+        view = None if origins is None else _find_view(dataset, version.scope, origins[me])
         if view is not None and version.number > dataset.record.highest:
             ledger.datasets.add_release(version.scope, view, version)
         else:
             unrecorded.add(version.id)
-    return frozenset(unrecorded)
+    return frozenset(unrecorded.union(_list_overtaken(ledger, dataset)))
 
 
-def _find_standing_view(ledger: LedgerState, dataset: DatasetLedger, version: Version) -> str | None:
-    """Return the id of the rows that a version carried for this device, or None if they are unknown."""
-    origins = find_origins(version, ledger.offers)
-    if origins is None:
-        return None
-    origin = origins[ledger.context.me]
+def _list_overtaken(ledger: LedgerState, dataset: DatasetLedger) -> Iterator[bytes]:
+    """Yield the versions that this device entered unheard, and that the others then completed with its earlier, carried rows."""
+    for version in list(dataset.versions.values())[-MAX_RECENT_VERSIONS:]:
+        reported = {origins.get(ledger.context.me, version.number) for origins in list_origins(version, ledger.offers)}
+        for origin in reported - {version.number}:
+            view = _find_view(dataset, version.scope, origin)
+            if view is not None and not any(release.view == view and release.version == version for release in dataset.releases):
+                yield version.id
+
+
+def _find_view(dataset: DatasetLedger, scope: bytes, origin: int) -> str | None:
+    """Return the rows that a scope contributed to the version numbered `origin`, or None if they are unknown."""
     for release in reversed(dataset.releases):
-        if release.scope == version.scope and release.version is not None and release.version.number == origin:
+        if release.scope == scope and release.version is not None and release.version.number == origin:
             return release.view
     return None

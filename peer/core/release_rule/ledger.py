@@ -113,7 +113,7 @@ class DatasetLedger:
         self.disclosed: frozenset[bytes] = frozenset()
         """The `Account.row_facts` that last passed the egress gate."""
         self.carried: frozenset[bytes] = frozenset()
-        """The ids of unrecorded versions that may hold a carried snapshot of this dataset. They can be neither entered nor renounced."""
+        """The ids of versions that may hold a carried snapshot which the ledger lacks. They cannot be entered, repeated or renounced."""
         self.has_immediate_scope = False
         """True while a task or study with immediate updates reads the dataset, which makes the per-site policy pointless."""
         self._published: tuple[Version, ...] = ()
