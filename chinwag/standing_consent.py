@@ -31,6 +31,7 @@ def allow(
     epsilon: float | None = None,
     noisy_only: bool = False,
     until: date | str | None = None,
+    no_end: bool = False,
     dry_run: bool = False,
     home: str | Path | None = None,
 ) -> dict[str, Any]:
@@ -58,6 +59,8 @@ def allow(
         Whether to accept only differentially private requests.
     until : date or str, optional
         The last day of the consent. By default, it lasts 90 days.
+    no_end : bool
+        Whether the consent lasts until it is revoked.
     home : path, optional
         The home folder of the daemon.
 
@@ -73,6 +76,8 @@ def allow(
     """
     if noisy_only and updates is not None:
         raise ValueError("noisy_only excludes updates, which applies to requests without noise.")
+    if no_end and until is not None:
+        raise ValueError("no_end excludes until.")
     folder = Home.find(home).path
     body: dict[str, Any] = {"device": device, "trees": trees, "exact_answers": exact_answers, "epsilon": epsilon, "dry_run": dry_run}
     if exact_times:
@@ -84,6 +89,8 @@ def allow(
     if until is not None:
         last_day = date.fromisoformat(until) if isinstance(until, str) else until
         body["until"] = datetime.combine(last_day + timedelta(days=1), time.min).timestamp()
+    if no_end:
+        body["until"] = None
     try:
         if data is not None:
             is_name = DatasetRegistry(folder).get(str(data)) is not None

@@ -44,6 +44,8 @@ class FormerNetworks:
         self._roots = {membership.network: membership.root for membership in memberships}
         self._revocations = {network: Revocations(root) for network, root in self._roots.items()}
         self.leaves = dict(leaves)
+        # A device keeps these certificates even if it no longer has the root, as after it has joined again with a new key.
+        self._networks = {*self._roots, *(network for network, _ in leaves)}
         self.revoked_peers: frozenset[PeerId] = frozenset()
         """The peers that a revocation of any of the networks names.
 
@@ -65,7 +67,7 @@ class FormerNetworks:
 
     def has_leaf(self, peer: PeerId, leaf: bytes) -> bool:
         """Return True if a peer's certificate dates from a former network."""
-        return any(self.leaves.get((network, peer)) == leaf for network in self._roots)
+        return any(self.leaves.get((network, peer)) == leaf for network in self._networks)
 
     def has_revoked_leaf(self, peer: PeerId) -> bool:
         """Return True if a stored certificate of the peer is revoked, as all those of a revoked inviter are."""

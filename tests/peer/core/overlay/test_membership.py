@@ -69,3 +69,11 @@ def test_certificate_is_parsed_once_across_revocations(monkeypatch: pytest.Monke
     assert len(read) <= 1
     standing.add_revocation(revoke(FOUNDER, neighbour.peer, NOW))
     assert standing.is_barred(neighbour.peer)
+
+
+@pytest.mark.parametrize(("day", "asks_issuer", "asks_other"), [(59, False, False), (61, True, False), (68, True, True), (100, True, True)])
+def test_other_inviter_is_asked_only_after_the_issuer_had_a_week(day, asks_issuer, asks_other):
+    standing = Membership(member(20), "member", Saved())
+    now = Seconds(NOW + day * 86_400)
+    assert standing.wants_renewal(FOUNDER.peer, now) == asks_issuer
+    assert standing.wants_renewal(member(21).peer, now) == asks_other
