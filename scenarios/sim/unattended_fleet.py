@@ -32,7 +32,7 @@ from .simulated_month import QUORUM
 INVARIANTS: Final = ("unasked", "timely", "named", "hidden")
 
 SETTLE_S: Final = 300.0
-"""Seconds between the events of a day and the checks, in which every possible update completes."""
+"""Seconds in which every possible update completes, and after which a failed dial has been repeated."""
 
 RECHECK_S: Final = 3600.0
 """Seconds after the end of a documented wait at which the delays are checked again. This is the resolution of that check."""
@@ -246,6 +246,8 @@ class UnattendedFleet:
 
     def _settle_and_check(self) -> None:
         fleet = self.fleet
+        run_skipping_idle(fleet, SETTLE_S)
+        # Timers that a skip passes over fire at its end. Among them are the dials that reconnect a healed partition.
         run_skipping_idle(fleet, SETTLE_S)
         for at, number, kind, facts in fleet.events:
             if kind == "approval.requested":
