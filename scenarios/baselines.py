@@ -33,7 +33,7 @@ from peer.learning.training.gossip_sgd import BATCH, DECAY_UPDATES, RATE, STEPS,
 from peer.worker.jobs import fit_local_model
 from protocol.tasks import Target, Task
 
-from . import heterogeneous_data
+from . import forecasts, heterogeneous_data
 from .datasets import concatenate_rows
 from .scenario import Cell, Split, derive_rng, partition_dataset
 
@@ -72,6 +72,8 @@ def compute_baselines(cell: Cell, seed: int, exchanges: float) -> Baselines:
     tasks and under secure aggregation. A model without a score has no baselines.
     """
     data_split, rounds = partition_dataset(cell, seed), min(max(round(exchanges), 1), MAX_ROUNDS)
+    if data_split.dataset.task.forecast is not None:
+        return Baselines(*forecasts.score_baselines(data_split.dataset))
     if data_split.dataset.task.metric is None:
         return Baselines({}, (None,) * len(data_split.shares))
     if cell.data.partition in heterogeneous_data.PARTITIONS:

@@ -35,7 +35,9 @@ MAX_SPARSE_DENSITY: Final = 0.1
 MAX_PEER_ROWS: Final = 200
 """The maximum number of peers listed per cell. result.json contains all of them."""
 
-SCORE_RANGES: Final = {"accuracy": (0.0, 1.0), "r2": (-math.inf, 1.0)}
+SCORE_UNITS: Final = {"accuracy": "per cent and percentage points", "r2": "r²", "skill": "skill over the better naive forecast"}
+
+SCORE_RANGES: Final = {"accuracy": (0.0, 1.0), "r2": (-math.inf, 1.0), "skill": (-math.inf, 1.0)}
 """The valid score range of each metric. Charts clip confidence bands to this range."""
 
 SHORT_RUN_NOTE: Final = (
@@ -136,7 +138,7 @@ def _render_checks(cells: Sequence[CellResult]) -> str:
 
 def _render_comparison(results: Results) -> str:
     head, *rows = format_comparison(compare({results.scenario: results}))
-    unit = "per cent and percentage points" if results.cells and results.cells[0].metric == "accuracy" else "r²"
+    unit = SCORE_UNITS[results.cells[0].metric if results.cells else "r2"]
     note = f"Means over seeds ± 95 % confidence, in {unit}. “−” columns are paired differences; * marks intervals that exclude zero."
     return html_layout.render_html_section("Means", f'{html_layout.render_html_table(rows, head, "numbers")}<p class="note">{note}</p>')
 

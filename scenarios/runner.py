@@ -18,6 +18,7 @@ import msgspec
 import peer
 from peer.api_client import ControlError, Exit
 from peer.home.atomic_files import write_atomic
+from protocol.forecasts import FORECAST_MODEL
 
 from . import results, sweep_executors
 from .results import MODE, QUARTERS, CellResult, PeerScore, Results
@@ -144,6 +145,8 @@ def run_cell(cell: Cell, seed: int, on: RunBackend = "sim") -> tuple[CellResult,
     world = build_world(cell, seed)
     if on != "sim" and world.card is not None and world.card.has_submodels:
         raise ScenarioError("Scenarios with clusters or several targets run only in the simulator.", "omit --on")
+    if on != "sim" and world.model == FORECAST_MODEL:
+        raise ScenarioError("Forecast scenarios run only in the simulator.", "omit --on")
     outcome = _run_world(world, seed, on)
     baseline_results = compute_baselines(cell, seed, round(fmean(peer["exchanges"] for peer in outcome.peers)))
     result = CellResult(
@@ -151,7 +154,7 @@ def run_cell(cell: Cell, seed: int, on: RunBackend = "sim") -> tuple[CellResult,
         axes=dict(cell.axes),
         seed=seed,
         on=on,
-        metric="accuracy" if world.classes else "r2",
+        metric=_name_metric(world),
         peers=tuple(_build_peer_score(world, number, summary) for number, summary in enumerate(outcome.peers)),
         baselines=dict(baseline_results.scores),
         courses=dict(baseline_results.courses),
@@ -184,6 +187,12 @@ def count_pair_exchanges(
     counts = Counter(exchanges.values())
     pairs = sorted({(a, b) for a, b, _ in counts})
     return tuple((a, b, tuple(counts[a, b, quarter] for quarter in range(QUARTERS))) for a, b in pairs)
+
+
+def _name_metric(world: World) -> str:
+    if world.model == FORECAST_MODEL:
+        return "skill"
+    return "accuracy" if world.classes else "r2"
 
 
 def _run_world(world: World, seed: int, on: RunBackend) -> Outcome:

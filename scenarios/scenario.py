@@ -22,6 +22,7 @@ from peer.core.model_state.stored_statistics import uses_stored_statistics
 from peer.home import toml
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
+from protocol.forecasts import FORECAST_MODEL
 from protocol.model_registry import KINDS
 from protocol.multi_model_tasks import draft_submodels
 from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
@@ -33,6 +34,7 @@ from protocol.wire import WireError
 from . import churn, heterogeneous_data, partition, topology
 from .dataset_edits import apply_script, schedule_growth
 from .datasets import Dataset, concatenate_rows, load_dataset
+from .forecasts import load_logs
 from .settings import TABLES, Attack, Churn, Data, Expectation, NetworkTable, Peers, Protocol, ScenarioHeader, ScheduledFault, Stop
 from .settings_validation import reject_duplicate_values, reject_ineffective_settings
 from .sim.inputs_and_results import Fault, Latency, NetworkConditions, PeerPlan, World
@@ -210,6 +212,8 @@ def partition_dataset(cell: Cell, seed: int) -> Split:
     """Load an experiment's dataset and partition it among the peers. Raise `ScenarioError` if that is not possible."""
     data, peers, protocol = cell.data, cell.peers, cell.protocol
     try:
+        if data.partition == "logs" or protocol.model == FORECAST_MODEL:
+            return _load_logs(cell, seed)
         site = data.site if data.partition == "sites" else None
         if data.partition == "sites" and not site:
             raise ScenarioError('[data] partition = "sites" needs a site column.', 'add site = "COLUMN" to [data]')
@@ -246,6 +250,20 @@ def partition_dataset(cell: Cell, seed: int) -> Split:
         raise ScenarioError(f"[protocol] {error}.") from None
     except partition.TooFewRows as error:
         raise ScenarioError(f"[data] {data.source}: {error}.") from None
+
+
+def _load_logs(cell: Cell, seed: int) -> Split:
+    """Give each peer a log of readings. Raise `ScenarioError` for the settings that concern independent rows."""
+    data = cell.data
+    if data.partition != "logs" or cell.protocol.model != FORECAST_MODEL:
+        raise ScenarioError('[data] partition = "logs" and [protocol] model = "forecast" require each other.')
+    supported = {name: getattr(data, name) for name in ("source", "target", "partition", "rows", "late_rows", "grows_every_s", "initial")}
+    if data != Data(**supported) or cell.peers.relays or cell.attack.kind != "none" or any(f.kind == "correct" for f in cell.faults):
+        raise ScenarioError(f"A forecast takes no relays, attack or corrections, and in [data] only {', '.join(supported)}.")
+    dataset = load_logs(data, cell.protocol, cell.folder, cell.peers.count or DEFAULT_PEERS, cell.peers.late, derive_rng(seed, "deal"))
+    if cell.peers.count not in (None, len(dataset.batches)):
+        raise ScenarioError(f"[peers] count is {cell.peers.count}, but {data.source} has {len(dataset.batches)} logs.", "remove count")
+    return Split(dataset, dataset.batches)
 
 
 def build_world(cell: Cell, seed: int) -> World:
@@ -314,7 +332,7 @@ def _build_card(cell: Cell, task: Task, plans: Sequence[PeerPlan], faults: Seque
         if _keeps_absent_peers(cell, task, len(plans)):
             thresholds = Thresholds(protocol.min_rows, protocol.min_peers)
             return replace_task(task, stores_statistics=True, encoding=protocol.encoding, thresholds=thresholds)
-        needs_card = KINDS[task.model].has_texts or task.has_submodels
+        needs_card = KINDS[task.model].has_texts or task.has_submodels or task.forecast is not None
         return replace(task, thresholds=Thresholds(protocol.min_rows, protocol.min_peers)) if needs_card else None
     if cell.attack.kind != "none":
         raise ScenarioError("[attack] applies only to open tasks.", 'set privacy = "open" or remove [attack]')

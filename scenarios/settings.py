@@ -14,7 +14,8 @@ from msgspec import Meta
 from peer.drafting.options import NO_CLUSTERS, Clusters, DraftError, TaskOptions, UpdatePolicy, normalize_settings
 from peer.drafting.rules import apply_rules
 from peer.home.toml import Table
-from protocol.model_registry import KINDS, MODELS
+from protocol.forecasts import FORECAST_MODEL, MAX_HORIZON_STEPS
+from protocol.model_registry import KINDS
 from protocol.secagg.attendance import MAX_WAIT_FOR_ABSENT_S
 
 from .sim.inputs_and_results import ATTACK_KINDS
@@ -24,7 +25,7 @@ Share = Annotated[float, Meta(ge=0, le=1)]
 if TYPE_CHECKING:
     ModelName = str
 else:
-    ModelName = Literal[MODELS]
+    ModelName = Literal[tuple(KINDS)]
 
 
 class Data(Table, frozen=True):
@@ -38,7 +39,9 @@ class Data(Table, frozen=True):
     define: Annotated[tuple[str, ...], Meta(description='derived columns, each as "NAME = EXPRESSION", as in task new --define')] = ()
     where: Annotated[str | None, Meta(description="condition that the rows must meet, as in task new --where")] = None
     partition: Annotated[
-        Literal["iid", "dirichlet", "shards", "quantity", "features", "files", "sites", "vertical", "permuted", "shifted", "targets"],
+        Literal[
+            "iid", "dirichlet", "shards", "quantity", "features", "files", "sites", "vertical", "permuted", "shifted", "targets", "logs"
+        ],
         Meta(description="how rows are partitioned among peers"),
     ] = "iid"
     alpha: Annotated[float, Meta(gt=0, le=1e6, description="concentration: 0.1 is severe skew, 100 hardly any")] = 0.1
@@ -47,6 +50,9 @@ class Data(Table, frozen=True):
     test: Annotated[float, Meta(gt=0, lt=1, description="fraction of rows held out for testing")] = 0.25
     rows: Annotated[Annotated[int, Meta(ge=2)] | None, Meta(description="maximum rows per file or dataset; all if not set")] = None
     site: Annotated[str | None, Meta(description="column that names each row's site, for the sites partition")] = None
+    late_rows: Annotated[
+        Annotated[int, Meta(ge=2)] | None, Meta(description="periods in the log of a late peer, for the logs partition; all if not set")
+    ] = None
     grows_every_s: Annotated[
         Annotated[float, Meta(ge=0.1)] | None, Meta(description="interval at which each peer appends rows; files are complete if not set")
     ] = None
@@ -141,6 +147,9 @@ class Protocol(Table, frozen=True):
     bins: Annotated[
         Annotated[int, Meta(ge=2, le=255)] | Literal["auto"] | None, Meta(description="histogram bins of boosted trees; 32 if not set")
     ] = None
+    horizon: Annotated[
+        Annotated[int, Meta(ge=1, le=MAX_HORIZON_STEPS)] | None, Meta(description="steps that the model forecast covers; a day if not set")
+    ] = None
     privacy: Annotated[Literal["open", "sums"], Meta(description="open: gossip averaging; sums: secure aggregation")] = "open"
     updates: Annotated[UpdatePolicy, Meta(description="update policy of secure aggregation")] = "batched"
     wait_for_absent: Annotated[
@@ -165,6 +174,8 @@ class Protocol(Table, frozen=True):
             raise ValueError(warnings[0].removesuffix("."))
         if self.absent != "auto" and self.privacy != "open":
             raise ValueError('absent applies only to privacy = "open"')
+        if self.horizon is not None and self.model != FORECAST_MODEL:
+            raise ValueError(f"{self.model} has no horizon")
         for name in ("size", "bins"):
             if getattr(self, name) is not None and name not in KINDS[self.model].settings:
                 raise ValueError(f"{self.model} has no {name}")
@@ -281,6 +292,7 @@ TABLES: Final[dict[str, type[Table]]] = {
 SETTING_DEPENDENCIES: Final[dict[tuple[str, str], tuple[str, tuple[str, ...]]]] = {
     ("data", "alpha"): ("partition", ("dirichlet", "quantity")),
     ("data", "shards"): ("partition", ("shards",)),
+    ("data", "late_rows"): ("partition", ("logs",)),
     ("data", "site"): ("partition", ("sites",)),
     ("peers", "degree"): ("topology", ("regular", "cities")),
     ("peers", "cities"): ("topology", ("cities",)),

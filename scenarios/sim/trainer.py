@@ -10,6 +10,7 @@ import numpy as np
 from peer.core.events import Train, Trained
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import fit
+from peer.learning.models.forecast import fit_pooled
 from peer.learning.multi_model_tasks.submodel_selection import compute_mean_score
 from peer.learning.secagg.multi_step_algorithm import AlgorithmRuns
 from peer.learning.secagg.table_cell_hashes import Cells
@@ -93,7 +94,7 @@ class SimulatedTrainer:
 
         To save time, the previous score is returned if it is less than `score_every_s` seconds old.
         """
-        if self.task.metric is None:
+        if self.task.metric is None and self.task.forecast is None:
             return None
         if self._scored is None or now >= self._scored[0] + self._every_s:
             try:
@@ -129,6 +130,8 @@ class SimulatedTrainer:
             return None
         if self._alone is None or self._alone[0] is not self.rows:
             score = TaskDataset(self.task, self.rows, self.test).score_baseline()
+            if self.task.forecast is not None:
+                score = fit_pooled(self.task, [self.rows]).score(self.test)
             self._alone = self.rows, None if score is None else round(score, 9)
         return self._alone[1]
 
