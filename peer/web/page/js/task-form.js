@@ -91,7 +91,7 @@ function createForm(profile, definitions, onCreated) {
 }
 
 /** Return a function that publishes a task and returns its id. A retry after a failed acceptance reuses the task, or closes it if its terms changed. */
-function createPublisher() {
+export function createPublisher() {
 	let previous = null;
 	return async (card) => {
 		const terms = JSON.stringify({ ...card, name: null });
@@ -146,7 +146,7 @@ function createLocalChoices(profile, excludeColumn) {
 }
 
 /** Name a task after its target, with a number if that name is taken. */
-function chooseName(target, number = 1) {
+export function chooseName(target, number = 1) {
 	const name = truncate(target, MAX_NAME) + (number > 1 ? `-${number}` : "");
 	return state.tasks.some((task) => task.name === name) ? chooseName(target, number + 1) : name;
 }

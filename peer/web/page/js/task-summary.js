@@ -1,5 +1,6 @@
 // Plain-language descriptions of a task's score and state, for every model family.
 
+import { describeForecast } from "./forecast-view.js";
 import { spellCount, formatList, formatDate, formatNumber, toPercent, pluralize } from "./format.js";
 import { getReport } from "./model-api.js";
 import { nameControls } from "./next-steps.js";
@@ -110,6 +111,7 @@ export const isShared = (task) => task.peers > 1;
 
 /** Describe the score in a sentence. `mark(kind, text)` renders each value. */
 export function describeScore(task, mark) {
+	if ("forecast" in task) return [describeForecast(task.forecast)];
 	const result = getScore(task);
 	if (!result && listTargets(task).length) return [`Predicts ${formatList(listTargets(task))}.`];
 	if (!result) return [task.peers && !task.metric ? (MODEL_DESCRIPTIONS[task.model] ?? "Has learned from these rows.") : "No answer yet."];

@@ -4,6 +4,7 @@ import { setTarget } from "../api.js";
 import { createSelect, renderField } from "../controls.js";
 import { renderDefaultDatasetChoice } from "../dataset-choice.js";
 import { h } from "../dom.js";
+import { isLog, renderForecastForm } from "../forecast-form.js";
 import { refresh, state } from "../state.js";
 import { createDefinitions, describeDefinitions } from "../task-definitions.js";
 import { renderTaskForm } from "../task-form.js";
@@ -17,7 +18,7 @@ function getDefinitions({ source, target, columns, said }) {
 	return cached.definitions;
 }
 
-export default function newTaskView() {
+export default function newTaskView(kind) {
 	const title = h("h1", {}, "New task");
 	if (!state.data) {
 		const link = h("a", { class: "button", href: "#/data" }, "Choose a file");
@@ -27,6 +28,8 @@ export default function newTaskView() {
 	const derived = definitions.getProfile();
 	const profile = derived ?? state.data;
 	const chooseTarget = derived ? definitions.chooseTarget : setTarget;
+	const tabs = isLog(profile) && renderKinds(kind);
+	if (tabs && kind === "forecast") return { page: h("div", { class: "new-task" }, tabs, title, renderForecastForm(profile, renderDefaultDatasetChoice())) };
 	const errorBox = h("p", { class: "trouble", role: "alert" });
 	const apply = (request) => request.then(refresh, (error) => (errorBox.textContent = error.message));
 	const targets = profile.columns.filter((column) => canBeTarget(column) || column.name === profile.target).map(({ name }) => [name, name]);
@@ -35,5 +38,13 @@ export default function newTaskView() {
 	const choices = h("div", {}, h("div", { class: "pairs" }, renderDefaultDatasetChoice(), renderField("Column to predict", target)), summary, errorBox);
 	const obstacle = h("p", {}, profile.obstacle ?? "No column of this file can be learned.");
 	const body = profile.card ? renderTaskForm(profile, choices, definitions, () => (cached = null)) : [choices, obstacle, definitions.element];
-	return { page: h("div", { class: "new-task" }, title, body) };
+	return { page: h("div", { class: "new-task" }, tabs, title, body) };
 }
+
+const renderKinds = (kind) =>
+	h(
+		"nav",
+		{ class: "tabs", "aria-label": "Kind of task" },
+		h("a", { href: "#/new", "aria-current": kind !== "forecast" && "page" }, "Predict a column"),
+		h("a", { href: "#/new/forecast", "aria-current": kind === "forecast" && "page" }, "Forecast readings"),
+	);

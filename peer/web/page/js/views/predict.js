@@ -15,7 +15,7 @@ const savedValues = new Map(); // Form values by task id, preserved when a model
 
 export default function predictView(taskName) {
 	const vertical = getVerticalTasks().filter((task) => task.is_lead && task.report.batches),
-		learned = [...getActiveTasks().filter((task) => task.peers != null && !task.custom), ...vertical],
+		learned = [...getActiveTasks().filter((task) => task.peers != null && !task.custom && !("forecast" in task)), ...vertical],
 		task = learned.find((t) => t.name === taskName || t.id === taskName) ?? learned[0],
 		container = h("div");
 	if (!task) {

@@ -1,0 +1,109 @@
+// The form that creates a forecast task from the default dataset.
+
+import { actionButton } from "./action-button.js";
+import { accept, post } from "./api.js";
+import { createInput, createSelect, renderField, renderFold, renderParagraphs } from "./controls.js";
+import { h } from "./dom.js";
+import { removeCommands } from "./next-steps.js";
+import { refresh, state } from "./state.js";
+import { chooseName, createPublisher } from "./task-form.js";
+import { createTaskPlan } from "./task-plan.js";
+
+const HORIZONS = [
+	["", "A day, or a week of daily readings"],
+	["3600", "1 hour"],
+	["21600", "6 hours"],
+	["172800", "2 days"],
+	["604800", "7 days"],
+	["1209600", "14 days"],
+];
+
+const STEPS = [
+	["", "As often as the readings"],
+	["300", "5 minutes"],
+	["900", "15 minutes"],
+	["3600", "1 hour"],
+	["86400", "1 day"],
+];
+
+const COUNTERS = [
+	["", "Detect it"],
+	["true", "Yes: forecast its increase"],
+	["false", "No"],
+];
+
+let cached = null; // The form outlives re-rendering, so that a device coming online does not reset the owner's choices.
+
+const listReadingColumns = (profile) => profile.columns.filter((column) => column.kind === "number" && column.holds !== "date");
+const listTimeColumns = (profile) => profile.columns.filter((column) => column.holds === "date");
+
+/** Return true if a table has a column of times and one of numbers. */
+export const isLog = (profile) => listTimeColumns(profile).length > 0 && listReadingColumns(profile).length > 0;
+
+/** Render the form for a profile. `datasetChoice` is the control that selects the dataset. */
+export function renderForecastForm(profile, datasetChoice) {
+	const key = JSON.stringify([profile.source, profile.columns.map((column) => column.name)]);
+	if (cached?.key !== key) cached = { key, ...createForm(profile) };
+	cached.slot.replaceChildren(datasetChoice ?? "");
+	return cached.element;
+}
+
+function createForm(profile) {
+	const toOptions = (columns) => columns.map(({ name }) => [name, name]);
+	const column = createSelect("forecast-column", toOptions(listReadingColumns(profile)), profile.target);
+	const time = createSelect("forecast-time", [["", "Detect it"], ...toOptions(listTimeColumns(profile))], "");
+	const horizon = createSelect("forecast-horizon", HORIZONS, "");
+	const step = createSelect("forecast-step", STEPS, "");
+	const counter = createSelect("forecast-counter", COUNTERS, "");
+	const name = createInput("task-name", { maxlength: 60, value: chooseName("forecast") });
+	const slot = h("div");
+	const notes = h("div", { class: "stack", role: "status" });
+	const controls = h("div");
+	const summary = h("div", { class: "stack" });
+	const publish = createPublisher();
+	let proposal = null;
+	let plan = null;
+	let requests = 0;
+	let isRetry = false;
+
+	async function send() {
+		const isTaken = state.tasks.some((task) => task.name === name.value.trim() && task.decision !== "left" && !task.is_closed);
+		if (isTaken && !isRetry) throw new Error("There is already a task with this name. Choose another.");
+		const id = await publish(await plan.getCard());
+		isRetry = true;
+		await accept(id, { source: state.file.source });
+		await refresh();
+		cached = null;
+		location.hash = "#/";
+	}
+
+	function showPlan() {
+		if (plan) return plan.update();
+		const getRequest = () => ({ card: { ...proposal.card, name: name.value.trim() || chooseName("forecast") } });
+		plan = createTaskPlan(getRequest, state.datasets.find((dataset) => dataset.is_default)?.name, () => {});
+		controls.append(plan.controls);
+		summary.append(plan.element, h("div", {}, actionButton("Create and ask the others", "Your request was sent.", send)));
+	}
+
+	async function propose() {
+		const request = ++requests;
+		const parse = (select) => (select.value ? JSON.parse(select.value) : null);
+		const choices = { column: column.value, time_column: time.value || null, horizon_s: parse(horizon), step_s: parse(step), is_counter: parse(counter) };
+		summary.hidden = true; // It describes the previous choices.
+		const answer = await post("/forecasts/proposal", choices).catch((error) => ({ error }));
+		if (request !== requests) return;
+		if (answer.error) return notes.replaceChildren(h("p", { class: "trouble" }, removeCommands(answer.error.message)));
+		proposal = answer;
+		// The notes name command-line options in parentheses.
+		notes.replaceChildren(...renderParagraphs(answer.notes.map((note) => note.replace(/ \(change [^)]*\)/, "")), "soft"));
+		await showPlan();
+		summary.hidden = false;
+	}
+
+	for (const select of [column, time, horizon, step, counter]) select.addEventListener("change", propose);
+	name.addEventListener("change", () => plan?.update());
+	propose();
+	const options = renderFold("More options", renderField("Step", step), renderField("Column of times", time), renderField("Is it a running total?", counter), controls);
+	const inputs = h("div", { class: "stack" }, slot, renderField("Column to forecast", column), renderField("How far ahead", horizon), renderField("Name", name), notes, options);
+	return { slot, element: h("form", { class: "halves-wide", onsubmit: (event) => event.preventDefault() }, inputs, summary) };
+}

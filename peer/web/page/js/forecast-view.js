@@ -1,0 +1,165 @@
+// A forecast task: its headline, and the chart of recent readings with the forecast and its band.
+
+import { get } from "./api.js";
+import { computeTicks, renderTable, withTableToggle } from "./charts.js";
+import { renderSection } from "./controls.js";
+import { createResponsiveBox, h, s } from "./dom.js";
+import { toPercent } from "./format.js";
+
+const HOUR_S = 3600;
+const DAY_S = 86400;
+const TICK_STEPS_S = [HOUR_S, 3 * HOUR_S, 6 * HOUR_S, 12 * HOUR_S, DAY_S, 2 * DAY_S, 7 * DAY_S, 14 * DAY_S, 28 * DAY_S];
+const MIN_TICK_SPACING_PX = 80;
+const MAX_TABLE_ROWS = 200;
+
+const numbers = new Intl.NumberFormat("en", { maximumSignificantDigits: 4 });
+const ticks = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 5 });
+const days = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short", timeZone: "UTC" });
+const clock = new Intl.DateTimeFormat("en-GB", { hour: "2-digit", minute: "2-digit", timeZone: "UTC" });
+
+const formatValue = (value) => (value == null ? "–" : numbers.format(value));
+
+/** Convert an ISO time to seconds on the log's own wall clock, which may differ from the browser's. */
+const toSeconds = (time) => Date.parse(time.length > 10 ? `${time.slice(0, 19)}Z` : time) / 1000;
+
+function formatMoment(time) {
+	const date = toSeconds(time) * 1000;
+	return time.length > 10 ? `${days.format(date)}, ${clock.format(date)}` : days.format(date);
+}
+
+const listMethodNames = (summary) => ({
+	model: "The shared model",
+	last_value: "The last value",
+	previous_cycle: summary.step_s === DAY_S ? "The previous week" : "The previous day",
+});
+
+/** Describe a forecast's quality in one sentence. */
+export function describeForecast(summary) {
+	if (!summary) return "No forecast yet.";
+	if (summary.method !== "model") return summary.explanation;
+	const { model, last_value: lastValue, previous_cycle: previousCycle } = summary.errors;
+	const gain = toPercent(1 - model / Math.min(lastValue, previousCycle));
+	return `Forecasts ${summary.column} with ${gain || "under 1"}% less error than the better naive forecast.`;
+}
+
+/** Render the warnings about stale and unusual readings. */
+export function renderForecastWarnings(summary) {
+	const warnings = [];
+	if (summary.is_stale) warnings.push(`The readings are stale. The last one is from ${formatMoment(summary.last_reading)}.`);
+	if (summary.is_unusual) warnings.push(`The latest reading is unusual: ${describeUnusual(summary.unusual.at(-1))}.`);
+	return warnings.map((text) => h("p", { class: "trouble" }, text));
+}
+
+function describeUnusual({ kind, value, expected }) {
+	if (kind === "stuck") return `stuck at ${formatValue(value)}`;
+	return `${formatValue(value)} where about ${formatValue(expected)} was expected`;
+}
+
+const loaded = new Map(); // By task: the last report, and the summary for which it was fetched.
+
+/** Return a task's last fetched report or error. If its status has changed since, fetch another and then call `onLoaded`. */
+export function loadForecast(task, onLoaded) {
+	const key = JSON.stringify([task.forecast, task.epoch, task.state]);
+	const known = loaded.get(task.id) ?? {};
+	if (known.key !== key && !known.isLoading) {
+		loaded.set(task.id, { ...known, isLoading: true });
+		const finish = (result) => {
+			loaded.set(task.id, { key, result });
+			onLoaded();
+		};
+		get(`/forecast/${task.id}`).then(finish, (error) => finish({ error: error.message }));
+	}
+	return known.result;
+}
+
+/** Render the sections of a report from `loadForecast`. */
+export function renderForecastReport(report) {
+	if (!report) return null;
+	if (report.error) return h("p", { class: "trouble" }, report.error);
+	const { summary, steps } = report;
+	const subject = summary.is_counter ? `Increase of ${summary.column} per step` : summary.column;
+	const title = summary.unit && !subject.includes(`(${summary.unit})`) ? `${subject} (${summary.unit})` : subject;
+	const listRows = () =>
+		steps
+			.filter((_, index) => index % Math.ceil(steps.length / MAX_TABLE_ROWS) === 0)
+			.map(({ time, forecast, low, high }) => [formatMoment(time), ...[forecast, low, high].map(formatValue)]);
+	return [
+		renderSection(
+			title,
+			renderForecastWarnings(summary),
+			h("p", { class: "soft" }, "The readings end at the dotted line, where the forecast begins. About 9 in 10 readings fall in the band."),
+			withTableToggle("Forecast", renderChart(report), ["Time", "Forecast", "Low", "High"], listRows),
+		),
+		renderErrors(summary),
+		renderUnusual(summary),
+	];
+}
+
+function renderErrors(summary) {
+	const names = listMethodNames(summary);
+	const rows = Object.keys(names)
+		.filter((method) => method in summary.errors)
+		.map((method) => [method === summary.method ? `${names[method]} (in use)` : names[method], formatValue(summary.errors[method])]);
+	if (!rows.length) return null;
+	const basis = `Measured over the whole horizon on the latest ${summary.scored_steps.toLocaleString("en")} steps, which the model was not trained on.`;
+	return renderSection("How good it is", renderTable("Forecast errors", ["Forecast", "Mean absolute error"], rows), h("p", { class: "soft" }, basis));
+}
+
+function renderUnusual({ unusual }) {
+	const rows = unusual.toReversed().map((reading) => [formatMoment(reading.time), describeUnusual(reading)]);
+	return renderSection(
+		"Unusual readings",
+		rows.length ? renderTable("Unusual readings", ["Time", "Reading"], rows) : h("p", {}, "None recently."),
+		h("p", { class: "soft" }, "They are judged by this device’s own errors, and stay here unless you publish them."),
+	);
+}
+
+/** Split readings into runs without a gap. */
+function splitAtGaps(readings) {
+	const runs = [[]];
+	for (const reading of readings) {
+		if (reading.value == null) runs.push([]);
+		else runs.at(-1).push(reading);
+	}
+	return runs;
+}
+
+function listTimeTicks(start, end, width) {
+	const step = TICK_STEPS_S.find((each) => (width * each) / (end - start) >= MIN_TICK_SPACING_PX) ?? TICK_STEPS_S.at(-1);
+	const times = [];
+	for (let time = Math.ceil(start / step) * step; time <= end; time += step) times.push(time);
+	return times.map((time) => [time, (time % DAY_S ? clock : days).format(time * 1000)]);
+}
+
+function renderChart({ summary, steps, recent }) {
+	const start = toSeconds(recent[0].time);
+	const end = toSeconds(steps.at(-1).time);
+	const banded = steps.filter((step) => step.low != null);
+	const flagged = summary.unusual.filter((reading) => toSeconds(reading.time) >= start);
+	const values = [...recent, ...flagged].map((reading) => reading.value).concat(steps.flatMap((step) => [step.forecast, step.low, step.high]));
+	const levels = computeTicks(values.filter((value) => value != null));
+	const description = `${summary.column}: recent readings, and a forecast from ${formatValue(steps[0].forecast)} to ${formatValue(steps.at(-1).forecast)}.`;
+	return createResponsiveBox("course forecast", (width) => {
+		const height = Math.round(Math.min(Math.max(width * 0.42, 220), 340));
+		const [left, right, top, bottom] = [56, width - 24, 12, height - 28];
+		const x = (seconds) => left + ((right - left) * (seconds - start)) / (end - start);
+		const y = (value) => bottom - ((bottom - top) * (value - levels[0])) / (levels.at(-1) - levels[0]);
+		const trace = (points, field) => points.map((point) => `${x(toSeconds(point.time)).toFixed(1)},${y(point[field]).toFixed(1)}`).join(" ");
+		const origin = x(toSeconds(recent.at(-1).time));
+		const latest = recent.slice(-1); // The forecast starts there, so that a single step shows too.
+		return s(
+			"svg",
+			{ width, height, role: "img", "aria-label": description },
+			banded.length > 0 && s("polygon", { points: `${trace(latest, "value")} ${trace(banded, "high")} ${trace(banded.toReversed(), "low")}` }),
+			levels.map((value) => [
+				s("line", { class: "grid", x1: left, x2: right, y1: y(value), y2: y(value) }),
+				s("text", { x: left - 8, y: y(value) + 4, class: "end" }, ticks.format(value)),
+			]),
+			listTimeTicks(start, end, right - left).map(([time, label]) => s("text", { x: x(time), y: height - 6, class: "mid" }, label)),
+			s("line", { class: "note", x1: origin, x2: origin, y1: top, y2: bottom }),
+			splitAtGaps(recent).map((run) => s("polyline", { class: "readings", points: `${trace(run.slice(0, 1), "value")} ${trace(run, "value")}` })),
+			s("polyline", { points: `${trace(latest, "value")} ${trace(steps, "forecast")}` }),
+			flagged.map((reading) => s("circle", { cx: x(toSeconds(reading.time)), cy: y(reading.value), r: 4 })),
+		);
+	});
+}
