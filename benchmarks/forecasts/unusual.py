@@ -1,0 +1,69 @@
+"""Detection of injected faults in public series: `python -m benchmarks.forecasts.unusual FOLDER`.
+
+Each device has 21 cycles of readings (days, or weeks of daily readings) and the model of the others. One fault is injected into the last
+cycles: a reading raised by five standard deviations of the log, or a value that stays for one cycle. False alarms are counted on the
+unchanged log, where consecutive flags are one alarm. Some of them are real faults of the public data.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import numpy as np
+
+from peer.learning.forecasting.features import count_cycle_periods
+from peer.learning.forecasting.outlook import build_predictor, score_series
+from peer.learning.forecasting.unusual import CHECKED_CYCLES, find_unusual_readings
+from protocol.forecasts import DAY_S, Forecast
+
+from .accuracy import FLEET_DAYS, fit, sum_training_products, to_series
+from .public_series import PublicSeries, load_series
+
+N_LOGS = 15
+LOG_CYCLES = 21
+SPIKE_DEVIATIONS = 5.0
+
+
+def flag(values: np.ndarray, settings: Forecast, coefficients: np.ndarray) -> np.ndarray:
+    series = to_series(values, settings)
+    predictor = build_predictor(series, settings, coefficients)
+    return np.array([each.period for each in find_unusual_readings(predictor, score_series(series, predictor).best)], dtype=int)
+
+
+def measure(public: PublicSeries) -> tuple[float, float, float]:
+    """Return the fractions of spikes and of stuck values that are detected, and the false alarms per device and week."""
+    settings = public.settings
+    table = public.table.to_numpy(float).T
+    cycle = count_cycle_periods(settings.step)
+    fleet_end = FLEET_DAYS[settings.step] * DAY_S // settings.step
+    established = np.array([sum_training_products(values[:fleet_end], settings) for values in table])
+    rng = np.random.default_rng(0)
+    outcomes = []
+    for values, own in zip(table, established, strict=True):
+        coefficients = fit(established.sum(axis=0) - own)
+        for end in rng.integers(fleet_end + LOG_CYCLES * cycle, len(values), N_LOGS):
+            log = values[end - LOG_CYCLES * cycle : end]
+            known = np.flatnonzero(~np.isnan(log[:-cycle]))
+            at = rng.choice(known[-3 * cycle :])
+            spiked = log.copy()
+            spiked[at] += SPIKE_DEVIATIONS * np.nanstd(log)
+            stuck = log.copy()
+            stuck[at : at + cycle] = log[at]
+            n_alarms = np.count_nonzero(np.diff(flag(log, settings, coefficients), prepend=-2) > 1)
+            is_stuck_found = np.isin(flag(stuck, settings, coefficients), np.arange(at + 1, at + cycle)).any()
+            n_weeks = CHECKED_CYCLES * cycle * settings.step / (7 * DAY_S)
+            outcomes.append((at in flag(spiked, settings, coefficients), is_stuck_found, n_alarms / n_weeks))
+    spikes, stuck_values, alarms = np.mean(outcomes, axis=0)
+    return spikes, stuck_values, alarms
+
+
+def main() -> None:
+    print("| Series | Spikes detected | Stuck values detected | False alarms per week |\n|---|---|---|---|")
+    for public in load_series(Path(sys.argv[1])):
+        spikes, stuck_values, alarms = measure(public)
+        print(f"| {public.name} | {100 * spikes:.0f} % | {100 * stuck_values:.0f} % | {alarms:.2f} |", flush=True)
+
+
+if __name__ == "__main__":
+    main()
