@@ -82,6 +82,8 @@ def _forecast_with_task(home: Path, name: str | None, file: str | None, sheet: s
     from .forecast_tasks import fetch_forecast, load_forecast_task
 
     stored = load_forecast_task(home, name)
+    if stored.caveat is not None:
+        get_output().note(stored.caveat)
     source = stored.table.source
     if file is None and not source:
         remedy = shlex.join(["chinwag", "forecast", stored.task.name, "--data", "FILE"])

@@ -18,7 +18,7 @@ from ...daemon.data_sources import DataSources
 from ...home.config import Home, TaskTable, load_config
 from ...home.store import read_saved
 from ...learning.forecasting.report import ForecastReport
-from ..tasks.display import load_saved_task, open_task
+from ..tasks.display import describe_model_caveat, load_saved_task, open_task
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -29,6 +29,8 @@ class StoredForecastTask:
     task: Task
     table: TaskTable
     statistics: Arrays | None
+    caveat: str | None
+    """A warning if the model was fitted to one device alone, or belongs to an earlier revision."""
 
 
 def load_forecast_task(home: Path, name: str | None) -> StoredForecastTask:
@@ -42,7 +44,9 @@ def load_forecast_task(home: Path, name: str | None) -> StoredForecastTask:
         raise ControlError(f"This device does not take part in {task.name} yet.", remedy, Exit.FAILED)
     table = DataSources(Home(home), load_config(Home(home)), TaskLineage(saved).list_former).table(task_id, task.name)
     result = saved.results.get((task_id, "statistics"))
-    return StoredForecastTask(task_id, task, table, result.arrays if result is not None else None)
+    if result is None:
+        return StoredForecastTask(task_id, task, table, None, None)
+    return StoredForecastTask(task_id, task, table, result.arrays, describe_model_caveat(saved, task_id, task))
 
 
 def fetch_forecast(home: Path, task_id: TaskId) -> ForecastReport | None:

@@ -173,6 +173,8 @@ def load_own_split(home: Path, task_id: TaskId, task: Task, table: TaskTable) ->
     from ...learning.errors import DataError
     from ...worker.dataset_split import load_split
 
+    if task.forecast is not None:
+        raise DataError(f"{task.name} is a forecast, which has one model and is compared with naive forecasts.", "chinwag status")
     if not task.has_target:
         raise DataError(f"{task.name} has no target, so it has only a shared model.", "choose shared")
     remedy = shlex.join(["chinwag", "task", "accept", task.name, "--data", "FILE"])

@@ -77,6 +77,8 @@ def list_tasks() -> None:
 
 def _format_row(out: CommandOutput, activity: Activity) -> list[str]:
     target = activity.description.get("target") or "–"
+    if "forecast" in activity.description:
+        target = activity.description["columns"][1]["name"]
     return [out.strong(activity.name), activity.id[:8], target, activity.model, activity.author, _describe_state(activity)]
 
 

@@ -33,7 +33,7 @@ FORECAST_PARAMETERS: Final = ("horizon", "step", "time_column", "is_counter")
 
 TABLE_ONLY_PARAMETERS: Final = (
     "target", "model", "drop", "ranges", "classes", "texts", "parts", "propose", "has_gaps", "test", "holdout", "split_by", "split_time",
-    "sample_weight", "define", "where", "keep",
+    "sample_weight", "threshold", "class_weight", "define", "where", "keep",
 )  # fmt: skip
 """The parameters that concern independent rows. The rules in `peer/drafting/` cover the others that a forecast does not support."""
 

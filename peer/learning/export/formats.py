@@ -23,6 +23,7 @@ from typing import Any, Final
 import msgspec
 import numpy as np
 
+from protocol.forecasts import Forecast
 from protocol.task_definitions import TaskDefinitions, list_derived_names
 from protocol.task_drafts import draft_task
 from protocol.tasks import DEFAULT_COLLUDERS, Column, Settings, Target, Task, Thresholds
@@ -64,6 +65,8 @@ def serialize_model(model: Model, form: str, card: Card, conventions: InputConve
     `card` is `model.describe()` plus any extra metadata, and `conventions` are those of the training rows. Raises MissingExtra if the
     format's library is not installed.
     """
+    if model.task.forecast is not None and form not in ("safetensors", "npz"):
+        raise DataError(f"A forecast needs Chinwag to compute its features, so it cannot be written as {form}.", "--format safetensors")
     spellings = conventions.spellings if conventions is not None else {}
     if conventions is not None and conventions.time_zones:
         card = {**card, "time_zones": dict(conventions.time_zones)}
@@ -128,7 +131,8 @@ def _build_model(card: Card, arrays: Mapping[str, Floats]) -> Model:
         raise ValueError("not finite")
     model: Model = form(task, fill, about, **{name: a.astype(bool) if name.startswith("is_") else a for name, a in rest.items()})
     model = restore_correction(model, arrays) if "shared_form" in card else model
-    model.predict(np.zeros((1, len(task.columns))))  # Detect mismatched shapes now rather than at prediction time.
+    if task.forecast is None:  # A forecast model checks its own shape.
+        model.predict(np.zeros((1, len(task.columns))))  # Detect mismatched shapes now rather than at prediction time.
     return model
 
 
@@ -152,6 +156,7 @@ def _build_task(card: Card) -> Task:
     secagg_options |= {"updates": card["updates"]} if card.get("updates") else {}
     definitions = msgspec.convert(card.get("definitions"), TaskDefinitions | None)
     options = {"name": card["task"], "encoding": "f32", "settings": task_settings, "definitions": definitions, **secagg_options}
+    options["forecast"] = Forecast(**card["forecast"]) if "forecast" in card else None
     return draft_task(columns, target, card["model"], float(card["alpha"]), **options)
 
 

@@ -1,0 +1,105 @@
+"""Tests of `chinwag forecast` on a stored home folder, without a daemon."""
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from peer.core.events import TaskId
+from peer.core.persisted_records import Epoch, KeepResult, KeepTask
+from peer.home.config import Home, load_identity
+from peer.home.store import Store
+from peer.learning.local_statistics import compute_statistics
+from peer.tabular.forecast_proposal import build_columns
+from peer.worker.dataset_split import load_split
+from protocol.forecasts import HOUR_S, Forecast
+from protocol.signed_envelopes import card_id, sign_card
+from protocol.task_drafts import NO_TARGET, draft_task
+from scenarios.synthetic_readings import generate_load
+
+from .test_predict import table
+
+
+def write_log(path, hours, end="2026-03-31 23:00"):
+    values = generate_load(hours, np.random.default_rng(0)).round(3)
+    pd.DataFrame({"time": pd.date_range(end=end, periods=hours, freq="h"), "kwh": values}).to_csv(path, index=False)
+    return str(path)
+
+
+@pytest.fixture
+def store_task(chinwag, home, tmp_path):
+    def store(*, has_model=True):
+        log = write_log(tmp_path / "log.csv", 24 * 30)
+        assert chinwag("init", "--data", log).code == 0
+        identity = load_identity(Home(home))
+        owner = {"network": identity.network, "author": identity.peer}
+        task = draft_task(build_columns("time", "kwh"), NO_TARGET, "forecast", name="load", forecast=Forecast(HOUR_S, 24), **owner)
+        card = sign_card("task", task.encode(), identity.key)
+        task_id = TaskId(card_id(card))
+        records = [KeepTask(task_id, card, "accepted")]
+        if has_model:
+            statistics = compute_statistics(task, load_split(task, {"source": log}).train) | {"starter": np.array(0.5)}
+            facts = {"is_settled": True, "exchanges": 7, "peers": 2.0}
+            records.append(KeepResult(task_id, "statistics", Epoch(3, identity.peer), statistics, facts))
+        database = Store(home)
+        database.commit(records)
+        database.close()
+        return log
+
+    return store
+
+
+def test_forecast_has_a_row_for_each_step_and_says_that_the_readings_are_stale(chinwag, store_task):
+    store_task()
+    ran = chinwag("forecast", "load")
+    rows = table(ran.out)
+    assert (list(rows[0]), len(rows), rows[0]["time"]) == (["time", "forecast", "low", "high"], 24, "2026-04-01T00:00:00")
+    assert "serves the model" in ran.err
+    assert "stale: the last one is from 2026-03-31T23:00:00" in ran.err
+
+
+def test_other_data_is_continued_into_a_file(chinwag, store_task, tmp_path):
+    store_task()
+    fresh = write_log(tmp_path / "fresh.csv", 3, pd.Timestamp.now().floor("h"))
+    ran = chinwag("forecast", "--data", fresh, "-o", str(tmp_path / "out.csv"))
+    assert table((tmp_path / "out.csv").read_text())[0]["low"] == ""
+    assert "until it has enough readings" in ran.err
+    assert "stale" not in ran.err
+
+
+def test_naive_forecast_is_served_before_there_is_a_model(chinwag, store_task):
+    store_task(has_model=False)
+    summary = chinwag("forecast", "--json").json["summary"]
+    assert (summary["method"], list(summary["errors"])) == ("previous_cycle", ["last_value", "previous_cycle"])
+    assert "no model yet" in summary["explanation"]
+
+
+def test_exported_model_gives_the_same_forecast(chinwag, store_task, tmp_path):
+    log = store_task()
+    exported = str(tmp_path / "load.safetensors")
+    assert chinwag("model", "export", "load", "-o", exported).code == 0
+    assert chinwag("forecast", "--model", exported, "--data", log).out == chinwag("forecast").out
+    assert "cannot be written as onnx" in chinwag("model", "export", "load", "-o", str(tmp_path / "load.onnx")).err
+
+
+def test_wrong_commands_and_files_say_what_to_do(chinwag, store_task, tmp_path):
+    log = store_task()
+    assert "chinwag forecast load" in chinwag("predict", log).err
+    (tmp_path / "bad.csv").write_text("time,kwh\nmorning,1\nnoon,2\nevening,3\n")
+    ran = chinwag("forecast", "--data", str(tmp_path / "bad.csv"))
+    assert (ran.code, ran.out) == (6, "")
+    assert "has no usable times" in ran.err
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        (["--horizon", "2h"], "--horizon needs --forecast"),
+        (["--forecast", "kwh", "--target", "kwh"], "--target does not apply to a forecast"),
+        (["--forecast", "kwh", "--epsilon", "1"], "one reading enters many training rows"),
+        (["--model", "forecast"], "--forecast COLUMN"),
+    ],
+)
+def test_options_that_do_not_suit_a_forecast_are_refused(chinwag, daemon, tmp_path, options, message):
+    ran = chinwag("task", "new", "load", "--data", write_log(tmp_path / "log.csv", 48), *options)
+    assert ran.code == 2
+    assert message in ran.err
