@@ -82,6 +82,13 @@ groups:
         annotations:
           summary: "An offline device has added no rows to {{ $labels.task }} for a week. Run chinwag status on {{ $labels.instance }}."
 
+      - alert: ChinwagFeedFailing
+        expr: chinwag_feed_failing + chinwag_feed_warning > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The feed of {{ $labels.dataset }} has a problem on {{ $labels.instance }}. Run chinwag status on it."
+
       - alert: ChinwagRequestWaiting
         expr: chinwag_requests_waiting > 0
         for: 1h

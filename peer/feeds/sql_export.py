@@ -210,6 +210,7 @@ def _describe_error(error: Exception, settings: SqlSettings, *, is_connected: bo
     cause = getattr(error, "orig", None) or error
     message = str(cause.args[-1]) if cause.args else type(cause).__name__
     reason = message.strip().partition("\n")[0].rstrip(".")
+    reason = reason.rpartition("FATAL:")[2].strip()  # psycopg puts the address before the server's message.
     kind = "query" if is_connected else "connect"
     for candidate, pattern in FAILURE_PATTERNS.items():
         if re.search(pattern, message, re.IGNORECASE):

@@ -14,7 +14,7 @@ import secrets
 import shlex
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
@@ -56,6 +56,7 @@ FAILURES: Final = {
     "write": ("A feed may only read", "use a SELECT statement that changes nothing"),
     "query": ("The query failed", "check the table or the query, and the user's privileges"),
     "columns": ("The columns have changed", "restore them in the database"),
+    "other": ("The result lacks most columns of the dataset, so it is another table", "choose another --name, without --replace"),
     "empty": ("The result has no rows", "check the table or the query"),
     "disk": ("The table cannot be written", "free some disk space, and close programs that have the file open"),
     "crash": ("The process that reads the database ended unexpectedly", "check that the device has enough memory"),
@@ -138,11 +139,18 @@ def normalize_query(query: str) -> str:
 
 
 async def update_table(
-    feed: Feed, settings: SqlSettings, previous: FeedState, name: str, on_progress: Callable[[int], None] = lambda rows: None
+    feed: Feed,
+    settings: SqlSettings,
+    previous: FeedState,
+    name: str,
+    on_progress: Callable[[int], None] = lambda rows: None,
+    *,
+    replaced_columns: Sequence[str] = (),
 ) -> FeedState:
     """Copy the current result to the feed's table, and return the new state. Raises UpdateFailed.
 
-    The table keeps the columns of the `previous` state. If that has none, it gets all columns of the result.
+    The table keeps the columns of the `previous` state. If that has none, it gets all columns of the result, which must then include
+    at least half of the `replaced_columns`.
     """
     _delete_stale_files(feed, settings)
     temporary = feed.folder / f"{secrets.token_hex(4)}{TEMPORARY_SUFFIX}"
@@ -156,6 +164,8 @@ async def update_table(
         retyped = [column for column in report.text_columns if column in previous.numeric_columns]
         if retyped:
             raise UpdateFailed("columns", f"there are no longer numbers in {', '.join(retyped)}", name)
+        if 2 * len(set(replaced_columns) - set(report.columns)) > len(replaced_columns):
+            raise UpdateFailed("other", "", name)
         await asyncio.to_thread(_replace_if_changed, temporary, feed.table)
     except OSError as error:
         raise UpdateFailed("disk", error.strerror or str(error), name) from None

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -87,7 +87,7 @@ def add_feed(
             _register_log(out.home, feed, name)
             state = feed.load_state()
         else:
-            state = _update(out, feed, settings, FeedState(), "")
+            state = _update(out, feed, settings, FeedState(), "", feed.load_state().columns if feed.is_active else [])
             feed.save_state(state)
             register(str(feed.table), name)
         feed.save_settings(settings)
@@ -121,6 +121,8 @@ def refresh_feed(out: CommandOutput, name: str, password_file: str | None, *, ha
     if isinstance(settings, MqttSettings):
         if has_new_columns:
             raise click.UsageError("--new-columns does not apply to an MQTT feed, which adds columns by itself.")
+        if password is not None and settings.broker.user is None:
+            raise click.UsageError("This feed has no user name. Add it again as mqtt://USER@HOST, with --replace.")
         settings = replace(settings, broker=replace(settings.broker, password=password or settings.broker.password))
         _probe_broker(out, settings, name)
         state.clear_failure()
@@ -266,10 +268,12 @@ def _probe_broker(out: CommandOutput, settings: MqttSettings, name: str) -> None
         asyncio.run(probe_topics(settings, name))
 
 
-def _update(out: CommandOutput, feed: Feed, settings: SqlSettings, previous: FeedState, name: str) -> FeedState:
+def _update(
+    out: CommandOutput, feed: Feed, settings: SqlSettings, previous: FeedState, name: str, replaced: Sequence[str] = ()
+) -> FeedState:
     try:
         with _show_rows(out, f"reading {settings.address}") as on_progress:
-            return asyncio.run(update_table(feed, settings, previous, name, on_progress))
+            return asyncio.run(update_table(feed, settings, previous, name, on_progress, replaced_columns=replaced))
     except UpdateFailed as failure:
         if failure.kind == "login" and settings.password is None:
             failure.next = f"give the password in {PASSWORD_VARIABLE} or with --password-file"

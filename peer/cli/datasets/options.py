@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext, suppress
@@ -26,6 +27,9 @@ LAYOUT_OPTIONS: Final = {
     "pivot": ("ENTITY,TIME,VALUE", "Pivot a long table to one column per entity. Several key columns may replace TIME."),
     "carry": ("ID", "Copy baseline values from the first row of each ID to its other rows."),
 }
+
+FEED_URL: Final = re.compile(r"[A-Za-z][\w+]+://")
+"""The start of the address of a database or a broker. A Windows drive has only one letter."""
 
 
 def sheet_option(command: Any) -> Any:
@@ -225,16 +229,33 @@ def _format_map_argument(theirs: str, ours: str, rest: str) -> str:
 def resolve_dataset_name(reference: str) -> str:
     """Return the source of the dataset with this name or id. Any other text is returned unchanged.
 
-    An existing file or folder takes precedence, so that a new dataset never changes what a path means.
+    An existing file or folder takes precedence, so that a new dataset never changes what a path means. Raise ControlError for an
+    address, and for a dataset whose feed has recorded nothing yet.
     """
+    from ...api_client import ControlError, Exit
     from ...home.config import Home
-    from ...home.datasets import DatasetRegistry
+    from ...home.datasets import FEEDS_FOLDER, DatasetRegistry
 
+    if FEED_URL.match(reference):  # The message must not repeat the address, which may hold a password.
+        problem = "This needs a file or a dataset's name, not an address."
+        raise ControlError(problem, "chinwag data add ADDRESS --name NAME   for a database or an MQTT broker", Exit.USAGE)
     if os.sep in reference or os.path.lexists(reference):
         return reference
     context = click.get_current_context(silent=True)
     home = Home.find().path if context is None else get_output().home
-    return DatasetRegistry(home).resolve(reference)
+    source = DatasetRegistry(home).resolve(reference)
+    if Path(source).parent.parent == home / FEEDS_FOLDER and _has_no_rows(Path(source)):
+        raise ControlError(f"The feed of {reference} has recorded no reading yet.", "chinwag status   to see its state", Exit.USAGE)
+    return source
+
+
+def _has_no_rows(path: Path) -> bool:
+    try:
+        with path.open("rb") as file:
+            file.readline()
+            return not file.read(1)
+    except OSError:  # The reader of the table explains this.
+        return False
 
 
 def resolve_source(source: str) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 import time
 from pathlib import Path
@@ -14,13 +13,11 @@ from ..duration_option import DurationOption
 from ..feed_status import format_feed
 from ..output import get_output, plural
 from ..root_command import Command
-from .options import resolve_storable_source, select_sheet, sheet_option
+from .options import FEED_URL, resolve_storable_source, select_sheet, sheet_option
 
 if TYPE_CHECKING:
     from ...api_client import Control
     from ...feeds.storage import Feed
-
-FEED_URL: Final = re.compile(r"[A-Za-z][\w+]+://")
 
 EXISTING_FILE: Final = click.Path(exists=True, dir_okay=False)
 

@@ -7,6 +7,7 @@ import sys
 import time
 import urllib.request
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 from paho.mqtt.publish import single as publish
@@ -71,6 +72,7 @@ def test_mqtt_feed_is_added_watched_and_removed(peer, run, broker, monkeypatch):
     assert not (peer.home / "feeds").exists()
     monkeypatch.setenv("CHINWAG_FEED_PASSWORD", PASSWORD)
     run(peer.home, *add)
+    assert "has recorded no reading yet" in run(peer.home, "data", "check", "power", code=2)
 
     def send_reading():
         publish("home/hall/power", "41.5", hostname="127.0.0.1", port=broker.port, auth={"username": "reader", "password": PASSWORD})
@@ -120,6 +122,25 @@ def test_sql_feed_that_was_added_offline_runs_in_the_daemon_until_its_dataset_is
     control.post("/reload")
     assert control.get("/status")["feeds"] == []
     assert sorted(path.name for path in state.parent.iterdir()) == ["state.json", "stays.csv"]
+
+
+@pytest.mark.slow
+def test_replacing_a_feed_keeps_the_dataset_and_refuses_another_table(peer, run, tmp_path):
+    pytest.importorskip("sqlalchemy")
+    execute(tmp_path / "ward.db", "CREATE TABLE stays (age, days); INSERT INTO stays VALUES (70, 3), (55, 8), (61, 1)")
+    (tmp_path / "stays.csv").write_text("age,days\n1,2\n3,4\n")
+    before = json.loads(run(peer.home, "--json", "--quiet", "data", "add", tmp_path / "stays.csv"))["dataset"]
+    replace = ["data", "add", f"sqlite:///{tmp_path / 'ward.db'}", "--name", "stays", "--replace", "--query"]
+    run(peer.home, *replace, "SELECT * FROM stays")
+    run(peer.home, *replace, "SELECT * FROM stays WHERE age > 60")
+    assert "it is another table" in run(peer.home, *replace, "SELECT 1 AS a, 2 AS b", code=1)
+    [after] = json.loads(run(peer.home, "--json", "data", "list"))["datasets"]
+    assert (after["id"], after["budget"], after["feed"]["rows"]) == (before["id"], before["budget"], 2)
+    assert Path(after["source"]).read_text() == "age,days\n70,3\n61,1\n"
+
+
+def test_address_in_place_of_a_file_is_refused_without_its_password(run, tmp_path):
+    assert "data add ADDRESS" in run(tmp_path, "data", "check", f"postgresql://me:{PASSWORD}@127.0.0.1:1/db", code=2)
 
 
 @pytest.mark.parametrize(

@@ -43,7 +43,8 @@ BLOCKED = PUMPS | {"state": "blocked", "blocked": {"cause": "approval"}, "approv
 
 
 def render_blocked_task():
-    return render_metrics(STATUS | {"tasks": [BLOCKED]}, [], [], 0, 1, {PUMPS["id"]: NOW - 60}, NOW)
+    feed = {"dataset": "power", "error": None, "warning": None, "updated_at": NOW, "rows": 5}
+    return render_metrics(STATUS | {"tasks": [BLOCKED], "feeds": [feed]}, [], [], 0, 1, {PUMPS["id"]: NOW - 60}, NOW)
 
 
 def test_metrics_are_declared_once_and_labels_are_escaped() -> None:
