@@ -102,6 +102,17 @@ class DateRange(NamedTuple):
         """Return the number of days by which each of `days` lies outside the range."""
         return np.maximum(0, np.maximum(self.first - days, days - self.last))
 
+    def end_at_update(self, updated_at: float, now: float) -> DateRange:
+        """Return the part of a log's range that a model can have seen, given the Unix time of its last update.
+
+        A log keeps growing while its task is blocked. A range that reaches into the future, as bookings do, is not that of a log.
+        """
+        update_day = int(updated_at // DAY_S)
+        tomorrow = int(now // DAY_S) + 1  # Local dates can be one day ahead of UTC.
+        if self.first <= update_day < self.last <= tomorrow:
+            return DateRange(self.first, update_day)
+        return self
+
     def is_far_from(self, days: Ints) -> NDArray[np.bool_]:
         """Return a mask of the days that lie outside the range by more than half its length, and by more than a week."""
         return self.measure_distance(days) > max(WEEK_DAYS, (self.last - self.first) / 2)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ from numpy.typing import NDArray
 from protocol.tasks import Task
 
 from ...api_client import ControlError
+from ...daemon.model_update_times import ModelUpdateTimes
 from ...home.config import ConfigError
 from ...learning.encoded_dataset import InputConventions, Rows
 from ...learning.errors import DataError
@@ -20,6 +22,7 @@ from ...learning.fitted_models import Classifier
 from ...learning.metrics import find_positive_class
 from ...learning.stats.sufficient_statistics import get_clipping_bounds
 from ...learning.validation import list_odds_ratios, validate_risks
+from ...tabular.date_coverage import DateRange
 from ...tabular.encoders import add_conventions
 from ...tabular.loader import read_rows
 from .loader import ExportedModel, StoredModel, load_own_split, load_stored_model
@@ -44,7 +47,13 @@ def build_input_mapping(loaded: StoredModel | ExportedModel) -> dict[str, str]:
         about = loaded.model.about
         return add_conventions(loaded.mapping, InputConventions({}, about.get("time_zones", {}), about.get("date_ranges", {})))
     has_dates = any(column.part is not None for column in loaded.task.columns)
-    return add_conventions(loaded.mapping, load_conventions(loaded) if has_dates else None)
+    conventions = load_conventions(loaded) if has_dates else None
+    updated_at = ModelUpdateTimes(loaded.saved).get(loaded.task_id.hex())
+    if conventions is not None and updated_at is not None:
+        now = time.time()
+        ranges = {name: str(DateRange.parse(text).end_at_update(updated_at, now)) for name, text in conventions.date_ranges.items()}
+        conventions = conventions._replace(date_ranges=ranges)
+    return add_conventions(loaded.mapping, conventions)
 
 
 def count_training_rows(home: Path, loaded: StoredModel | ExportedModel, rows: Rows, source: str) -> int:

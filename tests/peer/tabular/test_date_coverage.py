@@ -129,6 +129,12 @@ def test_prediction_warns_of_dates_far_from_the_training_rows(make_task, make_fi
     assert any("far outside those of the training rows here (2026-03-01 to 2026-03-14)" in note for note in table.notes) == is_far
 
 
+@pytest.mark.parametrize(("last", "expected"), [("2026-04-20", "2026-03-14"), ("2026-03-10", "2026-03-10"), ("2026-09-01", "2026-09-01")])
+def test_rows_that_were_logged_after_the_last_update_are_not_training_dates(last, expected):
+    updated_at, now = (parse_day(text) * 86_400.0 for text in ("2026-03-14", "2026-04-20"))
+    assert format_day(DateRange.parse(f"2026-03-01 to {last}").end_at_update(updated_at, now).last) == expected
+
+
 def test_range_of_months_ends_on_the_last_day():
     assert str(DateRange.parse("2024-01 to 2024-02")) == "2024-01-01 to 2024-02-29"
 
