@@ -15,12 +15,15 @@ import hashlib
 import io
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 import msgspec
 
 from peer.home.atomic_files import write_atomic
+
+if TYPE_CHECKING:
+    from .sim.inputs_and_results import Fault
 
 METRICS: Final = ("cell", "seed", "at", "peer", "exchanges", "bytes_sent", "score")
 """The columns of metrics.csv. `peer` indexes the list in result.json, `at` is seconds since the start, and a missing score is empty."""
@@ -55,6 +58,9 @@ INVARIANTS: Final = {
     "summed": "Every secure aggregate in use equals the sum of its cohort's inputs.",
     "hidden": "No peer can derive another peer's input by combining secure aggregates.",
     "masked": "Every input to secure aggregation was masked.",
+    "unasked": "No owner was asked for an approval.",
+    "timely": "No model lacked a reachable device's rows beyond its documented wait, except with its true cause under batched updates.",
+    "named": "Every device named the reachable devices whose log was short or locked.",
 }
 """The description of each invariant, in display order. The checks are implemented in `sim/` and `testbed/`."""
 
@@ -258,3 +264,8 @@ def _with_samples(cells: tuple[CellResult, ...], text: str) -> tuple[CellResult,
             raise ValueError("metrics.csv and result.json come from different runs")
         samples[cell, int(seed)].append((float(at), int(peer), int(exchanges), int(sent), float(score) if score else None))
     return tuple(msgspec.structs.replace(cell, samples=tuple(samples[cell.key])) for cell in cells)
+
+
+def serialize_fault(fault: Fault) -> dict[str, Any]:
+    """Return a fault as an entry of `CellResult.faults`."""
+    return {"at": fault.at, "until": fault.until, "kind": fault.kind, "peers": list(fault.peers), "value": fault.value}

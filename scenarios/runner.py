@@ -25,7 +25,7 @@ from .results import MODE, QUARTERS, CellResult, PeerScore, Results
 from .scenario import Cell, ScenarioError, ScenarioFile, build_world, expand_cells, parse
 
 if TYPE_CHECKING:
-    from .sim.inputs_and_results import Fault, Outcome, Violation, World
+    from .sim.inputs_and_results import Outcome, Violation, World
 
 RunBackend = Literal["sim", "processes", "lan"]
 """The backend of a run: the simulator, real daemons on loopback, or real daemons in separate network namespaces."""
@@ -83,7 +83,8 @@ def run(
     planned = expand_cells(scenario)
     if len(planned) > 1:
         for cell in planned:
-            build_world(cell, chosen[0])  # Fail early if any cell has too few rows.
+            if cell.upkeep.days is None:
+                build_world(cell, chosen[0])  # Fail early if any cell has too few rows.
     _prepare_output_folder(folder, scenario, is_resumed)
     completed: dict[tuple[str, int], CellResult] = {}
     jobs: list[sweep_executors.Job] = []
@@ -142,6 +143,10 @@ def run_cell(cell: Cell, seed: int, on: RunBackend = "sim") -> tuple[CellResult,
         from .vertical import run_vertical_cell
 
         return run_vertical_cell(cell, seed, on)
+    if cell.upkeep.days is not None:
+        from .upkeep import run_upkeep_cell
+
+        return run_upkeep_cell(cell, seed, on)
     world = build_world(cell, seed)
     if on != "sim" and world.card is not None and world.card.has_submodels:
         raise ScenarioError("Scenarios with clusters or several targets run only in the simulator.", "omit --on")
@@ -160,7 +165,7 @@ def run_cell(cell: Cell, seed: int, on: RunBackend = "sim") -> tuple[CellResult,
         courses=dict(baseline_results.courses),
         verdicts=dict(outcome.verdicts),
         findings={},
-        faults=tuple(_serialize_fault(fault) for fault in world.faults),
+        faults=tuple(results.serialize_fault(fault) for fault in world.faults),
         talked=count_pair_exchanges(outcome.trace, [plan.name for plan in world.peers], outcome.seconds),
         spread=tuple((at, value) for at, value in outcome.spread),
         coverage=outcome.coverage,
@@ -213,10 +218,6 @@ def _build_peer_score(world: World, number: int, summary: dict[str, Any]) -> Pee
 
 def _serialize_violation(violation: Violation) -> dict[str, Any]:
     return {"name": violation.name, "at": violation.at, "says": violation.says, "events": list(violation.events)}
-
-
-def _serialize_fault(fault: Fault) -> dict[str, Any]:
-    return {"at": fault.at, "until": fault.until, "kind": fault.kind, "peers": list(fault.peers), "value": fault.value}
 
 
 def _execute_jobs(

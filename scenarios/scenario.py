@@ -35,7 +35,7 @@ from . import churn, heterogeneous_data, partition, topology
 from .dataset_edits import apply_script, schedule_growth
 from .datasets import Dataset, concatenate_rows, load_dataset
 from .forecasts import load_logs
-from .settings import TABLES, Attack, Churn, Data, Expectation, NetworkTable, Peers, Protocol, ScenarioHeader, ScheduledFault, Stop
+from .settings import TABLES, Attack, Churn, Data, Expectation, NetworkTable, Peers, Protocol, ScenarioHeader, ScheduledFault, Stop, Upkeep
 from .settings_validation import reject_duplicate_values, reject_ineffective_settings
 from .sim.inputs_and_results import Fault, Latency, NetworkConditions, PeerPlan, World
 
@@ -102,6 +102,7 @@ class Cell:
     faults: tuple[ScheduledFault, ...]
     findings: tuple[Expectation, ...]
     folder: str
+    upkeep: Upkeep = field(default_factory=Upkeep)
 
 
 # Parsing

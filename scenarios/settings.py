@@ -115,6 +115,26 @@ class Attack(Table, frozen=True):
     share: Annotated[Share, Meta(description="fraction of peers that are Byzantine")] = 0.1
 
 
+Count = Annotated[int, Meta(ge=0, le=1000)]
+
+
+class Upkeep(Table, frozen=True):
+    """The `[upkeep]` table, which turns the peers into unattended loggers with an exact model and boosted trees on each log.
+
+    It sets how often each kind of event happens. The days and devices are drawn from the seed.
+    """
+
+    days: Annotated[Annotated[int, Meta(ge=1, le=3650)] | None, Meta(description="length of the run; no upkeep if not set")] = None
+    appends_every_days: Annotated[int, Meta(ge=1, le=30, description="days between new readings, which also come with every event")] = 30
+    sleeps: Annotated[Count, Meta(description="times that a logger is switched off for up to eight days")] = 0
+    rotations: Annotated[Count, Meta(description="times that a log is replaced by a nearly empty one")] = 0
+    locks: Annotated[Count, Meta(description="times that a log cannot be read for up to eight days")] = 0
+    windows: Annotated[Count, Meta(description="loggers that keep only their latest 40 rows")] = 0
+    partitions: Annotated[Count, Meta(description="times that the network is split in half for up to eight days")] = 0
+    restores: Annotated[Count, Meta(description="times that a home folder is restored from a backup")] = 0
+    replacements: Annotated[Annotated[int, Meta(ge=0, le=8)], Meta(description="loggers that fail, and are revoked and replaced")] = 0
+
+
 SETTING_NAMES: Final = {
     "open": 'privacy = "open" (instead of privacy = "sums")',
     "secure": 'privacy = "sums"',
@@ -284,6 +304,7 @@ TABLES: Final[dict[str, type[Table]]] = {
     "network": NetworkTable,
     "churn": Churn,
     "attack": Attack,
+    "upkeep": Upkeep,
     "protocol": Protocol,
     "stop": Stop,
 }

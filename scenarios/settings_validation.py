@@ -11,13 +11,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 from peer.home.toml import SettingError
 
-from .settings import SETTING_DEPENDENCIES, Data
+from .settings import SETTING_DEPENDENCIES, Data, Peers, Protocol, Upkeep
 
 if TYPE_CHECKING:
     from .scenario import Cell
 
 MAX_APPENDS: Final = 1000
 """Maximum number of appends per peer. Every version of a growing file is held in memory."""
+
+LOGGERS: Final = range(3, 17)
+"""The possible numbers of loggers under `[upkeep]`: from a quorum to what a year can be simulated with in minutes."""
 
 
 def reject_duplicate_values(table: str, key: str, values: Sequence[Any], names: Sequence[str]) -> None:
@@ -45,6 +48,7 @@ def reject_ineffective_settings(cells: Sequence[Cell]) -> None:
         raise SettingError(("protocol",), "updates", '[protocol] updates has no effect without privacy = "sums".')
     for cell in cells:
         _check_growth(cell)
+        _check_upkeep(cell)
     with_late = [cell for cell in cells if cell.peers.late]
     if with_late and all(cell.peers.late_at_s >= cell.stop.seconds for cell in with_late):
         at, end = with_late[0].peers.late_at_s, with_late[0].stop.seconds
@@ -62,3 +66,24 @@ def _check_growth(cell: Cell) -> None:
         raise SettingError(("data",), "grows_every_s", f"[data] grows_every_s must allow from 1 to {MAX_APPENDS:,} appends during the run.")
     if any(fault.kind in ("append", "correct", "rows_change") for fault in cell.faults):
         raise SettingError(("data",), "grows_every_s", "[data] grows_every_s cannot be combined with faults that edit the rows.")
+
+
+def _check_upkeep(cell: Cell) -> None:
+    """Raise SettingError if `[upkeep]` has no length, or is combined with settings that a fleet of loggers would ignore."""
+    upkeep = cell.upkeep
+    if upkeep.days is None:
+        if upkeep != Upkeep():
+            raise SettingError(("upkeep",), None, "[upkeep] has no effect without days.")
+        return
+    count = cell.peers.count
+    if count is None or count not in LOGGERS:
+        raise SettingError(("upkeep",), None, f"[upkeep] needs a [peers] count from {LOGGERS[0]} to {LOGGERS[-1]}.")
+    if upkeep.windows > count:
+        raise SettingError(("upkeep",), "windows", f"[upkeep] windows is {upkeep.windows}, but there are only {count} peers.")
+    protocol = Protocol(model="ridge", privacy="sums", updates=cell.protocol.updates, wait_for_absent=cell.protocol.wait_for_absent)
+    if cell.protocol != protocol:
+        message = '[upkeep] needs model = "ridge" and privacy = "sums" in [protocol], and takes only updates and wait_for_absent there.'
+        raise SettingError(("upkeep",), None, message)
+    others = (cell.data, cell.network, cell.churn, cell.attack, cell.stop)
+    if cell.faults or cell.peers != Peers(count=count) or any(table != type(table)() for table in others):
+        raise SettingError(("upkeep",), None, "[upkeep] makes its own data and faults, and takes only [protocol] and the [peers] count.")

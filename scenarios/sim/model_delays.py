@@ -100,7 +100,7 @@ class DelayChecker:
         if self._policy != "batched":
             return f"which is longer than its documented wait; its status says: {status['why']}"
         own_status = owner.get_status(task)
-        if self._is_true_block(holder, blocked) or self._is_waiting_for_rows(own_status, lacking):
+        if self._is_true_block(holder, blocked) or self._lacks_new_rows(holder, blocked) or self._is_waiting_for_rows(own_status, lacking):
             self.explained += 1
             return None
         return f"and no status gives the true cause; the holder says: {status['why']}; the owner says: {own_status['why']}"
@@ -111,6 +111,20 @@ class DelayChecker:
             return False
         reachable = {logger.config.name for logger in self._list_reachable(holder)}
         return reachable.isdisjoint(blocked["devices"])
+
+    def _lacks_new_rows(self, holder: Logger, blocked: Mapping[str, Any] | None) -> bool:
+        """Return True if a status asks for new rows, and too few reachable devices do in fact have a batch that no task has released."""
+        if blocked is None or blocked["cause"] != "new-rows":
+            return False
+        sessions = self._fleet.exposure.sessions.values()
+        n_fresh = 0
+        for logger in self._list_reachable(holder):
+            released = [session.inputs.get(logger.number, ()) for session in sessions]
+            rows = set(fingerprint_rows(logger.rows).tolist())
+            unreleased = rows.difference(*released, self._restored_rows.get(logger, ()))
+            if logger.has_usable_log and len(unreleased) >= MIN_ROWS:
+                n_fresh += 1
+        return n_fresh < QUORUM
 
     def _is_waiting_for_rows(self, status: Mapping[str, Any], lacking: Mapping[Logger, Rows]) -> bool:
         """Return True if a device says that its rows wait for more, and too few devices do in fact have a batch of new ones."""

@@ -19,6 +19,7 @@ from scenarios.scenario import (
     partition_dataset,
 )
 from scenarios.sim.simulator import Simulation
+from scenarios.upkeep import build_plan
 
 MAX_HEADLINE = 110
 """The maximum headline length for which an entry of `scenario list` fits on one line of a wide terminal."""
@@ -196,4 +197,7 @@ def test_builtin_scenarios_have_description_and_expectations(name: str) -> None:
     assert scenario.findings
     assert len(scenario.seeds) >= 3
     for cell in expand_cells(scenario):
-        build_world(cell, scenario.seeds[0])
+        if cell.upkeep.days is None:
+            build_world(cell, scenario.seeds[0])
+        else:
+            build_plan(cell)
