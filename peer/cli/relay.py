@@ -51,9 +51,11 @@ def relay(context: click.Context) -> None:
 def use(url: str, user: str | None, password_file: str | None, ca: str | None, cert: str | None, key: str | None, pin: str | None) -> None:
     """Test and add the broker at URL.
 
-    An example URL is mqtts://homeassistant.local:8883. Run the same command on each device.
+    An example URL is mqtts://homeassistant.local:8883. Run the same command on each device. Where only web traffic is allowed, use
+    wss://HOST, which goes through the proxy in HTTPS_PROXY.
     """
     import asyncio
+    import shlex
     from pathlib import Path
 
     import msgspec
@@ -61,6 +63,7 @@ def use(url: str, user: str | None, password_file: str | None, ca: str | None, c
     from ..api_client import ControlError, Exit
     from ..home.mqtt_settings import BadUrl, parse_broker_url
     from ..relay.broker_probe import probe_broker, save_probed_broker
+    from ..relay.web_proxy import describe_proxy, find_proxy
 
     out = get_output()
     try:
@@ -81,11 +84,15 @@ def use(url: str, user: str | None, password_file: str | None, ca: str | None, c
             failure = asyncio.run(probe_broker(broker))
     save_probed_broker(out.home, broker, failure)
     lines = [f"This device can be reached through {broker.url}, and reaches others there."]
+    if (proxy := find_proxy(broker)) is not None:
+        lines.append(f"It is reached through the proxy {describe_proxy(proxy)}, which is saved for the daemon.")
     if broker.user and not broker.uses_tls:
         lines.append("Chinwag's traffic is encrypted, but the broker's user name and password are not. Use mqtts:// if it is available.")
     out.print_result({"url": broker.url, "is_used": True}, *lines)
     _reload_daemon(out.home)
-    out.next(f"chinwag relay use {broker.url}{f' --user {broker.user}' if broker.user else ''}", "on your other devices")
+    options = {"--user": broker.user, "--ca": ca and Path(ca).name, "--pin": pin}
+    words = [word for option, value in options.items() if value for word in (option, value)]
+    out.next(shlex.join(["chinwag", "relay", "use", broker.url, *words]), "on your other devices")
 
 
 @relay.command()

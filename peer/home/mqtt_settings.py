@@ -21,11 +21,15 @@ RETAINED_FILE: Final = "retained.json"
 
 FILE: Final = "relay.json"
 
-PORTS: Final = {"mqtt": 1883, "mqtts": 8883}
-"""Default port of each URL scheme; mqtts uses TLS."""
+PORTS: Final = {"mqtt": 1883, "mqtts": 8883, "wss": 443}
+"""Default port of each URL scheme. mqtts uses TLS, and wss a WebSocket over TLS, which web proxies and firewalls let through."""
+
+WEBSOCKET_PATH: Final = "/mqtt"
+"""The path that most brokers expect. Mosquitto accepts any."""
 
 URL: Final = re.compile(
-    r"(?:(?P<scheme>\w+)://)?(?:(?P<user>[^:@/]+)(?::(?P<password>.*))?@)?(?P<host>\[[0-9a-fA-F:.%\w]+\]|[\w.-]+)(?::(?P<port>\d{1,5}))?/?"
+    r"(?:(?P<scheme>\w+)://)?(?:(?P<user>[^:@/]+)(?::(?P<password>.*))?@)?(?P<host>\[[0-9a-fA-F:.%\w]+\]|[\w.-]+)(?::(?P<port>\d{1,5}))?"
+    r"(?P<path>/[A-Za-z0-9_.~%/-]*)?"
 )
 
 MAX_BROKERS: Final = 4
@@ -39,6 +43,7 @@ class BrokerSettings(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `authority` is a CA file, for brokers that the system does not trust. `certificate` and `key` are client certificate files. `pin` is
     the hex SHA-256 of the only accepted server certificate. `is_own` marks a broker run by this device (`peer/relay/mosquitto.py`).
+    `proxy` is the web proxy through which a wss broker was first reached. A service does not see the environment of its owner's shell.
     """
 
     url: str
@@ -49,11 +54,19 @@ class BrokerSettings(msgspec.Struct, frozen=True, omit_defaults=True):
     key: str | None = None
     pin: str | None = None
     is_own: bool = False
+    proxy: str | None = None
 
     @property
     def uses_tls(self) -> bool:
         """True if the connection to the broker uses TLS."""
-        return self.url.startswith("mqtts:")
+        return self.url.startswith(("mqtts:", "wss:"))
+
+    @property
+    def websocket_path(self) -> str | None:
+        """The path of the broker's WebSocket, or None if the connection uses none."""
+        match = URL.fullmatch(self.url)
+        assert match is not None
+        return match["path"] if match["scheme"] == "wss" else None
 
     @property
     def address(self) -> tuple[str, int]:
@@ -77,12 +90,19 @@ def parse_broker_url(text: str) -> BrokerSettings:
         raise BadUrl(f"{text!r} is not a broker address; an example is mqtts://homeassistant.local:8883.")
     scheme = (match["scheme"] or "mqtt").lower()
     if scheme not in PORTS:
-        raise BadUrl(f"A broker's address begins with mqtt:// or mqtts://, not with {scheme}://.")
+        raise BadUrl(f"A broker's address begins with mqtt://, mqtts:// or wss://, not with {scheme}://.")
     port = int(match["port"] or PORTS[scheme])
     if not 0 < port < 65_536:
         raise BadUrl(f"{text!r}: a port is a number from 1 to 65535.")
+    path = match["path"] or ""
+    if scheme == "wss":
+        path = path or WEBSOCKET_PATH
+    elif path.removeprefix("/"):
+        raise BadUrl(f"{text!r}: only a wss:// address has a path.")
+    else:
+        path = ""
     password = match["password"] and unquote(match["password"])
-    return BrokerSettings(f"{scheme}://{match['host'].lower()}:{port}", unquote(match["user"] or "") or None, password)
+    return BrokerSettings(f"{scheme}://{match['host'].lower()}:{port}{path}", unquote(match["user"] or "") or None, password)
 
 
 def load_brokers(home: Path) -> tuple[BrokerSettings, ...]:

@@ -15,6 +15,7 @@ from protocol.relay.topics import TOPIC_ROOT
 from ..api_client import ControlError, Exit
 from ..home.mqtt_settings import MAX_BROKERS, BrokerSettings, brokers_from_invite, load_brokers, save_brokers
 from .mqtt_client import MqttClient
+from .web_proxy import remember_proxy
 
 ECHO_S: Final = 5.0
 """Seconds to wait for the test message to be delivered back."""
@@ -75,7 +76,7 @@ def save_probed_broker(home: Path, settings: BrokerSettings, error: str | None) 
     others = tuple(broker for broker in load_brokers(home) if not _replaces(settings, broker))
     if len(others) >= MAX_BROKERS:
         raise ControlError(f"{MAX_BROKERS} brokers are in use already.", f"chinwag relay leave {others[0].url}", Exit.REFUSED)
-    save_brokers(home, (*others, settings))
+    save_brokers(home, (*others, remember_proxy(settings)))
 
 
 def _replaces(settings: BrokerSettings, existing: BrokerSettings) -> bool:
@@ -106,6 +107,10 @@ def remove_saved_broker(home: Path, url: str | None) -> tuple[BrokerSettings, ..
 
 
 def _suggest_remedy(error: str, settings: BrokerSettings) -> str:
+    if error.startswith("the proxy"):
+        return "check HTTPS_PROXY, or ask the proxy's administrator to allow CONNECT to this broker"
+    if "WebSocket" in error:
+        return "check the path, and that this port of the broker has the protocol websockets"
     if "certificate is not trusted" in error:
         return f"chinwag relay use {settings.url} --ca FILE, with the certificate of the broker's authority"
     if "user and password" in error:

@@ -1,7 +1,7 @@
 """One aiomqtt connection over a socket that is already open.
 
 aiomqtt would open the socket in the loop's executor, where an unresponsive broker delays shutdown, and it cannot pin a certificate. This
-module opens the socket itself, and contains every use of the internals of aiomqtt 2.
+module opens the socket itself, and contains every use of the internals of aiomqtt 2 and of paho, whose WebSocket client it shares.
 """
 
 from __future__ import annotations
@@ -18,11 +18,13 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from hashlib import sha256
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import aiomqtt
+from paho.mqtt.client import WebsocketConnectionError, _WebsocketWrapper
 
 from ..home.mqtt_settings import BrokerSettings
+from .web_proxy import find_proxy, open_tunnel
 
 KEEPALIVE_S: Final = 30
 """MQTT keepalive interval in seconds. The connection counts as lost after 1.5 intervals without traffic."""
@@ -40,13 +42,20 @@ MAX_INFLIGHT: Final = 32
 _SILENT_LOG: Final = logging.Logger(__name__, logging.CRITICAL)
 
 
+class BrokerSocket(NamedTuple):
+    """A connected socket, and the stream that carries MQTT on it: the socket itself or a WebSocket."""
+
+    socket: socket.socket
+    stream: socket.socket | _WebsocketWrapper
+
+
 class MqttSession(aiomqtt.Client):
     """An aiomqtt client that passes messages to `deliver` as they are read, because a full aiomqtt queue would drop them."""
 
     def __init__(
         self,
         settings: BrokerSettings,
-        sock: socket.socket,
+        sock: BrokerSocket,
         will: tuple[str, bytes] | None,
         deliver: Callable[[str, bytes], None],
         *,
@@ -64,9 +73,10 @@ class MqttSession(aiomqtt.Client):
             max_inflight_messages=MAX_INFLIGHT,
             logger=_SILENT_LOG,
         )
-        self._socket, self._deliver = sock, deliver
+        self._socket = sock.socket
+        self._deliver = deliver
         self._ignores_retained = ignores_retained
-        self._client._create_socket = lambda: sock  # type: ignore[method-assign]
+        self._client._create_socket = lambda: sock.stream  # type: ignore[method-assign]
 
     async def wait_closed(self) -> None:
         """Wait until the connection is lost."""
@@ -91,7 +101,7 @@ class MqttSession(aiomqtt.Client):
 
     def _on_disconnect(self, *arguments: Any, **options: Any) -> None:
         if not self._connected.done():  # aiomqtt would go on waiting for CONNACK.
-            self._connected.set_exception(aiomqtt.MqttError("it hung up; is it a broker, and is TLS right (mqtts:// or mqtt://)?"))
+            self._connected.set_exception(aiomqtt.MqttError("it hung up; is it a broker, and is TLS right (mqtts://, mqtt:// or wss://)?"))
         if not self._disconnected.done():
             self._disconnected.set_result(None)
 
@@ -103,12 +113,12 @@ class MqttSession(aiomqtt.Client):
         super()._on_publish(*arguments, **options)
 
 
-async def open_socket(settings: BrokerSettings) -> socket.socket:
+async def open_socket(settings: BrokerSettings) -> BrokerSocket:
     """Return a socket connected to an MQTT broker, whose certificate is verified if TLS is used.
 
     The blocking connect runs in a daemon thread, so an unresponsive broker cannot delay process exit.
     """
-    result: Future[socket.socket] = Future()
+    result: Future[BrokerSocket] = Future()
     result.set_running_or_notify_cancel()
 
     def connect() -> None:
@@ -121,9 +131,29 @@ async def open_socket(settings: BrokerSettings) -> socket.socket:
     return await asyncio.wrap_future(result)
 
 
-def _connect_blocking(settings: BrokerSettings) -> socket.socket:
+def _connect_blocking(settings: BrokerSettings) -> BrokerSocket:
+    sock = _connect_socket(settings)
+    path = settings.websocket_path
+    if path is None:
+        return BrokerSocket(sock, sock)
+    host, port = settings.address
+    try:
+        return BrokerSocket(sock, _WebsocketWrapper(sock, f"[{host}]" if ":" in host else host, port, True, path, None))
+    except (WebsocketConnectionError, IndexError):
+        sock.close()
+        raise ValueError(f"it offers no WebSocket at {path}") from None
+    except OSError:
+        sock.close()
+        raise
+
+
+def _connect_socket(settings: BrokerSettings) -> socket.socket:
     context = _create_tls_context(settings)
-    sock = socket.create_connection(settings.address, CONNECT_TIMEOUT_S)
+    proxy = find_proxy(settings)
+    if proxy is None:
+        sock = socket.create_connection(settings.address, CONNECT_TIMEOUT_S)
+    else:
+        sock = open_tunnel(proxy, settings.address, CONNECT_TIMEOUT_S)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # Nagle's algorithm can delay each small message by 40 ms.
     if context is None:
         return sock

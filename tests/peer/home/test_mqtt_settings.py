@@ -12,6 +12,8 @@ from peer.home.mqtt_settings import BadUrl, BrokerSettings, load_brokers, parse_
         ("homeassistant.local", "mqtt://homeassistant.local:1883", ("homeassistant.local", 1883), (None, None)),
         (" mqtts://Broker.example/ ", "mqtts://broker.example:8883", ("broker.example", 8883), (None, None)),
         ("mqtt://ada:s:e/c#r&t@192.168.1.10:1884", "mqtt://192.168.1.10:1884", ("192.168.1.10", 1884), ("ada", "s:e/c#r&t")),
+        ("wss://Broker.example", "wss://broker.example:443/mqtt", ("broker.example", 443), (None, None)),
+        ("wss://ada:s/e@broker.example:8443/a/b", "wss://broker.example:8443/a/b", ("broker.example", 8443), ("ada", "s/e")),
         ("mqtts://ada@[fd00::7]", "mqtts://[fd00::7]:8883", ("fd00::7", 8883), ("ada", None)),
     ],
 )
