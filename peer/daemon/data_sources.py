@@ -66,6 +66,11 @@ class DataSources:
         table = self.config.tasks.get(self._find_id_key(config, task) or name) or TaskTable()
         return table if table.source else msgspec.structs.replace(table, source=self.config.rows.source)
 
+    def has_table(self, task: TaskId, name: str) -> bool:
+        """Return True if config.toml has data settings for a task or for an earlier revision of it."""
+        config = self._load()
+        return (self._find_id_key(config, task) or name) in config.tasks
+
     @staticmethod
     def apply_overrides(
         table: TaskTable, source: str | None, mapping: Mapping[str, str] | None, test: str | None, holdout: float | None

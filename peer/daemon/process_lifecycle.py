@@ -24,6 +24,8 @@ from protocol.identity import Identity, PeerId, format_short_id
 from protocol.joining import Invite, read_link
 from protocol.peer_records import parse_address
 from protocol.recovery import refound_network
+from protocol.tasks import Task, open_task
+from protocol.wire import WireError
 
 from .. import __version__
 from ..api_client import ControlError, Exit
@@ -208,16 +210,38 @@ class Daemon:
         return self._sources
 
     def table_for(
-        self, task: TaskId, name: str, source: str | None, mapping: Mapping[str, str] | None, test: str | None, holdout: float | None
+        self,
+        task: TaskId,
+        name: str,
+        source: str | None,
+        mapping: Mapping[str, str] | None,
+        test: str | None,
+        holdout: float | None,
+        *,
+        is_split_chosen: bool = False,
     ) -> TaskTable:
-        """Return a task's configured data file, column mapping and test split, overridden by the given arguments. Nothing is saved."""
+        """Return a task's configured data file, column mapping and test split, overridden by the given arguments. Nothing is saved.
+
+        A new task that is validated by site holds out no rows, unless the owner gives `holdout` or `is_split_chosen`. Validation can score
+        only rows that the site contributes, because the release rule covers no others.
+        """
         source = source and self.datasets.registry.resolve(source)
         test = test and self.datasets.registry.resolve(test)
         table = self._sources.apply_overrides(self._sources.table(task, name), source, mapping, test, holdout)
         for known in self.tasks():
             if known["id"] == task.hex() and known["decision"] == "offered":
+                has_choice = holdout is not None or is_split_chosen or self._sources.has_table(task, name)
+                if not has_choice and self._is_validated(task):
+                    table = self._sources.apply_overrides(table, None, None, None, 0.0)
                 return self._sources.adopt_dataset_split(self.datasets.complete_table(table, known))
         return table
+
+    def _is_validated(self, task: TaskId) -> bool:
+        try:
+            _, card = open_task(self.node.card(task))
+        except WireError:
+            return False
+        return isinstance(card, Task) and bool(card.is_validated)
 
     async def try_rows(self, task: TaskId, table: TaskTable) -> Mapping[str, Any]:
         """Test whether a task can load the data file and column mapping configured in `table`, and return a summary of the loaded data.

@@ -231,7 +231,8 @@ class Api:
             raise ControlError("A forecast always holds out the latest readings.", "leave out the options on test rows", Exit.USAGE)
         if "forecast" in summary and params.sample_weight:
             raise ControlError("A forecast does not support sample weights.", None, Exit.USAGE)
-        table = self._daemon.table_for(task, summary["name"], params.source, params.map, params.test, params.holdout)
+        overrides = params.source, params.map, params.test, params.holdout
+        table = self._daemon.table_for(task, summary["name"], *overrides, is_split_chosen=bool(params.split_by or params.split_time))
         table = params.apply(table, summary)
         if not table.source:
             message = f"This device has no rows for the task {summary['name']!r} yet."

@@ -11,6 +11,7 @@ import pytest
 import chinwag as api
 from chinwag.validation import validate_by_site
 from peer.demo.peer_processes import NAMES, DemoNetwork
+from peer.home.config import Home, load_config
 
 from ..test_journey import wait_for_status
 
@@ -71,3 +72,20 @@ def test_validation_waits_for_consent_and_equals_the_pooled_one(chinwag, tmp_pat
     assert "Calibration intercept" in (tmp_path / "forest.svg").read_text()
     assert json.loads((tmp_path / "model.json").read_text())["site_validation"]["sites"] == result["sites"]
     assert "Validation by site" in (tmp_path / "model.html").read_text()
+
+
+@pytest.mark.slow
+def test_task_created_with_validation_contributes_all_rows_unless_the_owner_holds_some_out(chinwag, tmp_path):
+    make_table(0).to_csv(tmp_path / "rows.csv", index=False)
+    with DemoNetwork(list(NAMES[:1]), [[]], "", False) as network:
+        network.create_homes()
+        (peer,) = network.peers
+        peer.start()
+        peer.control(time.monotonic() + 120)
+        common = ["--data", str(tmp_path / "rows.csv"), "--target", "died", "--model", "lda", "--privacy", "sums", "--updates", "per-site"]
+        cases = {"all": ["--validate"], "some": ["--validate", "--holdout", "0.2"], "plain": []}
+        for name, options in cases.items():
+            result = chinwag("--home", str(peer.home), "task", "new", name, *common, *options, "--yes")
+            assert result.code == 0, result.err
+        tables = load_config(Home(peer.home)).tasks
+    assert [tables[name].holdout for name in cases] == [0.0, 0.2, 0.2]
