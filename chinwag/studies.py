@@ -5,7 +5,8 @@ from __future__ import annotations
 import copy
 import os
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
@@ -14,8 +15,10 @@ import msgspec
 import numpy as np
 
 from peer.analytics.dataset_snapshots import clean_label
-from peer.analytics.display import format_display
 from peer.analytics.local_simulation import LocalStudy
+from peer.analytics.plans.plan_file import read_plan
+from peer.analytics.plans.plan_run import RunningStudy, run_plan
+from peer.analytics.plans.rehearsal import Rehearsal
 from peer.analytics.query_builder import build_card, convert_wire_errors, predict_error
 from peer.analytics.query_results import Answer
 from peer.analytics.report import render_report
@@ -30,7 +33,7 @@ from peer.home.config import Home
 from protocol.studies.study_definition import MAX_DEVICES, MAX_SITES
 
 from .study_frames import infer_site_columns, read_site
-from .study_results import RegressionResult, StudyResult
+from .study_results import PlanResults, RegressionResult, StudyResult
 
 __all__ = ["Study", "StudyError"]
 
@@ -238,10 +241,24 @@ class Study:
         """
         backend = self._backend
         if isinstance(backend, LocalStudy):
-            page = _render_local_report(backend, is_rounded=rounded)
+            entries = [backend.describe_answer(query, share) for query, share, _ in backend.list_answers()]
+            page = render_report(backend.describe(), entries, is_rounded=rounded)
         else:
             page = render_report(backend.get(), backend.fetch_answers(), is_rounded=rounded)
         Path(path).write_text(page, encoding="utf-8")
+
+    def run(self, plan: str | Path, *, partial: bool = False) -> PlanResults:
+        """Answer the analysis plan in a TOML file from one snapshot, and return its results by their titles.
+
+        Raises StudyError, with the line of each mistake, before any question is asked. A question that the disclosure rules refuse is
+        listed in the result's `refused`.
+        """
+        backend = self._backend
+        if isinstance(backend, LocalStudy):
+            return PlanResults(run_plan(read_plan(plan), Rehearsal(backend)))
+        target = RunningStudy(backend, lambda entry: backend.wait(entry, self.timeout, _print_reason), partial)
+        with _convert_control_errors():
+            return PlanResults(run_plan(read_plan(plan), target))
 
     def _ask(
         self, kind: str, columns: Names = (), by: Names = (), *, dry_run: bool = False, **options: Any
@@ -256,35 +273,23 @@ class Study:
             question = backend.plan(request)
             answer = predict_error(backend.card, question, len(backend.frames)) if dry_run else backend.answer(question)
             return format_query(question.query), answer, question.share, format_title(question.query, answer.event)
-        try:
+        with _convert_control_errors():
             entry = backend.submit(request, dry_run=dry_run)
-            entry = backend.wait(entry, self.timeout, lambda reason: print(escape_unprintable(reason), file=sys.stderr))
-        except ControlError as error:
-            message = error.sentence + (f" Next: {error.next}" if error.next else "")
-            raise (TimeoutError if error.exit == Exit.TIMEOUT else StudyError)(message) from None
+            entry = backend.wait(entry, self.timeout, _print_reason)
         return entry["text"], msgspec.convert(entry["answer"], Answer), entry["share"], entry.get("title", "")
 
 
-def _render_local_report(study: LocalStudy, *, is_rounded: bool) -> str:
-    entries = []
-    for number, (query, share, answer) in enumerate(study.list_answers(), 1):
-        entries.append(
-            {
-                "number": number,
-                "title": format_title(query, answer.event),
-                "text": format_query(query),
-                "at": None,
-                "share": share,
-                "devices": [site.name for site in study.sites],
-                "snapshot": {"number": 1},
-                "answer": msgspec.to_builtins(answer),
-                "display": format_display(answer, share),
-            }
-        )
-    card = study.card
-    about = card.about or "This is a rehearsal, in which one computer simulated all sites."
-    summary = {"name": card.name, "about": about, "epsilon": card.epsilon, "min_cell": card.min_cell}
-    return render_report(summary, entries, is_rounded=is_rounded)
+def _print_reason(reason: str) -> None:
+    print(escape_unprintable(reason), file=sys.stderr)
+
+
+@contextmanager
+def _convert_control_errors() -> Iterator[None]:
+    try:
+        yield
+    except ControlError as error:
+        message = error.sentence + (f" Next: {error.next}" if error.next else "")
+        raise (TimeoutError if error.exit == Exit.TIMEOUT else StudyError)(message) from None
 
 
 def _to_list(names: Names | None) -> list[str]:

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from html import escape
 from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from peer.analytics.display import format_csv, format_sections, format_statistics, format_table, list_footnotes
+from peer.analytics.labels import Labels, label_plot
+from peer.analytics.plans.manuscript import render_manuscript, save_items
+from peer.analytics.plans.plan_run import PlanRun
 from peer.analytics.plots import is_drawable, render_svg
 from peer.analytics.query_results import Answer, Section
 from peer.analytics.tail_probabilities import compute_chi2_p, compute_wald_statistic
@@ -71,13 +76,25 @@ class StudyResult:
         frame.attrs["withheld"] = list(self.answer.withheld)
         return frame
 
+    def to_dict(self) -> dict[str, list[Any]]:
+        """Return the table as one list per column, each of one type, which R's `data.frame` accepts. Suppressed values are NaN."""
+        answer = self.answer
+        columns: dict[str, list[Any]] = {}
+        for index, name in enumerate(answer.columns):
+            cells = [row[index] for row in answer.table]
+            if index >= answer.keys:
+                cells = [float(cell) if isinstance(cell, int | float) else float("nan") for cell in cells]
+            columns[name if name not in columns else f"{name}.{index}"] = cells
+        return columns
+
     def to_csv(self, path: str | Path) -> None:
         """Write the query's result table to a CSV file."""
         Path(path).write_bytes(format_csv(self.answer).encode("utf-8-sig"))
 
     def to_svg(self) -> str | None:
         """Return a plot of the query result as SVG text, or None if this result has no plot."""
-        return render_svg(self.answer.plot) if self.answer.plot and is_drawable(self.answer.plot) else None
+        plot = label_plot(self.answer, Labels())
+        return render_svg(plot) if plot and is_drawable(plot) else None
 
     def __repr__(self) -> str:
         from peer.cli.output import align_columns
@@ -160,3 +177,42 @@ class RegressionResult(StudyResult):
 
         margin = NormalDist().inv_cdf(1 - alpha / 2) * self.bse
         return _import_pandas().DataFrame({0: self.params - margin, 1: self.params + margin})
+
+
+class PlanResults(Mapping[str, StudyResult]):
+    """The answers to an analysis plan by their titles. Definitions and populations are listed under their names.
+
+    Attributes
+    ----------
+    refused : dict
+        The reason for each item that has no answer, by its title.
+    """
+
+    def __init__(self, run: PlanRun) -> None:
+        self._run = run
+        self.refused = {item.title: error for item, _, error in run.outcomes if error is not None}
+        self._results: dict[str, StudyResult] = {}
+        for item, entry, _ in run.outcomes:
+            if entry is not None and item.request is not None:
+                answer = msgspec.convert(entry["answer"], Answer)
+                kind = RegressionResult if answer.kind in ("glm", "cox") else StudyResult
+                self._results[item.title] = kind(entry["text"], answer, entry["share"], item.title)
+
+    def __getitem__(self, title: str) -> StudyResult:
+        if title in self.refused:
+            raise KeyError(f"{title} has no answer. {self.refused[title]}")
+        return self._results[title]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._results)
+
+    def __len__(self) -> int:
+        return len(self._results)
+
+    def report(self, path: str | Path, *, rounded: bool = False) -> None:
+        """Write the plan's tables, figures and methods to one HTML file. `rounded` rounds counts and estimates for publication."""
+        Path(path).write_text(render_manuscript(self._run, is_rounded=rounded), encoding="utf-8")
+
+    def save_items(self, folder: str | Path, *, rounded: bool = False) -> list[Path]:
+        """Write each item to a folder as HTML, its table as CSV and its figure as SVG, and return the paths."""
+        return save_items(self._run, Path(folder), is_rounded=rounded)

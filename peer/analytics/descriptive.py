@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import compress, product
 from typing import Any, Final
 
@@ -14,12 +15,12 @@ import numpy as np
 from protocol.studies.queries import Query, Variable
 
 from ..expressions.errors import StudyError
-from ..expressions.local_table import Floats, Frame, Ints, count_cells, label_intervals, split_cells
+from ..expressions.local_table import Floats, Frame, Ints, Mask, count_cells, label_intervals, split_cells
 from ..expressions.query_text import format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from .order_statistics import compute_moments, compute_quantiles, find_ranges, make_bin_edges, merge_bins
-from .query_results import HIDDEN, Answer, Plot, Series, build_answer
-from .suppression import COMPLEMENT, Suppressor, sum_counts
+from .query_results import HIDDEN, MISSING_VALUES, OVERALL, Answer, Cell, Plot, Section, Series, build_answer, build_section
+from .suppression import COMPLEMENT, SMALL, Suppressor, sum_counts
 from .tail_probabilities import compute_chi2_p, compute_t_interval, compute_t_p
 
 QUARTILES: Final = (0.25, 0.5, 0.75)
@@ -162,7 +163,66 @@ def describe_variables(frame: Frame, query: Query, suppressor: Suppressor) -> Al
     order, shown = list(map(format_variable, query.values)), set(compress(groups, sizes > 0))
     rows += sorted((row for row in body if tuple(row[2 : 2 + len(query.by)]) in shown), key=lambda row: order.index(row[0]))
     method = "Moments, quartiles, and frequencies as percentages of the non-missing values"
-    return build_answer(method, ["variable", "level", *list_group_names(query)], DESCRIBE_COLUMNS, rows)
+    answer = build_answer(method, ["variable", "level", *list_group_names(query)], DESCRIBE_COLUMNS, rows)
+    if frame.revision >= 3 and shown:
+        body = answer.table[len(groups) :]
+        answer.sections.append((yield from _count_missing(frame, query, body, sizes > 0, suppressor)))
+        if query.by:
+            answer.sections.append((yield from _describe_overall(frame, query, body, sizes[sizes > 0].sum(), suppressor)))
+    return answer
+
+
+def _count_missing(
+    frame: Frame, query: Query, body: Sequence[Sequence[Cell]], is_shown: Mask, suppressor: Suppressor
+) -> Algorithm[Section]:
+    """Count each variable's missing values in the shown groups of a Table 1, whose rows about variables are `body`, and in all of them."""
+    cells, groups = frame.group(query.by)
+    shown = list(compress(groups, is_shown))
+    count_index = 2 + len(query.by)
+    with_values = {(row[0], *row[2:count_index]) for row in body if isinstance(row[count_index], int)}
+    local = []
+    is_released = []
+    for variable in query.values:
+        counts = count_cells(cells[frame.is_missing(variable)], len(groups))[is_shown]
+        local.append([*counts, counts.sum()])
+        # Where no value is shown, the number of missing ones would reveal how few there are.
+        flags = [(format_variable(variable), *group) in with_values for group in shown]
+        is_released.append([*flags, all(flags)])
+    tested = np.array(local) * is_released
+    is_large = (yield from suppressor.test_threshold(tested.ravel(), allow_zero=True)).reshape(tested.shape)
+    markers = np.where(is_released, np.where(is_large, 0, SMALL), COMPLEMENT)
+    # A large total would reveal the small count of a group.
+    markers[is_large[:, -1] & ~is_large.all(axis=1), -1] = COMPLEMENT
+    totals = markers + (yield from sum_counts(tested * (markers == 0)))
+    labels = [", ".join(group) for group in shown] + [OVERALL] * bool(query.by)
+    rows = []
+    for variable, own in zip(query.values, totals, strict=True):
+        rows += [[format_variable(variable), label, suppressor.format_count(count)] for label, count in zip(labels, own, strict=False)]
+    return build_section(MISSING_VALUES, ["variable", "group"], ["n"], rows)
+
+
+def _describe_overall(frame: Frame, query: Query, body: Sequence[Sequence[Any]], size: int, suppressor: Suppressor) -> Algorithm[Section]:
+    """Describe the `size` rows of the shown groups together. A total is hidden if one of its parts is, which subtraction would reveal."""
+    count_index = 2 + len(query.by)
+    parts: dict[tuple[str, str], list[Sequence[Any]]] = {}
+    for row in body:
+        parts.setdefault((row[0], row[1]), []).append(row[count_index : count_index + 2])
+    complete = {key for key, cells in parts.items() if all(isinstance(count, int) for count, _ in cells)}
+    numeric = [variable for variable in query.values if (format_variable(variable), "") in complete]
+    summary = yield from _summarize(replace(frame, withheld={}), numeric, (), QUARTILES, suppressor)
+    summaries = {labels[0]: values for labels, values in summary}
+    rows: list[list[Any]] = [["rows", "", size, *[None] * 6]]
+    for (name, level), cells in parts.items():
+        if (name, level) not in complete:
+            rows.append([name, level, HIDDEN, *[None] * 6])
+        elif not level:
+            n, *values = summaries[name]
+            rows.append([name, level, n, None, *values])
+        else:
+            n = sum(count for count, _ in cells)
+            denominator = sum(round(100 * count / percent) for count, percent in cells)
+            rows.append([name, level, n, 100 * n / denominator, *[None] * 5])
+    return build_section(OVERALL, ["variable", "level"], DESCRIBE_COLUMNS, rows)
 
 
 def _tabulate_levels(

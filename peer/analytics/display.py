@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import csv
 import io
+import math
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import compress, groupby
 from typing import Any, Final
 
-from .query_results import Answer, Cell, Section
+from .labels import Labels
+from .query_results import MISSING_VALUES, OVERALL, Answer, Cell, Section
 from .titles import format_header
 
 BLANK: Final = "–"
+
+MAX_DECIMALS: Final = 7
+"""Estimates that need more are written with an exponent."""
 
 MAX_CURVE_ROWS: Final = 10
 MAX_LISTED_LEVELS: Final = 8
@@ -26,6 +31,28 @@ def format_cell(cell: Cell) -> str:
     return f"{cell:.0f}" if isinstance(cell, int) or 1e4 <= abs(cell) < 1e12 else f"{cell:.4g}"
 
 
+def choose_decimals(margins: Iterable[float], *, is_ratio: bool = False) -> int:
+    """Return one number of decimals for several estimates, given the half-widths of their intervals or their standard deviations.
+
+    Ratios get two. Other estimates get two significant digits of the median margin. Both get more if an interval would otherwise vanish.
+    """
+    ordered = sorted(margin for margin in margins if 0 < margin < math.inf)
+    if not ordered:
+        return 2
+    typical = 2 if is_ratio else 1 - math.floor(math.log10(ordered[len(ordered) // 2]))
+    needed = -math.floor(math.log10(ordered[0]))
+    return min(max(typical, needed, 0), MAX_DECIMALS)
+
+
+def format_fixed(cell: Cell, decimals: int) -> str:
+    """Format a cell with a fixed number of decimals, unless it is no number or too large or small for that."""
+    if cell is None or isinstance(cell, str):
+        return format_cell(cell)
+    if abs(cell) >= 1e9 or (decimals == MAX_DECIMALS and abs(cell) < 1e-5):
+        return f"{cell:.3g}"
+    return f"{cell:z.{decimals}f}"
+
+
 def _format_named(name: str, cell: Cell) -> str:
     return "<0.0001" if name == "p" and isinstance(cell, float) and cell < 1e-4 else format_cell(cell)
 
@@ -33,8 +60,11 @@ def _format_named(name: str, cell: Cell) -> str:
 def format_table(answer: Answer) -> list[list[str]]:
     """Format a query result as rows of strings, header first. Descriptive summaries and cross-tabulations get one column per group."""
     rows = [list(map(_format_named, answer.columns, row)) for row in answer.table]
-    if answer.kind == "describe" and len(answer.columns) - 7 == answer.keys >= 2:
-        return _pivot("variable", list(_list_table_one_cells(answer, rows)))
+    if is_table_one(answer):
+        return _pivot("variable", _list_table_one_cells(answer))
+    if answer.kind in ("glm", "cox") and answer.columns[0] == "term":
+        for row in rows:
+            row[0] = Labels().name_term(row[0], answer.references)
     if answer.kind == "crosstab" and answer.keys == 2:
         return _pivot(answer.columns[0], [(row[0], _format_level(answer.columns[1], row[1]), row[2]) for row in rows])
     if answer.kind == "discover" and len(answer.columns) == 4:
@@ -54,6 +84,10 @@ def format_table(answer: Answer) -> list[list[str]]:
     return [list(compress(row, shown)) for row in [_format_headers(answer), *rows]]
 
 
+def is_table_one(answer: Answer) -> bool:
+    return answer.kind == "describe" and len(answer.columns) - 7 == answer.keys >= 2
+
+
 def _format_headers(table: Answer | Section) -> list[str]:
     return [*table.columns[: table.keys], *map(format_header, table.columns[table.keys :])]
 
@@ -62,7 +96,12 @@ def format_sections(answer: Answer) -> list[dict[str, Any]]:
     """Format the further tables of an answer, each as its title and rows of strings, header first."""
     sections = []
     for section in answer.sections:
+        if section.title in (OVERALL, MISSING_VALUES):
+            continue
         rows = [list(map(_format_named, section.columns, row)) for row in section.table]
+        if section.title == "Heterogeneity":
+            for row in rows:
+                row[0] = Labels().name_term(row[0], answer.references)
         sections.append({"title": section.title, "table": [_format_headers(section), *rows]})
     return sections
 
@@ -95,17 +134,44 @@ def _format_level(variable: str, level: str) -> str:
     return f"{cut[1]} {level}" if cut else f"{variable} = {level}"
 
 
-def _list_table_one_cells(answer: Answer, rows: list[list[str]]) -> Iterator[tuple[str, str, str]]:
-    for variable, level, *group, n, percent, mean, sd, q1, median, q3 in rows:
-        heading = ", ".join(map(_format_level, answer.columns[2 : answer.keys], group)) or "all"
-        if level:
-            yield f"{_format_level(variable, level)}, n (%)", heading, n if percent == BLANK else f"{n} ({percent})"
-        elif variable == "rows" and mean == BLANK:
-            yield variable, heading, n
-        else:
-            absent = BLANK if n.isdecimal() else n
-            yield f"{variable}, mean (SD)", heading, absent if mean == BLANK else f"{mean} ({sd})"
-            yield f"{variable}, median [Q1, Q3]", heading, absent if median == BLANK else f"{median} [{q1}, {q3}]"
+def _list_table_one_cells(answer: Answer) -> list[tuple[str, str, str]]:
+    """Return the row, the column and the text of each cell of a Table 1. Each variable ends with its missing values, if it has any."""
+    variables = answer.columns[2 : answer.keys]
+    headings = {}
+    by_variable: dict[str, list[tuple[str, str, str]]] = {}
+    overall = answer.get_section(OVERALL)
+    for row in answer.table:
+        group = list(map(format_cell, row[2 : answer.keys]))
+        heading = ", ".join(map(_format_level, variables, group)) or "all"
+        headings[", ".join(group)] = heading
+        by_variable.setdefault(format_cell(row[0]), []).extend(_format_summary([*row[:2], *row[answer.keys :]], heading))
+    for row in overall.table if overall and len(overall.columns) == 9 else ():
+        by_variable.setdefault(format_cell(row[0]), []).extend(_format_summary(row, "overall"))
+    for variable, counts in list_missing_counts(answer).items():
+        cells = [(f"{variable}, missing", headings.get(group, "overall"), format_cell(count)) for group, count in counts.items()]
+        by_variable.setdefault(variable, []).extend(cells)
+    return [cell for cells in by_variable.values() for cell in cells]
+
+
+def list_missing_counts(answer: Answer) -> dict[str, dict[str, Cell]]:
+    """Return the numbers of missing values in a Table 1 by variable and group, for the variables that have any."""
+    section = answer.get_section(MISSING_VALUES)
+    counts: dict[str, dict[str, Cell]] = {}
+    for row in section.table if section and len(section.columns) == 3 else ():
+        counts.setdefault(format_cell(row[0]), {})[format_cell(row[1])] = row[2]
+    return {name: own for name, own in counts.items() if name in answer.missing and any(own.values())}
+
+
+def _format_summary(row: list[Cell], heading: str) -> Iterator[tuple[str, str, str]]:
+    variable, level, n, percent, mean, sd, q1, median, q3 = map(format_cell, row)
+    if level:
+        yield f"{_format_level(variable, level)}, n (%)", heading, n if percent == BLANK else f"{n} ({percent})"
+    elif variable == "rows" and mean == BLANK:
+        yield variable, heading, n
+    else:
+        absent = BLANK if n.isdecimal() else n
+        yield f"{variable}, mean (SD)", heading, absent if mean == BLANK else f"{mean} ({sd})"
+        yield f"{variable}, median [Q1, Q3]", heading, absent if median == BLANK else f"{median} [{q1}, {q3}]"
 
 
 def _pivot(corner: str, cells: list[tuple[str, str, str]]) -> list[list[str]]:

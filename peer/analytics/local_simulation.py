@@ -9,20 +9,26 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import Any
+
+import msgspec
 
 from protocol.studies.queries import Query
 from protocol.studies.study_definition import Question, Site, StudyCard
 
 from ..expressions.errors import StudyError
-from ..expressions.local_table import Frame
+from ..expressions.local_table import OTHER, Frame
+from ..expressions.query_text import format_query
 from ..learning.secagg.multi_step_algorithm import Algorithm, run_locally
 from ..privacy.mechanism import GaussianMechanism
 from .category_discovery import read_schema
+from .display import format_display
 from .local_suppression import create_suppressor, explain_local_rule
 from .query_builder import Asked, build_discovery, build_question
 from .query_execution import answer_question
 from .query_results import Answer
 from .request_schemas import QuestionRequest
+from .titles import format_title
 
 
 class LocalStudy:
@@ -41,8 +47,35 @@ class LocalStudy:
 
     def plan(self, request: QuestionRequest) -> Question:
         """Parse and validate a user's query, and return it in the form that `answer` takes."""
-        asked = [Asked(number, key[0], partial(self._answers.get, key)) for number, key in enumerate(self._answers, 1)]
-        return build_question(bytes(32), self.card, self.schema, request, asked, self.sites)
+        return build_question(bytes(32), self.card, self.schema, request, self.list_asked(), self.sites)
+
+    def list_asked(self) -> list[Asked]:
+        return [Asked(number, key[0], partial(self._answers.get, key)) for number, key in enumerate(self._answers, 1)]
+
+    def has_answer(self, question: Question) -> bool:
+        return (question.query, question.share) in self._answers
+
+    def describe(self) -> dict[str, Any]:
+        """Return the parts of the REST API's description of a study that a report needs."""
+        card = self.card
+        about = " ".join(filter(None, [card.about, "This is a rehearsal, in which one computer simulated all sites."]))
+        columns = [{"name": column.name, "levels": [*(column.levels or ()), *[OTHER] * bool(column.has_other)]} for column in self.schema]
+        return {"name": card.name, "about": about, "epsilon": card.epsilon, "min_cell": card.min_cell, "columns": columns}
+
+    def describe_answer(self, query: Query, share: float | None) -> dict[str, Any]:
+        """Return the entry of an answered query as the REST API describes it."""
+        answer = self._answers[query, share]
+        return {
+            "number": list(self._answers).index((query, share)) + 1,
+            "title": format_title(query, answer.event),
+            "text": format_query(query),
+            "at": None,
+            "share": share,
+            "devices": [site.name for site in self.sites],
+            "snapshot": {"number": 1},
+            "answer": msgspec.to_builtins(answer),
+            "display": format_display(answer, share),
+        }
 
     def list_answers(self) -> list[tuple[Query, float | None, Answer]]:
         """Return each query that has been answered, with its share of the privacy budget and its answer."""

@@ -25,6 +25,7 @@ class Pooled(NamedTuple):
     """The result of a meta-analysis.
 
     `tau2` is the variance between the true effects, `i2` its percentage of the total variance, and `q` Cochran's statistic.
+    `weights` holds each estimate's percentage of the random-effects estimate.
     """
 
     fixed: Estimate
@@ -32,6 +33,7 @@ class Pooled(NamedTuple):
     tau2: float
     i2: float
     q: float
+    weights: list[float]
 
 
 def pool_estimates(estimates: ArrayLike, variances: ArrayLike, method: str = "reml") -> Pooled:
@@ -49,7 +51,9 @@ def pool_estimates(estimates: ArrayLike, variances: ArrayLike, method: str = "re
     tau2 = max(q - df, 0.0) / scale if method == "dl" else _estimate_reml(y, v)
     typical_variance = df / scale
     i2 = 100 * tau2 / (tau2 + typical_variance)
-    return Pooled(fixed, _average(y, v + tau2), tau2, i2, q)
+    random_weights = 1 / (v + tau2)
+    percentages = 100 * random_weights / random_weights.sum()
+    return Pooled(fixed, _average(y, v + tau2), tau2, i2, q, percentages.tolist())
 
 
 def _average(y: Floats, v: Floats) -> Estimate:

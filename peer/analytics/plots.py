@@ -1,17 +1,21 @@
-"""Rendering of an answer's plot as a standalone SVG image or as terminal text."""
+"""Rendering of an answer's plot as a standalone SVG image or as terminal text.
+
+An image is either compact enough for a phone, or as wide as a journal's page, where a forest plot has its labels and figures in columns.
+"""
 
 from __future__ import annotations
 
 import math
 import textwrap
 from bisect import bisect_right
+from collections.abc import Sequence
 from html import escape
 from itertools import cycle
 from typing import Final
 
 from ..formatting import escape_unprintable
 from ..pages.charts import ChartScale
-from .display import format_cell
+from .display import choose_decimals, format_cell, format_fixed
 from .query_results import Plot, Series
 
 MAX_LANES: Final = 40
@@ -28,6 +32,17 @@ MARKERS: Final = "●○×+■□▲△"
 WIDTH: Final = 400
 FONT_SIZE: Final = 14
 """Sizes in SVG units. On a phone that shows the image 343 pixels wide, the text is 12 pixels high."""
+
+WIDE_WIDTH: Final = 760
+WIDE_LANE: Final = 26
+WIDE_AXIS: Final = (290, 520)
+WIDE_LABEL_CHARS: Final = 40
+"""The layout of a wide image: its width, the height of a lane, the ends of a forest plot's axis, and the room for a label beside it."""
+
+DASHES: Final = ("none", "7 3", "2 3", "9 3 2 3")
+"""Line styles that tell the curves of a wide image apart in black and white."""
+
+CHAR_WIDTH: Final = 0.55 * FONT_SIZE
 
 ZOOM: Final = 1.2
 """Pixels per SVG unit where there is room."""
@@ -83,6 +98,7 @@ def _find_reference(plot: Plot) -> float | None:
 def _find_x_range(plot: Plot) -> tuple[float, float]:
     count = {"bars": 2, "intervals": 3}.get(plot.kind, 1)
     values = [value for series in plot.series for point in series.points for value in point[:count]]
+    values += plot.risk_times
     reference = _find_reference(plot)
     if reference is not None:
         values.append(reference)
@@ -101,49 +117,84 @@ def _shorten(name: str, limit: int = 28) -> str:
     return escape_unprintable(name, is_one_line=True)
 
 
-def render_svg(plot: Plot) -> str:
+def render_svg(plot: Plot, *, is_wide: bool = False) -> str:
     """Render a query result's plot as a standalone SVG image with a white background."""
+    width = WIDE_WIDTH if is_wide else WIDTH
     panels = _list_panels(plot)
     groups = []
     height = 0
     for panel in panels:
         if len(panels) > 1:
             # The axis title is at the bottom of a panel, which may be out of sight.
-            heading = _shorten(panel.axis.partition(" with 95%")[0], LINE_CHARS - 4)
+            heading = _shorten(panel.axis.partition(" with 95%")[0], LINE_CHARS * width // WIDTH - 4)
             height += TOP + FONT_SIZE
-            groups.append(f'<g font-weight="bold">{_draw_text(8, height, heading, "start")}</g>')
-        marks, panel_height = _draw_panel(panel)
+            groups.append(f'<g font-weight="bold">{_draw_text(8, height, heading[:1].upper() + heading[1:], "start")}</g>')
+        marks, panel_height = _draw_lane_panel(panel, width) if _has_lanes(panel) else _draw_curve_panel(panel, width)
         groups.append(f'<g transform="translate(0 {height})">{"".join(marks)}</g>')
         height += panel_height
     for note in plot.notes:
-        for line in textwrap.wrap(escape_unprintable(note, is_one_line=True), NOTE_CHARS):
+        for line in textwrap.wrap(escape_unprintable(note, is_one_line=True), NOTE_CHARS * width // WIDTH):
             groups.append(f'<g font-size="{NOTE_FONT_SIZE}">{_draw_text(8, height, line, "start")}</g>')
             height += NOTE_LINE
-    size = f'width="{round(WIDTH * ZOOM)}" height="{round(height * ZOOM)}" viewBox="0 0 {WIDTH} {height}"'
+    zoom = 1.0 if is_wide else ZOOM
+    size = f'width="{round(width * zoom)}" height="{round(height * zoom)}" viewBox="0 0 {width} {height}"'
     attributes = f'xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="{FONT_SIZE}"'
-    return f'<svg {attributes}><rect width="{WIDTH}" height="{height}" fill="#fff"/>{"".join(groups)}</svg>'
+    return f'<svg {attributes}><rect width="{width}" height="{height}" fill="#fff"/>{"".join(groups)}</svg>'
 
 
-def _draw_panel(plot: Plot) -> tuple[list[str], int]:
-    """Return the SVG elements of one plot, and their height."""
-    if _has_lanes(plot):
+def _draw_lane_panel(plot: Plot, width: int) -> tuple[list[str], int]:
+    """Return the SVG elements of a plot with one bar or interval per series, and their height."""
+    if width == WIDTH:
         bottom = TOP + LANE * len(plot.series)
         x = ChartScale(*_find_x_range(plot), MARGIN, WIDTH - MARGIN, plot.is_log)
-        marks = _draw_x_axis(plot, x, bottom) + _draw_lanes(plot, x)
-        legend = []
+        marks = _draw_x_axis(plot, x, TOP, bottom) + _draw_lanes(plot, x)
     else:
-        bottom = TOP + CURVE_HEIGHT
-        x = ChartScale(*_find_x_range(plot), CURVE_LEFT, WIDTH - MARGIN)
-        y = ChartScale(0.0, _find_top(plot), bottom, TOP)
-        marks = _draw_x_axis(plot, x, bottom) + _draw_curves(plot, x, y)
-        legend = [series.name for series in plot.series if series.name]
-    height = bottom + 2 * LINE + 4
-    for line in textwrap.wrap(escape_unprintable(plot.axis, is_one_line=True), LINE_CHARS):
-        marks.append(_draw_text((x.start + x.end) / 2, height, line))
+        top = TOP + WIDE_LANE
+        bottom = top + WIDE_LANE * len(plot.series)
+        x = ChartScale(*_find_x_range(plot), *WIDE_AXIS, plot.is_log)
+        marks = _draw_x_axis(plot, x, top, bottom) + _draw_wide_lanes(plot, x)
+    title, height = _draw_axis_title(plot, x, bottom, width)
+    return marks + title, height
+
+
+def _draw_curve_panel(plot: Plot, width: int) -> tuple[list[str], int]:
+    """Return the SVG elements of survival curves or histograms with their legend, and their height."""
+    has_risk_table = bool(plot.risk_times) and all(len(series.at_risk) == len(plot.risk_times) for series in plot.series)
+    bottom = TOP + round(CURVE_HEIGHT * math.sqrt(width / WIDTH))
+    x = ChartScale(*_find_x_range(plot), CURVE_LEFT, width - MARGIN)
+    y = ChartScale(0.0, _find_top(plot), bottom, TOP)
+    ticks = _thin_out(plot.risk_times, x) if has_risk_table else None
+    dashes = DASHES if width == WIDE_WIDTH and plot.kind == "steps" else DASHES[:1]
+    title, height = _draw_axis_title(plot, x, bottom, width)
+    marks = _draw_x_axis(plot, x, TOP, bottom, ticks) + _draw_curves(plot, x, y, dashes) + title
+    if has_risk_table:
+        marks.append(f'<g font-weight="bold">{_draw_text(8, height, "Number at risk", "start")}</g>')
         height += LINE
-    for name, colour in zip(legend, cycle(COLOURS)):
-        marks.append(f'<path d="M{CURVE_LEFT} {height - 4}h16" stroke="{colour}" stroke-width="3"/>')
-        marks.append(_draw_text(CURVE_LEFT + 22, height, _shorten(name), "start"))
+    for series, colour, dash in zip(plot.series, cycle(COLOURS), cycle(dashes)):
+        if series.name:
+            left = 8 if has_risk_table else CURVE_LEFT
+            marks.append(f'<path d="M{left} {height - 4}h24" stroke="{colour}" stroke-width="3" stroke-dasharray="{dash}"/>')
+            marks.append(_draw_text(left + 30, height, _shorten(series.name, 36 * width // WIDTH), "start"))
+            height += LINE
+        if ticks is not None:
+            counts = dict(zip(plot.risk_times, series.at_risk, strict=True))
+            marks += [_draw_text(x(time), height, _shorten(format_cell(counts[time]).partition(" ")[0])) for time in ticks]
+            height += LINE
+    return marks, height
+
+
+def _thin_out(times: Sequence[float], x: ChartScale) -> Sequence[float]:
+    """Return every second of equally spaced times if there is no room for five digits at each."""
+    has_room = len(times) < 2 or x(times[1]) - x(times[0]) >= 5 * CHAR_WIDTH
+    return times if has_room else times[::2]
+
+
+def _draw_axis_title(plot: Plot, x: ChartScale, bottom: int, width: int) -> tuple[list[str], int]:
+    """Return the lines of the title below the x axis, and the baseline of the next line."""
+    height = bottom + 2 * LINE + 4
+    marks = []
+    for line in textwrap.wrap(escape_unprintable(plot.axis, is_one_line=True), LINE_CHARS * width // WIDTH):
+        marks.append(_draw_text((x.start + x.end) / 2, height, line))
         height += LINE
     return marks, height
 
@@ -152,14 +203,15 @@ def _draw_text(x: float, y: float, text: str, anchor: str = "middle") -> str:
     return f'<text x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}" fill="#333">{escape(text)}</text>'
 
 
-def _draw_x_axis(plot: Plot, x: ChartScale, bottom: int) -> list[str]:
-    ticks = x.ticks()
-    if len(ticks) < 3:
-        ticks = ChartScale(x.low, x.high, x.start, x.end).ticks()
-    marks = []
+def _draw_x_axis(plot: Plot, x: ChartScale, top: int, bottom: int, ticks: Sequence[float] | None = None) -> list[str]:
+    if ticks is None:
+        ticks = x.ticks()
+        if len(ticks) < 3:
+            ticks = ChartScale(x.low, x.high, x.start, x.end).ticks()
+    marks = [f'<path d="M{x.start} {bottom}H{x.end}" stroke="#333"/>']
     labelled_to = -math.inf
     for tick in ticks:
-        marks.append(f'<path d="M{x(tick):.1f} {TOP}V{bottom + 4}" stroke="#e4e4e4"/>')
+        marks.append(f'<path d="M{x(tick):.1f} {top}V{bottom + 4}" stroke="#e4e4e4"/>')
         label = f"{tick:g}"
         half_width = len(label) * FONT_SIZE * 0.3
         if x(tick) - half_width > labelled_to:
@@ -167,62 +219,101 @@ def _draw_x_axis(plot: Plot, x: ChartScale, bottom: int) -> list[str]:
             labelled_to = x(tick) + half_width + 4
     reference = _find_reference(plot)
     if reference is not None:
-        marks.append(f'<path d="M{x(reference):.1f} {TOP}V{bottom + 4}" stroke="#999"/>')
+        marks.append(f'<path d="M{x(reference):.1f} {top}V{bottom + 4}" stroke="#999"/>')
     return marks
 
 
 def _draw_lanes(plot: Plot, x: ChartScale) -> list[str]:
     """Draw one bar or interval per series. Its label is above it, which leaves the whole width of a phone to the axis."""
     marks = []
-    colour = COLOURS[0]
-    for index, series in enumerate(plot.series):
+    for index, (series, figures) in enumerate(zip(plot.series, _format_points(plot), strict=True)):
         baseline = TOP + LANE * index + FONT_SIZE
-        y = baseline + 12
-        value, *interval = series.points[0]
-        figures = _format_point(value, interval)
+        if series.weight is not None:
+            figures += f", weight {series.weight:.0f}%"
         name = _draw_text(8, baseline, _shorten(series.name, LINE_CHARS - len(figures)), "start")
         numbers = _draw_text(WIDTH - 8, baseline, figures, "end")
         # A white outline keeps the grid lines from crossing the letters.
         marks.append(f'<g stroke="#fff" stroke-width="5" paint-order="stroke">{name}{numbers}</g>')
-        if not interval:
-            marks.append(f'<path d="M{x(0):.1f} {y}H{x(value):.1f}" stroke="{colour}" stroke-width="12"/>')
-        elif series.is_summary:
-            corners = f"M{x(interval[0]):.1f} {y}L{x(value):.1f} {y - 6}L{x(interval[1]):.1f} {y}L{x(value):.1f} {y + 6}z"
-            marks.append(f'<path d="{corners}" fill="{COLOURS[1]}" stroke="{COLOURS[1]}"/>')
-        else:
-            marks.append(f'<path d="M{x(interval[0]):.1f} {y}H{x(interval[1]):.1f}" stroke="{colour}" stroke-width="2"/>')
-            marks.append(f'<circle cx="{x(value):.1f}" cy="{y}" r="4" fill="{colour}"/>')
+        marks += _draw_estimate(series, x, baseline + 12)
     return marks
 
 
-def _format_point(value: float, interval: list[float]) -> str:
+def _draw_wide_lanes(plot: Plot, x: ChartScale) -> list[str]:
+    """Draw one bar or interval per series, between a column of labels and the columns of estimates and weights."""
+    has_weights = any(series.weight is not None for series in plot.series)
+    right = WIDE_WIDTH - 8
+    estimates_end = right - 66 * has_weights
+    is_interval = plot.kind == "intervals" and any(series.points[0][1] < series.points[0][2] for series in plot.series)
+    header = _draw_text(estimates_end, TOP + FONT_SIZE, "Estimate [95% CI]" if is_interval else "", "end")
+    if has_weights:
+        header += _draw_text(right, TOP + FONT_SIZE, "Weight", "end")
+    marks = [f'<g font-weight="bold">{header}</g>']
+    for index, (series, figures) in enumerate(zip(plot.series, _format_points(plot), strict=True)):
+        y = TOP + WIDE_LANE * (index + 1.5)
+        texts = _draw_text(8, y + 5, _shorten(series.name, WIDE_LABEL_CHARS), "start") + _draw_text(estimates_end, y + 5, figures, "end")
+        if series.weight is not None:
+            texts += _draw_text(right, y + 5, f"{series.weight:.1f}%", "end")
+        marks.append(f'<g font-weight="bold">{texts}</g>' if series.is_summary else texts)
+        marks += _draw_estimate(series, x, y)
+    return marks
+
+
+def _draw_estimate(series: Series, x: ChartScale, y: float) -> list[str]:
+    """Draw a bar, a diamond for a pooled estimate, or an interval around a square whose area shows the weight."""
+    colour = COLOURS[0]
+    value, *interval = series.points[0]
     if not interval:
-        return format_cell(value)
-    low, high = interval
-    if not low < high:
-        return f"{value:.6g}" if abs(value) >= 1000 else f"{value:.3g}"
-    style = "z.3g"
-    if 1e-5 < high - low < 1e6:
-        # All three numbers get the decimals that show two digits of the narrower half of the interval.
-        margin = min(value - low, high - value) if low < value < high else high - low
-        decimals = min(max(1 - math.floor(math.log10(margin)), 0), 7)
-        style = f"z.{decimals}f"
-    return f"{value:{style}} [{low:{style}}, {high:{style}}]"
+        return [f'<path d="M{x(0):.1f} {y}H{x(value):.1f}" stroke="{colour}" stroke-width="12"/>']
+    low, high = map(x, interval)
+    if series.is_summary:
+        corners = f"M{low:.1f} {y}L{x(value):.1f} {y - 6}L{high:.1f} {y}L{x(value):.1f} {y + 6}z"
+        return [f'<path d="{corners}" fill="{COLOURS[1]}" stroke="{COLOURS[1]}"/>']
+    side = 8.0 if series.weight is None else max(2 * math.sqrt(series.weight), 3.0)
+    square = f'<rect x="{x(value) - side / 2:.1f}" y="{y - side / 2:.1f}" width="{side:.1f}" height="{side:.1f}" fill="{colour}"/>'
+    return [f'<path d="M{low:.1f} {y}H{high:.1f}" stroke="{colour}" stroke-width="2"/>', square]
 
 
-def _draw_curves(plot: Plot, x: ChartScale, y: ChartScale) -> list[str]:
-    title = _draw_text(-(y.start + y.end) / 2, 16, "survival" if plot.kind == "steps" else "density")
+def _format_points(plot: Plot) -> list[str]:
+    """Format the estimate and interval of each series, all with the same number of decimals."""
+    points = [series.points[0] for series in plot.series]
+    if plot.kind == "counts":
+        return [format_cell(value) for (value,) in points]
+    decimals = choose_decimals([(high - low) / 2 for _, low, high in points], is_ratio=plot.is_log)
+    texts = []
+    for value, low, high in points:
+        text = format_fixed(value, decimals)
+        if low < high:
+            text += f" [{format_fixed(low, decimals)}, {format_fixed(high, decimals)}]"
+        texts.append(text)
+    return texts
+
+
+def _draw_curves(plot: Plot, x: ChartScale, y: ChartScale, dashes: Sequence[str]) -> list[str]:
+    title = _draw_text(-(y.start + y.end) / 2, 16, "Survival probability" if plot.kind == "steps" else "Density")
     marks = [f'<g transform="rotate(-90)">{title}</g>']
-    for tick in y.ticks():
-        marks += [f'<path d="M{x.start} {y(tick):.1f}H{x.end}" stroke="#ddd"/>', _draw_text(x.start - 8, y(tick) + 4, f"{tick:g}", "end")]
-    for series, colour in zip(plot.series, cycle(COLOURS)):
+    ticks = y.ticks()
+    for tick in ticks:
+        label = f"{tick:.1f}" if plot.kind == "steps" else f"{tick:g}"
+        marks += [f'<path d="M{x.start} {y(tick):.1f}H{x.end}" stroke="#ddd"/>', _draw_text(x.start - 8, y(tick) + 4, label, "end")]
+    for series, colour, dash in zip(plot.series, cycle(COLOURS), cycle(dashes)):
         if plot.kind == "steps":
             path = f"M{x.start} {y.end}" + "".join(f"H{x(time):.1f}V{y(value):.1f}" for time, value in series.points)
-            marks.append(f'<path d="{path}" fill="none" stroke="{colour}" stroke-width="2"/>')
+            marks += _draw_band(series, x, y, colour)
+            marks.append(f'<path d="{path}" fill="none" stroke="{colour}" stroke-width="2" stroke-dasharray="{dash}"/>')
         else:
             path = "".join(f"M{x(left):.1f} {y.start}V{y(top):.1f}H{x(right):.1f}V{y.start}" for left, right, top in series.points)
             marks.append(f'<path d="{path}" fill="{colour}" fill-opacity="0.35" stroke="{colour}"/>')
     return marks
+
+
+def _draw_band(series: Series, x: ChartScale, y: ChartScale, colour: str) -> list[str]:
+    """Draw the confidence band of a survival curve, forwards along its upper bound and back along the lower."""
+    if not series.band:
+        return []
+    steps = [(x(time), y(low), y(high)) for (time, _), (low, high) in zip(series.points, series.band, strict=True)]
+    upper = "".join(f"H{time:.1f}V{high:.1f}" for time, _, high in steps[:-1])
+    lower = "".join(f"V{low:.1f}H{time:.1f}" for time, low, _ in reversed(steps[:-1]))
+    return [f'<path d="M{x.start} {y.end}{upper}H{steps[-1][0]:.1f}{lower}z" fill="{colour}" fill-opacity="0.15"/>']
 
 
 def render_text(plot: Plot) -> list[str]:

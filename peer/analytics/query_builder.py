@@ -66,8 +66,9 @@ def build_card(options: StudyOptions, columns: Sequence[StudyColumn], network: b
         raise StudyError(f"--max-sites must be from {MAX_DEVICES + 1} to {MAX_SITES}. Without it, a study takes up to {MAX_DEVICES} sites.")
     with convert_wire_errors("study"):
         declared = tuple(_declare_column(column, options) for column in columns)
+        plan = options.plan.encode(errors="replace") if options.plan else None
         terms = options.min_cell, options.questions, options.colluders, options.exact_times, options.epsilon, options.unit
-        return StudyCard(network, analyst, nonce, options.name, options.about, declared, *terms, updates, options.max_sites)
+        return StudyCard(network, analyst, nonce, options.name, options.about, declared, *terms, updates, options.max_sites, plan)
 
 
 def _declare_column(column: StudyColumn, options: StudyOptions) -> StudyColumn:

@@ -15,15 +15,24 @@ HIDDEN: Final = "hidden"
 """The content of a cell that is large enough itself but would reveal a small one."""
 
 
+OVERALL: Final = "Overall"
+MISSING_VALUES: Final = "Missing values"
+"""The titles of the two sections of a Table 1, which are displayed as part of it."""
+
+
 class Series(msgspec.Struct, omit_defaults=True):
     """One series of a plot. Its points are (x, y) for steps, (left, right, height) for bars and (estimate, low, high) for intervals.
 
-    A forest plot draws a series with `is_summary` as a diamond.
+    A forest plot draws a series with `is_summary` as a diamond, and shows its percentage `weight` in the pooled estimate. A survival
+    curve has a confidence `band` with the (low, high) of each point, and its numbers `at_risk` at the plot's `risk_times`.
     """
 
     name: str
     points: list[list[float]]
     is_summary: bool = False
+    weight: float | None = None
+    band: list[tuple[float, float]] = []
+    at_risk: list[Cell] = []
 
 
 class Plot(msgspec.Struct, omit_defaults=True):
@@ -40,11 +49,18 @@ class Plot(msgspec.Struct, omit_defaults=True):
     is_log: bool = False
     panels: list[Plot] = []
     notes: list[str] = []
+    risk_times: list[float] = []
 
     def __post_init__(self) -> None:
+        # A stored plot may come from another device, so nothing in it may be able to break the drawing.
+        self.risk_times = [time for time in self.risk_times if 0 <= time < 1e100]
         size = {"steps": 2, "counts": 1}.get(self.kind, 3)
         for series in self.series:
             series.points = [list(map(float, p)) for p in series.points if len(p) == size and all(abs(v) < 1e100 for v in p)]
+            if len(series.band) != len(series.points):
+                series.band = []
+            if series.weight is not None and not 0 <= series.weight <= 100:
+                series.weight = None
         self.series = [series for series in self.series if series.points]
         if self.is_log:
             self.series = [series for series in self.series if min(series.points[0]) > 0]
@@ -99,6 +115,9 @@ class Answer(msgspec.Struct):
 
     def __post_init__(self) -> None:
         _check_shape(self.columns, self.keys, self.table)
+
+    def get_section(self, title: str) -> Section | None:
+        return next((section for section in self.sections if section.title == title), None)
 
     def withhold(self, sentence: str) -> None:
         """State that something is omitted, and why."""

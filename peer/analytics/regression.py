@@ -67,6 +67,7 @@ class Model:
     shift: float
     scale: float
     event: str | None
+    outcome_mean: float
 
     def fit(self, columns: Mask | None = None) -> Algorithm[Fit]:
         """Maximize the likelihood, optionally with only the marked columns of `Z`."""
@@ -111,8 +112,8 @@ def prepare_model(frame: Frame, query: Query, suppressor: Suppressor) -> Algorit
         shift = {"gaussian": mean[0], "binomial": 0.0, "poisson": approximate_log(mean[0])}[family] - mean[1]
     offset = offset + shift
     if family != "gaussian":
-        return Model(family, design, Z, names, y, offset, shift, 1.0, event)
-    return Model(family, design, Z, names, (y - offset) / sd[0], np.zeros(len(y)), shift, sd[0], event)
+        return Model(family, design, Z, names, y, offset, shift, 1.0, event, mean[0])
+    return Model(family, design, Z, names, (y - offset) / sd[0], np.zeros(len(y)), shift, sd[0], event, mean[0])
 
 
 def fit_glm(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[Answer]:
@@ -124,6 +125,8 @@ def fit_glm(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[Ans
         answer = yield from _answer_mixed_effects(model, query, suppressor)
     if model.event:
         answer.name_event(model.event)
+        events = round(model.outcome_mean * model.design.n)
+        answer.statistics = {"n": model.design.n, "events": events} | answer.statistics
     answer.references = model.design.references
     answer.notes += model.design.notes
     return answer

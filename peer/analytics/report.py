@@ -15,6 +15,7 @@ import msgspec
 
 from .. import __version__
 from . import report_rounding
+from .labels import Labels, label_plot
 from .plots import render_svg
 from .query_results import Answer
 
@@ -50,49 +51,59 @@ def render_report(study: Mapping[str, Any], entries: Sequence[Entry], *, is_roun
     results = [entry for entry in answered if entry["answer"]["kind"] not in ("define", "flow", "discover")]
     unanswered = [entry for entry in entries if entry["answer"] is None]
     title = f"Study {study['name']}"
-    parts = [_tag("h1", title)]
+    parts = [tag("h1", title)]
     if study["about"]:
-        parts.append(_tag("p", study["about"]))
-    parts += [_tag("h2", "Sites and data"), _render_snapshots(snapshots)]
+        parts.append(tag("p", study["about"]))
+    parts += [tag("h2", "Sites and data"), _render_snapshots(snapshots)]
     if definitions:
         rows = [entry["display"]["table"][1] for entry in definitions]
-        parts += [_tag("h2", "Derived variables"), _render_table([["variable", "definition", "values"], *rows], "Derived variables")]
-    parts.append(_tag("h2", "Population"))
+        parts += [tag("h2", "Derived variables"), render_table([["variable", "definition", "values"], *rows], "Derived variables")]
+    parts.append(tag("h2", "Population"))
     parts += map(_render_answer, populations)
     if not populations:
-        parts.append(_tag("p", "No population was defined. Each result uses all rows, or those that match its filter."))
-    parts.append(_tag("h2", "Results"))
+        parts.append(tag("p", "No population was defined. Each result uses all rows, or those that match its filter."))
+    parts.append(tag("h2", "Results"))
     parts += map(_render_answer, results)
     if not results:
-        parts.append(_tag("p", "No question has been answered yet."))
-    parts += [_tag("h2", "Methods"), *_render_methods(study, results)]
+        parts.append(tag("p", "No question has been answered yet."))
+    parts += [tag("h2", "Methods"), *_render_methods(study, results)]
     if is_rounded:
-        parts.append(_tag("p", report_rounding.DESCRIPTION))
+        parts.append(tag("p", report_rounding.DESCRIPTION))
     elif unanswered:
         rows = [[str(entry["number"]), entry["text"], entry["error"] or "It is still waiting."] for entry in unanswered]
-        parts += [_tag("h2", "Questions without an answer"), _render_table([["number", "question", "reason"], *rows], "Unanswered")]
+        parts += [tag("h2", "Questions without an answer"), render_table([["number", "question", "reason"], *rows], "Unanswered")]
+    return render_page(title, parts)
+
+
+def render_page(title: str, parts: Sequence[str], style: str = "") -> str:
+    """Join pieces of markup into a page that loads nothing and runs no script."""
     head = (
         '<meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">'
-        f'<meta http-equiv="Content-Security-Policy" content="{POLICY}">{_tag("title", title)}<style>{STYLE}</style>'
+        f'<meta http-equiv="Content-Security-Policy" content="{POLICY}">{tag("title", title)}<style>{STYLE}{style}</style>'
     )
     body = "\n".join(parts)
     return f'<!doctype html>\n<html lang="en"><head>{head}</head><body><main>\n{body}\n</main></body></html>\n'
 
 
-def _tag(name: str, text: str, attributes: str = "") -> str:
+def tag(name: str, text: str, attributes: str = "") -> str:
     return f"<{name}{attributes}>{escape(text)}</{name}>"
 
 
-def _render_table(table: Sequence[Sequence[str]], label: str, *, has_caption: bool = False) -> str:
+def render_table(table: Sequence[Sequence[str]], label: str, *, has_caption: bool = False) -> str:
     header, *rows = table
-    caption = _tag("caption", label) if has_caption else ""
-    head = "".join(_tag("th", cell, ' scope="col"') for cell in header)
-    body = "".join("<tr>" + "".join(_tag("td", cell) for cell in row) + "</tr>" for row in rows)
+    caption = tag("caption", label) if has_caption else ""
+    head = "".join(tag("th", cell, ' scope="col"') for cell in header)
+    body = "".join("<tr>" + "".join(tag("td", cell) for cell in row) + "</tr>" for row in rows)
     markup = f"<table>{caption}<thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
     return f'<div class="scroll" tabindex="0" role="group" aria-label="{escape(label)}">{markup}</div>'
 
 
-def _format_time(seconds: float | None) -> str:
+def embed_image(svg: str, title: str) -> str:
+    image = b64encode(svg.encode()).decode()
+    return f'<img src="data:image/svg+xml;base64,{image}" alt="Plot: {escape(title)}">'
+
+
+def format_time(seconds: float | None) -> str:
     return "" if seconds is None else datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")
 
 
@@ -100,48 +111,52 @@ def _render_snapshots(entries: Iterable[Entry]) -> str:
     table = [["snapshot", "taken", "sites", "rows"]]
     for entry in entries:
         rows = entry["answer"]["rows"]
-        table.append([str(entry["number"]), _format_time(entry["at"]), ", ".join(entry["devices"]), f"{rows:,}" if rows else "–"])
-    explanation = _tag("p", "A snapshot is the set of rows that the sites froze when the study was started or refreshed.")
-    return explanation + _render_table(table, "Snapshots")
+        table.append([str(entry["number"]), format_time(entry["at"]), ", ".join(entry["devices"]), f"{rows:,}" if rows else "–"])
+    explanation = tag("p", "A snapshot is the set of rows that the sites froze when the study was started or refreshed.")
+    return explanation + render_table(table, "Snapshots")
 
 
 def _render_answer(entry: Entry) -> str:
     display = entry["display"]
-    parts = [_tag("h3", f"{entry['number']}. {entry['title']}"), _render_table(display["table"], entry["title"])]
+    parts = [tag("h3", f"{entry['number']}. {entry['title']}"), render_table(display["table"], entry["title"])]
     if display["statistics"]:
-        parts.append(_tag("p", display["statistics"]))
-    parts += [_render_table(section["table"], section["title"], has_caption=True) for section in display["sections"]]
-    plot = msgspec.convert(entry["answer"], Answer).plot
+        parts.append(tag("p", display["statistics"]))
+    parts += [render_table(section["table"], section["title"], has_caption=True) for section in display["sections"]]
+    plot = label_plot(msgspec.convert(entry["answer"], Answer), Labels())
     if plot is not None and display["has_plot"]:
-        image = b64encode(render_svg(plot).encode()).decode()
-        parts.append(f'<img src="data:image/svg+xml;base64,{image}" alt="Plot: {escape(entry["title"])}">')
+        parts.append(embed_image(render_svg(plot), entry["title"]))
     footnotes = " ".join(display["footnotes"])
-    parts.append(_tag("p", footnotes, ' class="note"'))
+    parts.append(tag("p", footnotes, ' class="note"'))
     snapshot = entry.get("snapshot")
     facts = [
         "Sites: " not in footnotes and f"Sites: {', '.join(entry['devices'])}.",
         snapshot and f"Snapshot {snapshot['number']}.",
-        entry["at"] and f"Asked on {_format_time(entry['at'])}.",
+        entry["at"] and f"Asked on {format_time(entry['at'])}.",
     ]
-    parts.append(_tag("p", " ".join(fact for fact in facts if fact), ' class="note"'))
-    parts.append(f"<p>{_tag('code', entry['text'])}</p>")
+    parts.append(tag("p", " ".join(fact for fact in facts if fact), ' class="note"'))
+    parts.append(f"<p>{tag('code', entry['text'])}</p>")
     return f"<section>{''.join(parts)}</section>"
 
 
 def _render_methods(study: Mapping[str, Any], results: Sequence[Entry]) -> list[str]:
-    parts = [_tag("p", f"The analyses were run with Chinwag {__version__}. The rows stayed at the sites, which exchanged only sums.")]
+    parts = [tag("p", f"The analyses were run with Chinwag {__version__}. The rows stayed at the sites, which exchanged only sums.")]
     methods: dict[str, list[str]] = {}
     for entry in results:
         methods.setdefault(entry["answer"]["method"], []).append(str(entry["number"]))
     if methods:
-        parts.append(_render_table([["method", "results"], *([text, ", ".join(used)] for text, used in methods.items())], "Methods"))
-    parts.append(_tag("h3", "Disclosure control"))
+        parts.append(render_table([["method", "results"], *([text, ", ".join(used)] for text, used in methods.items())], "Methods"))
+    parts += [tag("h3", "Disclosure control"), render_disclosure_control(study)]
     if study["epsilon"] is None:
         affected = ", ".join(str(entry["number"]) for entry in results if entry["answer"]["suppressed"]) or "none"
-        text = (
-            f'A cell with fewer than {study["min_cell"]} rows shows "<{study["min_cell"]}". A cell shows "hidden" if it would reveal such '
-            f"a cell or differs from an earlier answer by so few rows. Results with suppressed cells or groups: {affected}."
-        )
-    else:
-        text = f"All answers include noise and are together differentially private with epsilon {study['epsilon']:g}."
-    return [*parts, _tag("p", text)]
+        parts.append(tag("p", f"Results with suppressed cells or groups: {affected}."))
+    return parts
+
+
+def render_disclosure_control(study: Mapping[str, Any]) -> str:
+    if study["epsilon"] is not None:
+        return tag("p", f"All answers include noise and are together differentially private with epsilon {study['epsilon']:g}.")
+    text = (
+        f'A cell with fewer than {study["min_cell"]} rows shows "<{study["min_cell"]}". A cell shows "hidden" if it would reveal such '
+        "a cell or differs from an earlier answer by so few rows."
+    )
+    return tag("p", text)

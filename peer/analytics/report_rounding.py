@@ -128,7 +128,10 @@ def _round_plot(plot: Plot) -> Plot:
     all_series = []
     for series in plot.series:
         points = [_round_point(plot.kind, point) for point in series.points]
-        all_series.append(replace(series, points=points))
+        band = [(round_estimate(low), round_estimate(high)) for low, high in series.band]
+        at_risk = [_round_cell("n", count) for count in series.at_risk]
+        weight = None if series.weight is None else round_estimate(series.weight)
+        all_series.append(replace(series, points=points, band=band, at_risk=at_risk, weight=weight))
     panels = [_round_plot(panel) for panel in plot.panels]
     return replace(plot, series=all_series, panels=panels, notes=[_round_note(note) for note in plot.notes])
 

@@ -11,6 +11,7 @@ class StudyOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """The options for creating a federated analytics study: its columns, query limit and privacy settings.
 
     `unit` names the column that identifies a person under differential privacy. A study of more than 32 sites needs `max_sites`.
+    `plan` is the text of an analysis plan, which every owner can read before accepting.
     """
 
     name: str
@@ -26,6 +27,7 @@ class StudyOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     unit: str | None = None
     updates: Literal["batched", "per-site", "immediate"] | None = None
     max_sites: int | None = None
+    plan: str | None = None
 
 
 class QuestionRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

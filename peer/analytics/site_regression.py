@@ -17,6 +17,7 @@ from ..learning.secagg.multi_step_algorithm import Algorithm
 from .basis_functions import add_basis_columns
 from .descriptive import list_group_names
 from .design_matrix import INTERCEPT, find_present_levels, find_references, list_columns, require_rows
+from .labels import Labels
 from .meta_analysis import pool_estimates
 from .plots import MAX_PANELS
 from .query_results import Answer, Plot, Series, build_answer, build_section
@@ -28,12 +29,13 @@ RANDOM = "Pooled (random effects)"
 
 
 class Result(NamedTuple):
-    """One coefficient in one group, or a pooled one."""
+    """One coefficient in one group with its percentage of the random-effects estimate, or a pooled coefficient."""
 
     group: str
     n: int
     value: float
     se: float
+    weight: float | None = None
 
 
 def fit_by_group(
@@ -67,6 +69,10 @@ def fit_by_group(
     answer = _tabulate_results(query, next(iter(fits.values())), results)
     answer.references = find_references(frame, query.terms, present, has_intercept=not query.has_no_intercept)
     answer.notes += notes
+    for name in ("n", "events"):
+        counts = [fit.statistics.get(name) for fit in fits.values()]
+        if None not in counts:
+            answer.statistics[name] = sum(int(count or 0) for count in counts)
     for reason in reasons:
         answer.withhold(reason)
     answer.suppressed = len(groups) - len(fits)
@@ -131,8 +137,9 @@ def _tabulate_results(query: Query, example: Answer, results: dict[str, list[Res
             df = len(estimates) - 1
             n = sum(estimate.n for estimate in estimates)
             heterogeneity.append([name, pooled.tau2, pooled.i2, pooled.q, df, compute_chi2_p(pooled.q, df)])
+            estimates[:] = [estimate._replace(weight=weight) for estimate, weight in zip(estimates, pooled.weights, strict=True)]
             estimates += [Result(FIXED, n, *pooled.fixed), Result(RANDOM, n, *pooled.random)]
-        for group, n, value, se in estimates:
+        for group, n, value, se, _ in estimates:
             interval = _compute_interval(value, se)
             p = math.erfc(abs(value / se) / math.sqrt(2))
             rows.append([name, group, n, value, se, *interval[1:], p, *(_exponentiate(interval) if ratio else [])])
@@ -143,7 +150,7 @@ def _tabulate_results(query: Query, example: Answer, results: dict[str, list[Res
     answer.sections.append(build_section("Heterogeneity", ["term"], ["tau2", "i2", "q", "df", "p"], heterogeneity))
     if example.event:
         answer.name_event(example.event)
-    if homogeneous := [str(row[0]) for row in heterogeneity if row[1] == 0]:
+    if homogeneous := [Labels().name_term(str(row[0]), {}) for row in heterogeneity if row[1] == 0]:
         answer.notes.append(f"The variance between groups is estimated at zero for {', '.join(homogeneous)}, so both pooled results agree.")
     plotted = [name for name in results if name != INTERCEPT] or [INTERCEPT]
     if len(plotted) > MAX_PANELS:
@@ -166,6 +173,8 @@ def _plot_forest(name: str, estimates: Sequence[Result], ratio: str | None) -> P
     series = []
     for estimate in estimates:
         point = _compute_interval(estimate.value, estimate.se)
-        series.append(Series(estimate.group, [_exponentiate(point) if ratio else point], estimate.group in (FIXED, RANDOM)))
+        series.append(
+            Series(estimate.group, [_exponentiate(point) if ratio else point], estimate.group in (FIXED, RANDOM), estimate.weight)
+        )
     quantity = (ratio or "coefficient").replace("_", " ")
     return Plot("intervals", f"{quantity} of {name} with 95% confidence interval", series, is_log=ratio is not None)

@@ -18,11 +18,18 @@ from . import life_tables
 from .descriptive import list_group_names, release_group_sizes
 from .design_matrix import find_model_rows
 from .life_tables import EventSpread, FollowUp, LifeTable
+from .order_statistics import make_bin_edges
 from .query_results import HIDDEN, Answer, Plot, Series, build_answer
 from .suppression import COMPLEMENT, SMALL, Suppressor, sum_counts
 from .tail_probabilities import Z_95, compute_chi2_p
 
 DEFAULT_INTERVALS: Final = 128
+
+RISK_INTERVALS: Final = 8
+"""A plot gives the numbers at risk at the ends of at most about this many equal intervals."""
+
+BAND_DECIMALS: Final = 4
+"""The precision of a plotted confidence band, which is finer than a pixel and keeps the answer small."""
 
 ROUNDING_ERROR: Final = 1e-12
 """A product of fractions that is this close to one half is one half."""
@@ -86,10 +93,16 @@ def estimate_survival(frame: Frame, query: Query, suppressor: Suppressor, *, has
         followed = [_drop_unfollowed(table, stated.times[~flags]) for table, flags in zip(tables, stated.is_followed, strict=True)]
         curves = tabulate_curves(method, query, shown, followed, is_exact=is_exact)
         answer = _tabulate_stated_times(curves, query, shown, tables, stated, is_exact, suppressor)
+        undrawn = [", ".join(group) or "the rows" for group, table in zip(shown, followed, strict=True) if not len(table.times)]
+        if undrawn and not is_exact:
+            answer.withhold(f"There is no curve for {'; '.join(undrawn)}, because the events are too few to be divided into intervals.")
     else:
         answer = tabulate_curves(method, query, shown, tables, is_exact=is_exact)
         if not is_exact:
             answer.withhold(_describe_late_events(shown, tables, sizes[sizes > 0]))
+    if frame.revision >= 3:
+        assert answer.plot is not None
+        yield from _add_numbers_at_risk(answer.plot, samples, is_exact, suppressor)
     if df := len(samples) - 1:
         answer.method += "; log-rank test" if is_exact else "; approximate log-rank test"
         answer.statistics |= {"chi2": chi2, "df": df, "p": compute_chi2_p(chi2, df)}
@@ -119,6 +132,23 @@ def _tabulate_intervals(
     if len(samples) == 1:
         return tables, 0.0
     return tables, (yield from life_tables.approximate_log_rank(pooled, samples, common))
+
+
+def _add_numbers_at_risk(plot: Plot, samples: Sequence[FollowUp], is_exact: bool, suppressor: Suppressor) -> Algorithm[None]:
+    """Add each group's numbers at risk at round times to a plot, and continue exact curves to the last such time with follow-up."""
+    last = max(series.points[-1][0] for series in plot.series)
+    if last == 0:
+        return
+    stated = yield from _count_at_stated_times(make_bin_edges(0.0, last, RISK_INTERVALS), samples, suppressor)
+    is_listed = stated.is_followed.any(axis=0)
+    plot.risk_times = stated.times[is_listed].tolist()
+    for series, at_risk, is_followed in zip(plot.series, stated.at_risk, stated.is_followed, strict=True):
+        series.at_risk = [suppressor.format_count(count) for count in at_risk[is_listed]]
+        time, survival = series.points[-1]
+        end = float(stated.times[is_followed].max(initial=0.0))
+        if is_exact and end > time:
+            series.points.append([end, survival])
+            series.band.append(series.band[-1])
 
 
 def _state_omitted_groups(answer: Answer, groups: Sequence[tuple[str, ...]], markers: Ints, too_few: str) -> None:
@@ -179,10 +209,12 @@ def tabulate_curves(
     for group, table in zip(groups, tables, strict=True):
         times, at_risk, events, _ = table
         survival, *bounds = _estimate_curve(table)
+        band = np.nan_to_num(np.column_stack(bounds)).round(BAND_DECIMALS).tolist()
         if not has_intervals:
             bounds = []
         rows += [[*group, *row] for row in zip(times, at_risk, np.maximum(events, 0), survival, *bounds, strict=True)]
-        series.append(Series(", ".join(group), [[0.0, 1.0], *np.column_stack([times, survival]).tolist()]))
+        points = [[0.0, 1.0], *np.column_stack([times, survival]).tolist()]
+        series.append(Series(", ".join(group), points, band=[(1.0, 1.0), *map(tuple, band)] if has_intervals else []))
         if (survival <= 0.5 + ROUNDING_ERROR).any():
             medians[f"median[{', '.join(group)}]" if group else "median"] = _find_median(times, survival, is_exact)
     columns = ["at_risk", "events", "survival", *(["ci_low", "ci_high"] if has_intervals else [])]

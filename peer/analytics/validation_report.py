@@ -63,7 +63,8 @@ class ValidationReport(msgspec.Struct, frozen=True):
     """The result of leave-one-site-out validation.
 
     `event` names the outcome whose risk is predicted. `pooled` is null with fewer than two sites. `i2` holds, for each pooled measure,
-    the percentage of its variance that is due to differences between the sites.
+    the percentage of its variance that is due to differences between the sites, and `weights` each site's percentage
+    of it.
     """
 
     event: str
@@ -71,6 +72,7 @@ class ValidationReport(msgspec.Struct, frozen=True):
     pooled: SiteRow | None
     i2: dict[str, float]
     notes: list[str]
+    weights: dict[str, dict[str, float]] = {}
 
     def list_rows(self) -> list[SiteRow]:
         """Return the rows of the sites, followed by the pooled row if there is one."""
@@ -94,24 +96,28 @@ def build_report(event: str, sites: Sequence[tuple[str, Validation]], notes: Seq
 
     pooled_intervals = []
     i2 = {}
+    weights = {}
     for key, measure in MEASURES.items():
         estimates = []
+        names = []
         for name, validation in sites:
             estimate = _transform(getattr(validation, key), measure)
             if estimate is None:
                 notes.append(f"{measure.label} has no standard error at {name}, so that site is left out of its pooled value.")
             else:
                 estimates.append(estimate)
+                names.append(name)
         if len(estimates) < 2:
             pooled_intervals.append(Interval())
             continue
         result = pool_estimates([each.value for each in estimates], [each.se**2 for each in estimates])
         pooled_intervals.append(_back_transform(Estimate(*result.random), measure))
         i2[key] = result.i2
+        weights[key] = dict(zip(names, result.weights, strict=True))
     pooled = SiteRow(POOLED, sum(row.rows for row in rows), sum(row.events for row in rows), *pooled_intervals)
     if pooled.events < MIN_RELIABLE_EVENTS:
         notes.append(f"There are fewer than {MIN_RELIABLE_EVENTS} events in all, so the estimates are imprecise.")
-    return ValidationReport(event, rows, pooled, i2, notes)
+    return ValidationReport(event, rows, pooled, i2, notes, weights)
 
 
 def _build_interval(estimate: Estimate, measure: Measure) -> Interval:
@@ -245,7 +251,8 @@ def build_forest_plot(report: ValidationReport, keys: Sequence[str] = tuple(MEAS
             value, low, high = msgspec.structs.astuple(getattr(row, key))
             if value is not None:
                 point = [value, value, value] if low is None else [value, low, high]
-                series.append(Series(row.name, [point], is_summary=row is report.pooled))
+                weight = report.weights.get(key, {}).get(row.name)
+                series.append(Series(row.name, [point], is_summary=row is report.pooled, weight=weight))
         if series:
             measure = MEASURES[key]
             panels.append(Plot("intervals", f"{measure.label} with 95% confidence interval", series, reference=measure.reference))

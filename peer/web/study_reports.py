@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import shlex
 from collections import Counter
-from collections.abc import Iterable
-from typing import Any, Final
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -26,6 +27,9 @@ from ..expressions.local_table import OTHER
 from ..expressions.query_text import format_query
 from ..privacy.accounting import epsilon_to_rho, rho_to_epsilon
 from .study_provenance import add_provenance, join_names
+
+if TYPE_CHECKING:
+    from ..analytics.query_builder import Asked
 
 PATIENCE_S: Final = 5.0
 """Seconds without progress after which a question names the devices that it waits for."""
@@ -53,7 +57,9 @@ Advice = tuple[str | None, str | None]
 class StudyReporter:
     """Builder of the REST responses that describe one federated analytics study and its queries."""
 
-    def __init__(self, studies: Studies, study: bytes, now: Seconds) -> None:
+    def __init__(self, studies: Studies, study: bytes, now: Seconds, list_relays: Callable[[], Sequence[Mapping[str, Any]]] = list) -> None:
+        """`list_relays` returns the status of this device's brokers, which can explain why other devices seem to be offline."""
+        self._list_relays = list_relays
         self.member, self.analyst, self._now = studies.members[study], studies.analysts.get(study), now
         self.log, self._context = self.member.log, studies.context
         name = self.log.card.name
@@ -100,6 +106,18 @@ class StudyReporter:
         newest_first = sorted(participants, key=lambda peer: get_revision(self.log, peer), reverse=True)
         return {self._context.view.name(PeerId(peer)): get_revision(self.log, peer) for peer in newest_first}
 
+    def list_asked(self) -> list[Asked]:
+        """Return the questions that were not refused."""
+        from ..analytics.query_builder import Asked
+
+        numbers = [number for number, entry in self.log.entries.items() if entry.error is None]
+        return [Asked(number, self.log.questions[number].query, partial(self.get_answer, number)) for number in numbers]
+
+    def get_unclaimed_share(self) -> float:
+        """Return the fraction of the privacy budget that is neither spent nor needed by a queued question."""
+        queued = sum(self.log.questions[number].share or 0.0 for number in self.log.unfinished)
+        return max(1 - self.get_spent_share() - queued, 0.0)
+
     def get_spent_share(self) -> float:
         """Return the fraction of the study's differential privacy budget that has been spent, from 0 to 1."""
         log = self.log
@@ -119,6 +137,7 @@ class StudyReporter:
             "state": "closed" if record.is_closed else "running" if record.version else "enrolling",
             "decision": record.decision,
             "source": enrolment.source if enrolment else None,
+            "has_plan": card.plan is not None,
             "is_reviewed": enrolment is not None and enrolment.is_reviewed,
             "columns": describe_columns(self.get_schema() if self.analyst and not record.is_closed else card.columns),
             "disclosure": self.disclosure,
@@ -152,7 +171,19 @@ class StudyReporter:
         title = format_title(self.log.questions[number].query, _read_event(entry.answer or b""))
         fields = {"at": entry.at, "state": state, "why": why, "next": command, "error": error, "devices": self._list_names(entry.members)}
         fields["title"] = title
+        if error is not None and self._was_missed(number):
+            # This device knows only when it received the question, and not how the question ended.
+            fields |= {"at": None, "state": "missed", "error": self._explain_miss(number)}
         return add_provenance(describe_answer(self.log.questions[number], answer) | fields, self.log, number, self._list_names)
+
+    def _was_missed(self, number: int) -> bool:
+        members = self.log.entries[number].members
+        return self.analyst is None and bool(members) and self._context.me not in members
+
+    def _explain_miss(self, number: int) -> str:
+        has_taken_part = any(self._context.me in self.log.entries[earlier].members for earlier in range(1, number))
+        occasion = "while this device was absent" if has_taken_part else "before this device joined"
+        return f"Asked {occasion}. The sites that took part hold the answer."
 
     def _list_names(self, peers: Iterable[bytes]) -> list[str]:
         return sorted(self._context.view.name(PeerId(peer)) for peer in peers)
@@ -211,6 +242,10 @@ class StudyReporter:
             return "Start once enough sites have accepted. A refresh adds later ones.", f"chinwag study start {study}"
         if log.record.version is None:
             return "Start once every site has accepted. Adding one later may need its owner's approval.", f"chinwag study start {study}"
+        if outdated := self._list_names(peer for peer in self._list_held_back() if peer in log.cohort):
+            names = join_names(outdated)
+            why = f"A change on {names} is still waiting for its owner's approval or for more rows, so answers use the earlier rows."
+            return why, f"on {names}: chinwag approve; then here: chinwag study refresh {study}"
         if not log.card.epsilon and tuple(self.analyst.enrolled) != log.cohort:
             return self._explain_outdated_cohort(), f"chinwag study refresh {study}"
         return None, f"chinwag ask describe --study {study}"
@@ -222,10 +257,13 @@ class StudyReporter:
             return why, None
         return why, f"to include all of them: chinwag study new NAME --max-sites {MAX_SITES}"
 
+    def _list_held_back(self) -> tuple[bytes, ...]:
+        """Return the devices whose new or changed rows the last refresh could not use."""
+        snapshot = self.log.snapshot
+        return () if snapshot is None else self.log.entries[snapshot].held_back
+
     def _explain_outdated_cohort(self) -> str:
-        log = self.log
-        held_back = log.entries[log.snapshot].held_back if log.snapshot is not None else ()
-        names = ", ".join(self._list_names(peer for peer in held_back if peer not in log.cohort))
+        names = ", ".join(self._list_names(peer for peer in self._list_held_back() if peer not in self.log.cohort))
         if names:
             return f"The study went on without {names}, where a few rows needed the owner's approval. Refresh once they are approved."
         return "Devices have joined or left since the cohort was formed."
@@ -263,6 +301,11 @@ class StudyReporter:
 
     def _format_wait(self, wait: Wait) -> Advice:
         fields = {"names": join_names(self._list_names(wait.peers)), "study": self.reference, "quorum": self.log.card.quorum}
+        relays = self._list_relays() if wait.cause in ("offline", "loading", "slow") else ()
+        if relays and not any(relay["is_connected"] for relay in relays):
+            relay = relays[0]
+            problem = f"This device cannot reach the broker {relay['url']}: {relay['trouble'] or 'still trying'}."
+            return f"{problem} The question waits for {fields['names']}, and runs once they can be reached.", "chinwag relay"
         why, command = WAITS[wait.cause]
         return why.format(**fields), command.format(**fields)
 

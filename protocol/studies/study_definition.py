@@ -27,6 +27,9 @@ MAX_QUESTIONS: Final = 5000
 LATEST_REVISION: Final = 3
 """The newest revision of questions, which selects the vectors that the devices sum (SPEC 13.6 and 13.10)."""
 
+MAX_PLAN_BYTES: Final = 32 * 1024
+"""Maximum size of an analysis plan, which holds about 150 questions and leaves half of a signed card to its columns."""
+
 MAX_EARLIER_FILTERS: Final = 256
 """The number of recent filters that a new one is compared with. Each costs one pass over the rows."""
 
@@ -37,6 +40,7 @@ class StudyCard(Structure):
 
     With `epsilon`, answers are differentially private for one row, or for all rows on a device that share a value in the column
     `person`. With `max_sites`, the study is *large*: its messages travel over circuits, and the analyst adds up the masked inputs.
+    `plan` is the text of the analyst's analysis plan. It informs the owners, and does not limit the questions.
     """
 
     network: bytes = wire(DIGEST)
@@ -53,6 +57,7 @@ class StudyCard(Structure):
     person: str | None = optional(NAME)
     updates: str | None = optional(Choice(("immediate", "per-site")))
     max_sites: int | None = optional(UInt(MAX_DEVICES + 1, MAX_SITES))
+    plan: bytes | None = optional(Bytes(1, MAX_PLAN_BYTES))
 
     def validate(self) -> None:
         if self.epsilon and self.updates:

@@ -175,7 +175,7 @@ def test_bad_question_gets_a_clear_error(study, ask, message):
 def test_labels_stay_text_in_every_export():
     study = start(POOLED.replace({"F": "=cmd()", "M": "<b>&"}), columns=["sex", "days", "death"])
     for result in (study.count("sex"), study.mean("days", "sex"), study.histogram("days", "sex"), study.km("days", "death", "sex")):
-        assert "<b>&" in ElementTree.fromstring(result.to_svg()).itertext()
+        assert "<b>&" in "".join(ElementTree.fromstring(result.to_svg()).itertext())
         assert "<b>&" not in result._repr_html_()
         assert "'=cmd()" in pd.read_csv(io.StringIO(format_csv(result.answer))).sex.tolist()
         assert max(map(len, render_text(result.answer.plot))) <= 80

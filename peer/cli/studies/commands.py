@@ -18,6 +18,7 @@ from ..output import CommandOutput, align_columns, format_time, get_output, plur
 from ..root_command import Group
 from .analysis import ANALYSIS_COMMANDS
 from .display import connect, format_budget, format_columns, format_terms, output_option, print_answer, timeout_option, wait_for_answer
+from .plans import PLAN_COMMANDS, PLAN_FILE, apply_plan_terms
 from .spellings import ask_for_meanings, format_unmatched, suggest_mapping
 
 Pairs = tuple[tuple[str, str], ...]
@@ -37,7 +38,8 @@ def study() -> None:
 
 
 @study.command(short_help="Create a study with this device as its analyst.")
-@click.argument("name")
+@name_argument
+@click.option("--plan", type=PLAN_FILE, help="Show this analysis plan to the owners, and take the options from its [study] table.")
 @data_option
 @sheet_option
 @click.option("--columns", metavar="A,B,…", multiple=True, help="Columns to analyse (default: all numbers and categories).")
@@ -61,7 +63,7 @@ def study() -> None:
 @yes_option
 def new(
     source: str | None, sheet: str | None, columns: tuple[str, ...], categories: Pairs, ranges: Pairs, no_contribute: bool, is_sure: bool,
-    updates: str | None, person_column: str | None, **terms: Any,
+    updates: str | None, person_column: str | None, plan: Path | None, **terms: Any,
 ) -> None:  # fmt: skip
     """Create the study NAME, offer it to every device, and contribute this device's rows."""
     from ...api_client import READ_TIMEOUT_S, Control, ControlError
@@ -78,9 +80,13 @@ def new(
         terms["updates"] = updates
     if terms["max_sites"] is None:
         del terms["max_sites"]  # A running daemon of an earlier release refuses unknown terms.
+    if plan is not None:
+        terms = apply_plan_terms(plan, terms)
+    if terms["name"] is None:
+        raise click.UsageError("Give the study a NAME, or a --plan whose [study] table has one.")
     control = Control.of(out.home)
     body: dict[str, Any] = {"terms": terms, "source": _resolve_source(out, source, sheet)}
-    if updates is None and os.environ.get(ENVIRONMENT_VARIABLE):
+    if "updates" not in terms and os.environ.get(ENVIRONMENT_VARIABLE):
         # The daemon applies its own default, but it does not see this command's environment.
         body["default_updates"] = load_default_updates(Home(out.home))
     proposal = control.post("/studies", body | {"dry_run": True}, READ_TIMEOUT_S)
@@ -158,6 +164,8 @@ def accept(
         entries |= ask_for_meanings(out, unmatched)
     elif unmatched:
         out.note(f"If one is another spelling, map it before the study starts or is refreshed: {suggest_mapping(out, unmatched)}")
+    if offer.get("has_plan"):
+        out.print_info(f"To read the analyst's plan first: {shlex.join(['chinwag', 'study', 'plan', offer['name']])}", "")
     out.print_info(*_format_request(out, name_own_columns(offer, check.get("map", {}) | entries), check["source"]))
     if optional and offer["optional_warning"]:
         out.print_info(out.strong(offer["optional_warning"]))
@@ -247,7 +255,8 @@ def log(name: str | None, number: int | None, answers: bool, outputs: tuple[Path
         entries = [client.get(f"/questions/{entry['number']}") for entry in entries]
     lines = []
     for entry in entries:
-        lines.append(f"{entry['number']:>3}  {format_time(entry['at'])}  {entry['state']:8}  {entry['text']}")
+        asked = "    –" if entry["at"] is None else format_time(entry["at"])
+        lines.append(f"{entry['number']:>3}  {asked}  {entry['state']:8}  {entry['text']}")
         table = [*align_columns(entry["display"]["table"]), entry["display"]["statistics"]] if entry["display"] else []
         lines += [f"     {line}" for line in (entry["error"], entry["why"], *table) if line]
     out.print_result({"questions": entries}, *(lines or ["No questions have been asked."]))
@@ -315,7 +324,7 @@ def close(name: str, is_sure: bool) -> None:
     out.print_result(connect(out, name).post("/close"), f"Closed {name}.")
 
 
-for _command in ANALYSIS_COMMANDS:
+for _command in (*ANALYSIS_COMMANDS, *PLAN_COMMANDS):
     study.add_command(_command)
 
 
@@ -325,6 +334,8 @@ def _form_cohort(out: CommandOutput, name: str | None, partial: bool, timeout_s:
     summary, rows = client.get(), entry["answer"]["rows"]
     out.print_result(summary, f"{verb} {summary['name']} with {', '.join(entry['devices'])}" + (f": {rows:,} rows." if rows else "."))
     out.print_info(*format_columns(summary), format_budget(summary))
+    if entry.get("outdated") or entry.get("absent"):
+        out.note(summary["why"] or f"Not included: {', '.join(entry['absent'])}.")
     out.next(summary["next"])
 
 

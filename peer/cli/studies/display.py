@@ -96,11 +96,12 @@ def print_answer(out: CommandOutput, entry: dict[str, Any], outputs: tuple[Path,
     import msgspec
 
     from ...analytics.display import format_csv
+    from ...analytics.labels import Labels, label_plot
     from ...analytics.plots import render_svg, render_text
     from ...analytics.query_results import Answer
 
     answer, display = msgspec.convert(entry["answer"], Answer), entry["display"]
-    plot = answer.plot if display["has_plot"] else None
+    plot = label_plot(answer, Labels()) if display["has_plot"] else None
     header, *rows = align_columns(display["table"])
     lines = [out.faint(header), *rows]
     if display["statistics"]:

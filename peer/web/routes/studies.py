@@ -7,7 +7,6 @@ import os
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -16,12 +15,14 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from protocol.signed_envelopes import card_id, sign_card
+from protocol.studies.messages import STUDIES_3
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import STUDY, Question, StudyCard
 from protocol.tasks import DEFAULT_MIN_ROWS, PER_SITE
 from protocol.wire import decode
 
 from ...analytics.display import format_csv
+from ...analytics.labels import Labels, label_plot
 from ...analytics.plots import is_drawable, render_svg
 from ...analytics.query_results import Answer
 from ...analytics.request_schemas import StudyOptions
@@ -92,6 +93,7 @@ class StudyCheck(ResponseModel, frozen=True):
 def routes(daemon: Daemon) -> list[ApiRoute]:
     api, summary, entry, path = StudyApi(daemon), schemas.StudySummary, schemas.StudyQuestion, "/studies/{id}/questions"
     acceptance, one = schemas.StudyAcceptance, path + "/{number}"
+    errors = schemas.QuestionErrors
     return [
         json_route("GET", "/studies", api.list_studies, schemas.StudyList, command="chinwag study list"),
         json_route("POST", "/studies", api.create, schemas.StudyProposal, takes=schemas.NewStudy, command="chinwag study new"),
@@ -103,6 +105,8 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         json_route("POST", "/studies/{id}/close", api.close, summary, command="chinwag study close"),
         json_route("GET", path, api.list_questions, schemas.StudyQuestions, command="chinwag study log"),
         json_route("POST", path, api.ask, entry, takes=schemas.NewQuestion, command="chinwag ask"),
+        json_route("POST", path + "/check", api.check_questions, errors, takes=schemas.QuestionSeries, command="chinwag study run"),
+        json_route("GET", "/studies/{id}/plan", api.get_plans, schemas.StudyPlans, command="chinwag study plan"),
         json_route("GET", one, api.get_question, entry, query=schemas.AnswerWait, command="chinwag study log"),
         json_route("POST", one + "/review", api.review, entry, takes=schemas.QuestionReview, command="chinwag study review"),
         json_route("POST", one + "/cancel", api.cancel, entry, command="chinwag study cancel"),
@@ -181,6 +185,7 @@ class StudyApi:
         fields = {"id": card_id(signed).hex(), "name": card.name, "about": card.about, "columns": describe_columns(card.columns)}
         if card.epsilon is None and any(not column.is_numeric and column.levels is None for column in card.columns):
             notes.append(SPELLINGS_NOTE.format(min_cell=card.min_cell))
+        notes += self._list_plan_notes(terms)
         notes += describe_size(card, 1 + len(self._studies.context.view.neighbours))
         fields |= {"updates": card.update_policy, "notes": notes}
         view = self._studies.context.view
@@ -255,21 +260,41 @@ class StudyApi:
 
     async def ask(self, request: Request) -> Mapping[str, Any]:
         """Queue a statistical query in a study, or return an identical earlier query. A dry run only estimates the error of the result."""
-        from ...analytics.query_builder import Asked, build_question, predict_error
+        from ...analytics.query_builder import build_question, predict_error
 
-        params, study = await read_json_body(request, schemas.NewQuestion), self._find_own_study(request)
+        params = await read_json_body(request, schemas.NewQuestion)
+        study = self._find_started_study(request)
         log = study.log
-        if log.record.version is None:
-            raise ControlError("The study has not started yet.", f"chinwag study start {study.reference}", Exit.REFUSED)
         snapshot = log.snapshot
-        numbers = [number for number, entry in log.entries.items() if entry.error is None]
-        earlier = [Asked(number, log.questions[number].query, partial(study.get_answer, number)) for number in numbers]
-        arguments = log.id, log.card, study.get_schema(), params.question, earlier, study.list_sites(), study.list_revisions()
+        arguments = log.id, log.card, study.get_schema(), params.question, study.list_asked(), study.list_sites(), study.list_revisions()
         with _convert_study_errors():
             question = await asyncio.to_thread(build_question, *arguments)
             if params.dry_run:
                 return describe_answer(question, await asyncio.to_thread(predict_error, log.card, question, len(log.cohort)))
         return await self._queue(study, question, snapshot)
+
+    async def check_questions(self, request: Request) -> Mapping[str, Any]:
+        """Check the questions of an analysis plan in their order, without asking any."""
+        from ...analytics.plans.plan_check import Allowance, check_requests
+
+        params = await read_json_body(request, schemas.QuestionSeries)
+        study = self._find_started_study(request)
+        log = study.log
+        # The check runs in a thread, so it must not read the log, which the core may change meanwhile.
+        numbers = [number for number, question in log.questions.items() if find_repeat(study.member, question) is not None]
+        repeats = {(log.questions[number].query, log.questions[number].share) for number in numbers}
+        allowance = Allowance(log.card.questions - log.asked, study.get_unclaimed_share(), lambda new: (new.query, new.share) in repeats)
+        context = study.list_asked(), study.list_sites(), study.list_revisions(), allowance
+        return {"errors": await asyncio.to_thread(check_requests, log.id, log.card, study.get_schema(), params.questions, *context)}
+
+    async def get_plans(self, request: Request) -> Mapping[str, Any]:
+        """Return the analysis plan that the analyst attached to a study, and a plan that repeats the study's answered questions."""
+        from ...analytics.plans.log_export import write_plan
+
+        log = self._find_study(request).log
+        queries = [log.questions[number].query for number, entry in log.entries.items() if entry.answer is not None]
+        attached = None if log.card.plan is None else log.card.plan.decode(errors="replace")
+        return {"attached": attached, "from_log": write_plan(log.card, queries)}
 
     async def list_questions(self, request: Request) -> Mapping[str, Any]:
         """List all statistical queries of a study, without their results."""
@@ -314,7 +339,7 @@ class StudyApi:
 
     async def export_plot(self, request: Request) -> Response:
         """Return the plot of a statistical query's result."""
-        if (plot := self._find_answer(request).plot) is None or not is_drawable(plot):
+        if (plot := label_plot(self._find_answer(request), Labels())) is None or not is_drawable(plot):
             raise RequestRefused(404, "This answer has no plot.", None, Exit.USAGE)
         return Response(render_svg(plot), media_type="image/svg+xml", headers=HEADERS)
 
@@ -325,7 +350,7 @@ class StudyApi:
         return self._daemon.node.extensions.get(Studies)
 
     def _make_reporter(self, study: bytes) -> StudyReporter:
-        return StudyReporter(self._studies, study, Seconds(self._daemon.clock.now()))
+        return StudyReporter(self._studies, study, Seconds(self._daemon.clock.now()), lambda: self._daemon.status()["relays"])
 
     def _find_study(self, request: Request) -> StudyReporter:
         reference, logs = request.path_params["id"], [member.log for member in self._studies.members.values()]
@@ -346,6 +371,12 @@ class StudyApi:
         if (study := self._find_open_study(request)).analyst is None:
             message = f"Only the analyst of the study, {self._studies.context.view.name(study.log.analyst)}, can do that."
             raise ControlError(message, "chinwag study new NAME --data FILE", Exit.REFUSED)
+        return study
+
+    def _find_started_study(self, request: Request) -> StudyReporter:
+        study = self._find_own_study(request)
+        if study.log.record.version is None:
+            raise ControlError("The study has not started yet.", f"chinwag study start {study.reference}", Exit.REFUSED)
         return study
 
     def _find_question(self, request: Request) -> tuple[StudyReporter, int]:
@@ -377,6 +408,14 @@ class StudyApi:
         notes = [f"Too old to take part: {', '.join(outdated)}."] if outdated and policy not in (None, "batched") else []
         return msgspec.structs.replace(terms, updates=policy), notes
 
+    def _list_plan_notes(self, terms: StudyOptions) -> list[str]:
+        """Return a warning about the members that cannot read a study with an attached plan."""
+        members = [member for member in self._daemon.status()["members"] if member.get("capabilities")]
+        outdated = sorted(member["name"] for member in members if STUDIES_3 not in member["capabilities"])
+        if terms.plan is None or not outdated:
+            return []
+        return [f"Too old to see a study that has a plan attached: {', '.join(outdated)}. Update Chinwag there."]
+
     def _complete_mapping(self, study: StudyReporter, source: str, given: Mapping[str, str]) -> dict[str, str]:
         """Return the owner's mapping for a study, completed with the entries that the dataset has saved."""
         return self._daemon.datasets.complete_mapping(source, list_study_columns(study.log.card), given)
@@ -388,7 +427,7 @@ class StudyApi:
         log = study.log
         if (number := find_repeat(study.member, question)) is not None:
             return study.describe_question(number)
-        left = max(1 - study.get_spent_share() - sum(log.questions[queued].share or 0.0 for queued in log.unfinished), 0.0)
+        left = study.get_unclaimed_share()
         if question.share and question.share > left + 1e-9:
             message = f"The question needs {question.share:.1%} of the study's privacy budget, but only {left:.1%} is left."
             raise ControlError(message, "lower --spend, or create a new study", Exit.REFUSED)

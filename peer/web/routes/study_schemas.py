@@ -53,6 +53,25 @@ class NewQuestion(RequestModel, frozen=True):
     dry_run: bool = False
 
 
+class QuestionSeries(RequestModel, frozen=True):
+    """A request to check the questions of a plan as if they were asked in this order, without asking any."""
+
+    questions: Annotated[list[QuestionRequest], Meta(max_length=1000)]
+
+
+class QuestionErrors(ResponseModel, frozen=True):
+    """The reason why each question of a series is not valid, or null for one that is."""
+
+    errors: list[str | None]
+
+
+class StudyPlans(ResponseModel, frozen=True):
+    """The TOML text of the plan that the analyst attached to a study, if any, and of a plan that repeats the questions in its log."""
+
+    attached: str | None
+    from_log: str
+
+
 class QuestionReview(RequestModel, frozen=True):
     """A device owner's decision on whether a pending statistical query may use the local data."""
 
@@ -118,6 +137,7 @@ class StudySummary(StudyProposal, frozen=True):
     decision: Decision
     source: str | None
     is_reviewed: bool
+    has_plan: bool
     optional_warning: str | None
     devices: list[StudyDevice]
     asked: int
@@ -178,7 +198,8 @@ class StudyQuestion(ResponseModel, frozen=True):
     title: str
     text: str
     at: float | None
-    state: Literal["waiting", "running", "answered", "refused"]
+    state: Literal["waiting", "running", "answered", "refused", "missed"]
+    """A question is "missed" if it ran without this device, for example before it joined. `at` is then null."""
     why: str | None
     next: str | None
     error: str | None

@@ -68,10 +68,23 @@ summarize <- function(rows, q, groups) {
       numbers <- c(numbers, cells(row, `25%` = quartiles[1], `50%` = quartiles[2], `75%` = quartiles[3]))
     }
   }
+  if (q$method == "describe" && !is.null(q$shown)) return(c(numbers, summarize_overall(rows, q, groups[unlist(q$shown)])))
   if (q$method != "ttest") return(numbers)
   test <- t.test(groups[[q$shown[[1]]]][[q$values[[1]]]], groups[[q$shown[[2]]]][[q$values[[1]]]])
   c(numbers, cells("", difference = -diff(test$estimate), ci_low = test$conf.int[1], ci_high = test$conf.int[2], t = test$statistic,
                    df = test$parameter, p = test$p.value))
+}
+
+# Return the overall column of a Table 1 and its counts of missing values.
+summarize_overall <- function(rows, q, groups) {
+  groups$overall <- do.call(rbind, groups)
+  q$shown <- NULL
+  numbers <- summarize(rows, q, groups["overall"])
+  names(numbers) <- sub(",overall|", "|", names(numbers), fixed = TRUE)
+  for (variable in unlist(q$values)) for (name in names(groups)) {
+    numbers <- c(numbers, cells(paste(variable, name, sep = ","), n = sum(is.na(groups[[name]][[variable]]))))
+  }
+  numbers
 }
 
 count_bins <- function(rows, q, groups) {
@@ -134,7 +147,7 @@ fit_glm <- function(rows, q, groups) {
 
 fit_by_site <- function(q, sites) {
   fits <- lapply(sites, function(part) lm(as.formula(q$formula), part))
-  numbers <- list()
+  numbers <- cells("", n = sum(sapply(fits, nobs)))
   for (term in names(coef(fits[[1]]))) {
     beta <- sapply(fits, function(fit) coef(fit)[[term]])
     se <- sapply(fits, function(fit) sqrt(vcov(fit)[term, term]))

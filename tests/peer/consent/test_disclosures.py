@@ -62,7 +62,7 @@ STUDY_OPTIONS = {
     "max_sites": (100, "Up to 100 sites"),
 }
 
-OTHER_STUDY_FIELDS = {"network", "analyst", "nonce", "name", "about", "columns", "min_cell", "questions", "colluders"}
+OTHER_STUDY_FIELDS = {"network", "analyst", "nonce", "name", "about", "columns", "min_cell", "questions", "colluders", "plan"}
 
 
 def list_plain_tasks(model):

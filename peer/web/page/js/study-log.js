@@ -62,7 +62,7 @@ export function createQuestionLog(path) {
 function renderEntry(question, path, { isOpen, form, dataset, mayCancel }) {
 	const body = h("div", { class: "stack" });
 	const plain = { class: "button plain" };
-	if (question.error) body.append(h("p", { class: "trouble" }, nameControls(question.error)));
+	if (question.error) body.append(h("p", { class: question.state === "missed" ? "soft" : "trouble" }, nameControls(question.error)));
 	else if (question.state !== "answered") {
 		const actions = [
 			mayCancel && actionButton("Cancel the question", "Cancelled.", () => post(`${path}/cancel`), plain),
@@ -76,7 +76,7 @@ function renderEntry(question, path, { isOpen, form, dataset, mayCancel }) {
 		const full = await get(path).catch((error) => ({ error: error.message }));
 		body.replaceChildren(full.error ? h("p", { class: "trouble" }, full.error) : renderAnswer(full, path));
 	};
-	const facts = h("p", { class: "soft small" }, [question.title && question.text, formatTime(question.at), question.devices.join(", "), question.absent?.length > 0 && `without ${question.absent.join(", ")}`].filter(Boolean).join(" · "));
+	const facts = h("p", { class: "soft small" }, [question.title && question.text, question.at && formatTime(question.at), question.devices.join(", "), question.absent?.length > 0 && `without ${question.absent.join(", ")}`].filter(Boolean).join(" · "));
 	const title = `${question.number}. ${question.title ?? question.text}${question.state === "answered" ? "" : ` (${question.state})`}`;
 	return h("li", {}, h("details", { open: isOpen, ontoggle }, h("summary", {}, title), facts, body));
 }

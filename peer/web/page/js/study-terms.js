@@ -1,5 +1,6 @@
 // The terms of a study, as its invitation, its proposal and its page show them.
 
+import { get } from "./api.js";
 import { h } from "./dom.js";
 import { nameOwnColumns, renderShortForm } from "./request-card.js";
 import { state } from "./state.js";
@@ -21,6 +22,22 @@ export const describeColumns = (columns) => `Columns: ${columns.map(describeColu
 /** Render a study's short form. `map` gives the local names of its columns. */
 export function renderTerms(study, dataset, map) {
 	return renderShortForm(nameOwnColumns(study.form, map), dataset, h("p", {}, describeColumns(study.columns)));
+}
+
+/** Render the analysis plan that the analyst has attached to a study. Its text is fetched when it is opened. */
+export function renderPlan(study, path) {
+	if (!study.has_plan) return null;
+	const text = h("pre", { class: "small" });
+	const ontoggle = async ({ target }) => {
+		if (target.open) text.textContent = await get(`${path}/plan`).then((plans) => plans.attached, (error) => error.message);
+	};
+	return h(
+		"details",
+		{ ontoggle },
+		h("summary", {}, "The analyst’s plan"),
+		h("p", { class: "soft" }, "The analyst may also ask other questions."),
+		h("div", { class: "scroll", tabindex: 0, role: "group", "aria-label": "The analyst’s plan" }, text),
+	);
 }
 
 /** Return the corrections from the My data page that concern these columns. */

@@ -14,7 +14,7 @@ import { findMappingOf, getApprovals, needsOwner, state } from "../state.js";
 import { getStudyDataset, renderAcceptanceNotes, renderAcceptForm } from "../study-acceptance.js";
 import { createQuestionLog, renderTable } from "../study-log.js";
 import { mayOmitDevices, renderQuestionForm } from "../study-question-form.js";
-import { renderTerms } from "../study-terms.js";
+import { renderPlan, renderTerms } from "../study-terms.js";
 import { renderApproval } from "../task-progress.js";
 
 /** Return the local names of a study's columns: those in use, or before acceptance those that its dataset remembers. */
@@ -113,11 +113,11 @@ function createStudyPage(path) {
 			approval && renderApproval(approval),
 		]);
 		const dataset = getStudyDataset(study)?.name;
-		consent.show(consentKey, () => isInvited && renderRequestCard(renderRequestTitle(study.form), renderTerms(study, dataset, findColumnMapping(study)), renderAcceptForm(study, path)));
+		consent.show(consentKey, () => isInvited && renderRequestCard(renderRequestTitle(study.form), renderTerms(study, dataset, findColumnMapping(study)), renderPlan(study, path), renderAcceptForm(study, path)));
 		offer.show(Boolean(renderStandingOffer()), renderStandingOffer);
 		form.show([mayAsk, study.columns], () => mayAsk && renderSection("Ask a question", renderQuestionForm(study, path, log.reveal)));
 		devices.show([study.devices, study.state], () => !isInvited && renderDevices(study, path));
-		terms.show(consentKey, () => !isInvited && renderSection("Terms", renderTerms(study, dataset, findColumnMapping(study)), renderChanges(study, path)));
+		terms.show(consentKey, () => !isInvited && renderSection("Terms", renderTerms(study, dataset, findColumnMapping(study)), renderPlan(study, path), renderChanges(study, path)));
 		log.update(questions, study);
 	};
 	return { page: h("div", { class: "studies" }, head, consent, offer, form, log.section, devices, terms), load };

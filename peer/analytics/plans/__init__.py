@@ -1,0 +1,1 @@
+"""Analysis plans: reading one, checking and running it, and writing its report."""

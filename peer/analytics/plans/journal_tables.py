@@ -1,0 +1,255 @@
+"""The tables of a plan's report, laid out as medical journals print them. This module does not import NumPy."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from ..display import BLANK, choose_decimals, format_cell, format_fixed, format_table, is_table_one, list_missing_counts
+from ..labels import Labels, split_term
+from ..query_results import OVERALL, Answer, Cell, Section
+from ..titles import format_header
+
+Table = list[list[str]]
+Record = Mapping[str, Cell]
+
+FIXED_DECIMALS: Final = {"chi2": 2, "q": 2, "t": 2, "i2": 0, "smd": 3, "weighted_smd": 3, "r": 2}
+"""The decimals of the statistics whose scale does not depend on the data."""
+
+INDENT: Final = "\u2003"
+"""The em space that begins the label of a row which belongs to the heading above it."""
+
+
+def format_journal_table(answer: Answer, labels: Labels) -> Table:
+    """Return an answer's main table as rows of text, header first. A whole survival curve has none, because its figure shows it."""
+    if is_table_one(answer):
+        return _format_table_one(answer, labels)
+    if answer.kind in ("glm", "cox"):
+        return _format_model(answer, labels) if answer.keys == 1 else _format_meta_analysis(answer, labels)
+    if answer.kind == "km":
+        return _format_survival(answer, labels) if answer.has_stated_times else []
+    if answer.kind == "crosstab":
+        header, *rows = format_table(answer)
+        first, second = answer.columns[:2]
+        levels = dict.fromkeys(str(row[1]) for row in answer.table)
+        header = [labels.name_variable(first), *(labels.name_cell([second], [level]) for level in levels)]
+        return [header, *([labels.name_level(first, row[0]), *row[1:]] for row in rows)]
+    return format_plain_table(answer, labels, answer.references)
+
+
+def format_p(p: Cell) -> str:
+    """Format a p-value with three decimals below 0.1 and two above, and as <0.001 or >0.99 at the ends."""
+    if p is None or isinstance(p, str):
+        return format_cell(p)
+    if p < 0.001:
+        return "<0.001"
+    if p > 0.99:
+        return ">0.99"
+    return f"{p:.3f}" if p < 0.1 else f"{p:.2f}"
+
+
+def format_count(count: Cell) -> str:
+    return f"{count:,}" if isinstance(count, int) else format_cell(count)
+
+
+def capitalize(text: str) -> str:
+    return text[:1].upper() + text[1:]
+
+
+def _list_records(table: Answer | Section) -> list[tuple[list[str], Record]]:
+    """Return the labels of each row, and its values by the names of their columns."""
+    keys = table.keys
+    return [(list(map(format_cell, row[:keys])), dict(zip(table.columns[keys:], row[keys:], strict=True))) for row in table.table]
+
+
+def _format_interval(value: Cell, low: Cell, high: Cell, decimals: int) -> str:
+    text = format_fixed(value, decimals)
+    if not isinstance(low, int | float) or not isinstance(high, int | float):
+        return text
+    return f"{text} ({format_fixed(low, decimals)} to {format_fixed(high, decimals)})"
+
+
+def _list_numbers(records: Sequence[Record], name: str) -> list[float]:
+    return [value for record in records if isinstance(value := record.get(name), int | float)]
+
+
+def format_plain_table(table: Answer | Section, labels: Labels, references: Mapping[str, str]) -> Table:
+    """Format any table with readable labels, and with one number of decimals in each column."""
+    names = table.columns[: table.keys]
+    columns = [name for name in table.columns[table.keys :] if name not in ("low", "high")]
+    records = _list_records(table)
+    values = [record for _, record in records]
+    decimals = {name: choose_decimals([max(map(abs, _list_numbers(values, name)), default=0) / 10]) for name in columns}
+    if "mean" in columns:
+        decimals |= dict.fromkeys(("mean", "sd", "ci_low", "ci_high"), choose_decimals([sd / 2 for sd in _list_numbers(values, "sd")]))
+    rows = [[capitalize(labels.name_variable(name)) for name in names] + [_format_heading(name) for name in columns]]
+    for keys, record in records:
+        row = []
+        for name, key in zip(names, keys, strict=True):
+            if name in ("variable", "term", "x", "y"):
+                row.append(labels.name_term(key, references))
+            else:
+                row.append(labels.name_level(keys[0] if name == "level" else name, key))
+        for name in columns:
+            cell = record[name]
+            if name == "p":
+                row.append(format_p(cell))
+            elif isinstance(cell, float):
+                row.append(format_fixed(cell, FIXED_DECIMALS.get(name, decimals[name])))
+            else:
+                row.append(format_count(cell))
+        rows.append(row)
+    return rows
+
+
+def _format_heading(name: str) -> str:
+    return {"p": "P value", "n": "n", "df": "df"}.get(name) or capitalize(format_header(name))
+
+
+# Table 1
+
+
+def _format_table_one(answer: Answer, labels: Labels) -> Table:
+    grouping = answer.columns[2 : answer.keys]
+    columns: dict[str, dict[tuple[str, str], Record]] = {}
+    headings = {OVERALL: OVERALL}
+    overall = answer.get_section(OVERALL)
+    if overall is not None:
+        columns[OVERALL] = {(variable, level): record for (variable, level), record in _list_records(overall)}
+    for (variable, level, *group), record in _list_records(answer):
+        name = ", ".join(group)
+        columns.setdefault(name, {})[variable, level] = record
+        headings[name] = labels.name_cell(grouping, group) or OVERALL
+    sizes = [format_count(cells.pop(("rows", ""), {}).get("n")) for cells in columns.values()]
+    table = [["Characteristic", *(f"{headings[name]} (n = {size})" for name, size in zip(columns, sizes, strict=True))]]
+    keys = dict.fromkeys(key for cells in columns.values() for key in cells)
+    missing = list_missing_counts(answer)
+    for variable in dict.fromkeys(variable for variable, _ in keys):
+        label = labels.name_variable(variable)
+        levels = [level for name, level in keys if name == variable]
+        by_level = {level: [cells.get((variable, level), {}) for cells in columns.values()] for level in levels}
+        if levels == [""]:
+            table += [[label, *[""] * len(columns)], *_format_measurement(by_level[""])]
+        else:
+            table.append([f"{label}, n (%)", *[""] * len(columns)])
+            table += [[INDENT + labels.name_level(variable, level), *map(_format_frequency, by_level[level])] for level in levels]
+        if variable in missing:
+            table.append([INDENT + "Missing, n", *(format_count(missing[variable].get(name)) for name in columns)])
+    return table
+
+
+def _format_measurement(records: Sequence[Record]) -> Table:
+    decimals = choose_decimals([sd / 2 for sd in _list_numbers(records, "sd")])
+    means = [INDENT + "Mean (SD)"]
+    medians = [INDENT + "Median (IQR)"]
+    for record in records:
+        if record.get("mean") is None:
+            marker = record["n"] if isinstance(record.get("n"), str) else BLANK
+            means.append(str(marker))
+            medians.append(str(marker))
+            continue
+        means.append(f"{format_fixed(record['mean'], decimals)} ({format_fixed(record['sd'], decimals)})")
+        medians.append(_format_interval(record["median"], record["q1"], record["q3"], decimals))
+    return [means, medians]
+
+
+def _format_frequency(record: Record) -> str:
+    count = format_count(record.get("n"))
+    return count if record.get("percent") is None else f"{count} ({format_fixed(record['percent'], 1)})"
+
+
+# Models
+
+
+def _format_estimates(answer: Answer, records: Sequence[Record]) -> tuple[str, list[str]]:
+    """Return the heading of a model's estimates, and each one with its interval. Ratios share their decimals."""
+    if "ratio_low" not in answer.columns:
+        heading = "Risk difference" if answer.method.startswith("Linear probability") else "Coefficient"
+        names = ["coef", "ci_low", "ci_high"]
+    else:
+        names = answer.columns[-3:]
+        heading = capitalize(format_header(names[0]))
+    value, low, high = names
+    margins = [
+        (upper - lower) / 2 for record in records for lower in _list_numbers([record], low) for upper in _list_numbers([record], high)
+    ]
+    decimals = choose_decimals(margins, is_ratio=value != "coef")
+    return f"{heading} (95% CI)", [_format_interval(record[value], record[low], record[high], decimals) for record in records]
+
+
+def _list_effects(answer: Answer) -> list[tuple[list[str], Record]]:
+    """Return the rows of a model. The intercept of a model of ratios is no ratio, and is omitted unless it is all there is."""
+    records = _list_records(answer)
+    if "ratio_low" not in answer.columns:
+        return records
+    return [(keys, record) for keys, record in records if keys[0] != "Intercept"] or records
+
+
+def _format_model(answer: Answer, labels: Labels) -> Table:
+    effects = _list_effects(answer)
+    heading, estimates = _format_estimates(answer, [record for _, record in effects])
+    no_effect = "1" if "ratio_low" in answer.columns else "0"
+    table = [["Variable", heading, "P value"]]
+    previous = None
+    for ((term,), record), estimate in zip(effects, estimates, strict=True):
+        (variable, level), *others = split_term(term)
+        if others or level is None or variable not in answer.references or "[T." not in term:
+            table.append([labels.name_term(term, {}), estimate, format_p(record.get("p"))])
+            continue
+        if variable != previous:
+            table.append([labels.name_variable(variable), "", ""])
+            table.append([INDENT + labels.name_level(variable, answer.references[variable]), f"{no_effect} (reference)", ""])
+        previous = variable
+        table.append([INDENT + labels.name_level(variable, level), estimate, format_p(record.get("p"))])
+    return table
+
+
+def _format_meta_analysis(answer: Answer, labels: Labels) -> Table:
+    effects = _list_effects(answer)
+    heading, estimates = _format_estimates(answer, [record for _, record in effects])
+    grouping = answer.columns[1]
+    table = [[capitalize(labels.name_variable(grouping)), "n", heading, "P value"]]
+    previous = None
+    for ((term, group), record), estimate in zip(effects, estimates, strict=True):
+        if term != previous:
+            table.append([labels.name_term(term, answer.references), "", "", ""])
+        previous = term
+        table.append([INDENT + labels.name_level(grouping, group), format_count(record["n"]), estimate, format_p(record["p"])])
+    return table
+
+
+def _format_survival(answer: Answer, labels: Labels) -> Table:
+    grouping = answer.columns[: answer.keys - 1]
+    time_name = labels.name_variable(answer.plot.axis) if answer.plot else "time"
+    table = [[capitalize(time_name), "At risk", "Events", "Survival, % (95% CI)"]]
+    previous: list[str] = []
+    for (*group, time), record in _list_records(answer):
+        if group != previous:
+            table.append([labels.name_cell(grouping, group), "", "", ""])
+        previous = group
+        cells = [record[name] for name in ("survival", "ci_low", "ci_high")]
+        value, low, high = (100 * cell if isinstance(cell, int | float) else cell for cell in cells)
+        counts = [format_count(record["at_risk"]), format_count(record["events"])]
+        table.append([INDENT * bool(group) + time, *counts, _format_interval(value, low, high, 1)])
+    return table
+
+
+def format_journal_statistics(answer: Answer, labels: Labels) -> str:
+    """Return the figures that describe a whole answer, such as "n = 1,541; events = 523"."""
+    grouping = answer.columns[: answer.keys - 1] if answer.kind == "km" else []
+    medians = [value for name, value in answer.statistics.items() if name.startswith("median") and isinstance(value, float)]
+    decimals = {"median": choose_decimals([median / 10 for median in medians]), **FIXED_DECIMALS}
+    parts = []
+    for name, value in answer.statistics.items():
+        if name in ("df_resid", "deviance"):
+            continue
+        if name == "p":
+            text = format_p(value)
+            parts.append(f"P {text[0]} {text[1:]}" if text[0] in "<>" else f"P = {text}")
+            continue
+        if name.startswith("median[") and len(grouping) == 1:
+            name = f"median[{labels.name_level(grouping[0], name[7:-1])}]"
+        quantity = name.partition("[")[0]
+        text = format_fixed(value, decimals[quantity]) if quantity in decimals else format_count(value)
+        parts.append(f"{format_header(name)} = {text}")
+    return "; ".join(parts)

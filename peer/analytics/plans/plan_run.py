@@ -1,0 +1,178 @@
+"""Running an analysis plan on a study or on its rehearsal. This module does not import NumPy."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple, Protocol
+
+import msgspec
+
+from ...api_client import ControlError, Exit, match_tasks
+from ...expressions.errors import StudyError
+from ..request_schemas import QuestionRequest
+from ..study_api_client import StudyClient
+from .plan_file import Mistake, Plan, PlanError, PlanItem
+
+Entry = Mapping[str, Any]
+
+MAX_PASSES: Final = 3
+"""A plan starts over if the study is refreshed while it runs. Only its analyst can do that, so more passes would indicate a loop."""
+
+
+class PlanTarget(Protocol):
+    """A study, or a rehearsal of one. Its methods return the JSON descriptions of the REST API."""
+
+    def describe(self) -> Mapping[str, Any]:
+        """Return the name, purpose, columns and terms of the study."""
+
+    def check(self, requests: Sequence[QuestionRequest]) -> Sequence[str | None]:
+        """Return the reason why each request is not valid, or None, without asking any."""
+
+    def ask(self, request: QuestionRequest) -> Entry:
+        """Ask a question and return its entry with the answer. Raises StudyError if it is refused."""
+
+    def find_task(self, name: str) -> str | None:
+        """Return the id of a task, or None in a rehearsal. Raises StudyError if there is no such task."""
+
+    def fetch_validation(self, task: str | None) -> Entry:
+        """Return the finished validation of a task. Raises StudyError if it has none."""
+
+
+class Outcome(NamedTuple):
+    """An item of a plan with its entry, or with the reason why it has none."""
+
+    item: PlanItem
+    entry: Entry | None
+    error: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class PlanRun:
+    """The outcomes of all items of a plan, from one snapshot of a study."""
+
+    plan: Plan
+    study: Mapping[str, Any]
+    outcomes: Sequence[Outcome]
+
+    @property
+    def failures(self) -> list[Mistake]:
+        return [Mistake(min(item.lines), error) for item, _, error in self.outcomes if error is not None]
+
+
+def check_plan(plan: Plan, target: PlanTarget) -> None:
+    """Raise PlanError with every mistake that can be found without asking a question."""
+    questions = [item for item in plan.items if item.request is not None]
+    errors = target.check([item.request for item in questions if item.request is not None])
+    mistakes = list(_check_labels(plan, target.describe()))
+    invalid_names = set()
+    for item, error in zip(questions, errors, strict=True):
+        if error is None:
+            continue
+        # A name whose own definition is wrong is unknown wherever it is used, which is no further mistake.
+        if _find_unknown_name(error) not in invalid_names:
+            mistakes.append(item.locate(_translate_advice(error)))
+        if item.kind in ("define", "flow"):
+            invalid_names.add(item.title)
+    for item in plan.items:
+        try:
+            if item.task is not None:
+                target.find_task(item.task)
+        except StudyError as problem:
+            mistakes.append(item.locate(str(problem)))
+    if mistakes:
+        raise PlanError(plan.source, mistakes)
+
+
+def _find_unknown_name(error: str) -> str | None:
+    unknown = re.match(r"There is no column '(.*?)'", error)
+    return None if unknown is None else unknown[1]
+
+
+def _translate_advice(message: str) -> str:
+    """Replace the options of `chinwag ask` in a message by the keys of a plan."""
+    message = message.replace("with --event", 'with event = "…"')
+    return re.sub(r"--(by|family|baseline|bins) (\"[^\"]*\"|\w+)", lambda found: f'{found[1]} = "{found[2].strip(chr(34))}"', message)
+
+
+def _check_labels(plan: Plan, study: Mapping[str, Any]) -> Iterator[Mistake]:
+    levels = {column["name"]: column["levels"] for column in study["columns"]}
+    names = {"site", *levels, *(item.title for item in plan.items if item.kind in ("define", "flow"))}
+    for name, line in plan.label_lines.items():
+        if name not in names and "(" not in name:
+            yield Mistake(line, f"{name!r} has a label, but it is no column, definition or population.")
+        known = {level.casefold() for level in levels.get(name, ())}
+        # A category that is too rare to be listed now may still appear after a refresh.
+        if known and "(other)" not in known:
+            for level in plan.labels.levels.get(name, ()):
+                if level.casefold() not in known:
+                    yield Mistake(line, f"{name} has no category {level!r}. Its categories are {', '.join(levels[name])}.")
+
+
+def run_plan(plan: Plan, target: PlanTarget, on_item: Callable[[int, PlanItem], None] = lambda index, item: None) -> PlanRun:
+    """Check a plan, and answer all its items from one snapshot. `on_item` is called before each. Raises PlanError or StudyError.
+
+    A question that the disclosure rules refuse does not stop the others.
+    """
+    for _ in range(MAX_PASSES):
+        check_plan(plan, target)
+        outcomes = []
+        for index, item in enumerate(plan.items):
+            on_item(index, item)
+            outcomes.append(_run_item(item, target))
+        snapshots = {entry["snapshot"]["number"] for _, entry, _ in outcomes if entry is not None and entry.get("snapshot")}
+        if len(snapshots) <= 1:
+            return PlanRun(plan, target.describe(), outcomes)
+    raise StudyError("The study was refreshed each time the plan ran. Run it again once the refreshes have ended.")
+
+
+def _run_item(item: PlanItem, target: PlanTarget) -> Outcome:
+    try:
+        if item.request is not None:
+            return Outcome(item, target.ask(item.request))
+        assert item.task is not None
+        return Outcome(item, target.fetch_validation(target.find_task(item.task)))
+    except StudyError as error:
+        # The check has found every name, so one that is unknown now belongs to a refused definition or population.
+        name = _find_unknown_name(str(error))
+        return Outcome(item, None, _translate_advice(str(error)) if name is None else f"It uses {name}, which was refused.")
+
+
+@dataclass(frozen=True, slots=True)
+class RunningStudy:
+    """A study on the daemon as the target of a plan. `wait` returns a submitted question's entry once it has its answer."""
+
+    client: StudyClient
+    wait: Callable[[dict[str, Any]], Entry]
+    is_partial: bool = False
+
+    def describe(self) -> Mapping[str, Any]:
+        return self.client.get()
+
+    def check(self, requests: Sequence[QuestionRequest]) -> Sequence[str | None]:
+        questions = [msgspec.structs.replace(request, partial=self.is_partial) for request in requests]
+        errors: list[str | None] = self.client.post("/questions/check", {"questions": msgspec.to_builtins(questions)})["errors"]
+        return errors
+
+    def ask(self, request: QuestionRequest) -> Entry:
+        try:
+            return self.wait(self.client.submit(msgspec.structs.replace(request, partial=self.is_partial)))
+        except ControlError as error:
+            if error.exit not in (Exit.REFUSED, Exit.USAGE):
+                raise
+            raise StudyError(error.sentence) from None
+
+    def find_task(self, name: str) -> str | None:
+        matches = match_tasks(self.client.control.get("/tasks")["tasks"], name)
+        if len(matches) != 1:
+            raise StudyError(f"There {'are several tasks' if matches else 'is no task'} called {name!r} on this device.")
+        return str(matches[0]["id"])
+
+    def fetch_validation(self, task: str | None) -> Entry:
+        status = self.client.control.get(f"/models/{task}/validation")
+        if status["state"] == "available":
+            raise StudyError(f"{status['name']} has not been validated. Request that with: chinwag validate {status['name']}")
+        if status["state"] != "done":
+            raise StudyError(f"The validation has no result. {status['why']}")
+        return status

@@ -1,0 +1,154 @@
+"""The `chinwag study` commands that run, rehearse and show analysis plans."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+from click.core import ParameterSource
+
+from ..output import CommandOutput, get_output, plural
+from .display import connect, timeout_option, wait_for_answer
+from .queries import partial_option, study_option
+
+if TYPE_CHECKING:
+    from ...analytics.plans.plan_run import PlanRun, PlanTarget
+
+PLAN_FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
+
+
+@contextmanager
+def _convert_study_errors() -> Iterator[None]:
+    from ...api_client import ControlError, Exit
+    from ...expressions.errors import StudyError
+    from ...learning.errors import DataError
+
+    try:
+        yield
+    except StudyError as error:
+        raise ControlError(str(error), None, Exit.USAGE) from None
+    except DataError as error:
+        raise ControlError(error.sentence, "a rehearsal needs files with the study's column names and values", Exit.SCHEMA) from None
+
+
+@click.command(short_help="Answer an analysis plan and write its report.")
+@click.argument("path", metavar="PLAN", type=PLAN_FILE)
+@click.argument("files", metavar="[FILE]...", nargs=-1)
+@click.option("--rehearse", is_flag=True, help="Simulate the study on the FILEs, one per site or one for all. Nothing is shared.")
+@click.option("--output", "-o", type=click.Path(dir_okay=False, path_type=Path), help="The report (default: PLAN-report.html).")
+@click.option("--items", type=click.Path(file_okay=False, path_type=Path), help="Also save each table and figure in this folder.")
+@click.option("--round", "is_rounded", is_flag=True, help="For publication, round counts to 5 and estimates to 3 significant digits.")
+@click.option("--dry-run", is_flag=True, help="Only check the plan.")
+@study_option
+@partial_option
+@timeout_option
+def run(
+    path: Path,
+    files: tuple[str, ...],
+    rehearse: bool,
+    output: Path | None,
+    items: Path | None,
+    is_rounded: bool,
+    dry_run: bool,
+    study: str | None,
+    partial: bool,
+    timeout_s: float | None,
+) -> None:
+    """Answer the definitions, populations and questions of the TOML file PLAN from one snapshot, and write their report.
+
+    The whole plan is checked before any question is asked. Running it again costs nothing until the study is refreshed.
+    """
+    from ...analytics.plans.plan_file import read_plan
+    from ...analytics.plans.plan_run import RunningStudy, check_plan, run_plan
+
+    if rehearse != bool(files):
+        raise click.UsageError("A rehearsal needs both: chinwag study run PLAN --rehearse FILE...")
+    output = output or Path(f"{path.stem}-{'rehearsal' if rehearse else 'report'}.html")
+    if output.suffix.lower() not in (".html", ".htm") or not output.parent.is_dir():
+        raise click.UsageError(f"{output} must end in .html and be in an existing folder.")
+    out = get_output()
+    target: PlanTarget
+    with _convert_study_errors():
+        plan = read_plan(path)
+        if rehearse:
+            from ...analytics.plans.rehearsal import start_rehearsal
+
+            target = start_rehearsal(plan, files, out.note)
+        else:
+            client = connect(out, study or plan.terms.get("name"))
+            target = RunningStudy(client, lambda entry: wait_for_answer(out, client, entry, timeout_s), partial)
+        if dry_run:
+            check_plan(plan, target)
+            out.print_result({"items": len(plan.items)}, f"{path} is valid: {plural(len(plan.items), 'item')}. Nothing was asked.")
+            return
+        finished = run_plan(plan, target, lambda index, item: out.print_info(f"{index + 1}/{len(plan.items)}  {item.title}"))
+    _write_results(out, finished, output, items, is_rounded)
+
+
+def _write_results(out: CommandOutput, finished: PlanRun, output: Path, folder: Path | None, is_rounded: bool) -> None:
+    from ...analytics.plans.manuscript import render_manuscript, save_items
+    from ...api_client import Exit
+
+    try:
+        output.write_text(render_manuscript(finished, is_rounded=is_rounded), encoding="utf-8")
+        paths = [] if folder is None else save_items(finished, folder, is_rounded=is_rounded)
+    except OSError as error:
+        raise click.ClickException(f"Cannot write {error.filename}: {error.strerror}.") from None
+    items = [{"title": item.title, "error": error, "result": entry} for item, entry, error in finished.outcomes]
+    lines = [f"Wrote {output}."] + [f"Saved {plural(len(paths), 'file')} in {folder}."] * bool(paths)
+    out.print_result({"path": str(output), "files": list(map(str, paths)), "items": items}, *lines)
+    outdated = sorted({site for _, entry, _ in finished.outcomes if entry is not None for site in entry.get("outdated", ())})
+    if outdated:
+        out.note(f"The report uses the earlier rows of {', '.join(outdated)}, where a change was still waiting at the last refresh.")
+    if not is_rounded and finished.study["epsilon"] is None:
+        out.print_info("Its figures are exact. Before it leaves the study's members, write it again with --round.")
+    for line, reason in finished.failures:
+        out.note(f"{finished.plan.source}, line {line}: No answer. {reason}")
+    if finished.failures:
+        raise click.exceptions.Exit(Exit.REFUSED)
+
+
+@click.command("plan", short_help="Show a study's plan, or write its log as one.")
+@click.argument("name", required=False)
+@click.option("--from-log", is_flag=True, help="Write a plan that repeats the study's answered questions.")
+@click.option("--output", "-o", type=click.Path(dir_okay=False, path_type=Path), help="Save the plan in this new file.")
+def show_plan(name: str | None, from_log: bool, output: Path | None) -> None:
+    """Show the analysis plan that the analyst attached to the study NAME. It does not limit the questions that may be asked."""
+    from ...api_client import ControlError, Exit
+
+    out = get_output()
+    client = connect(out, name)
+    text = client.get("/plan")["from_log" if from_log else "attached"]
+    if text is None:
+        command = shlex.join(["chinwag", "study", "plan", client.get()["name"], "--from-log"])
+        raise ControlError("The analyst attached no plan to this study.", command, Exit.USAGE)
+    if output is None:
+        out.print_result({"plan": text}, *text.splitlines())
+        return
+    try:
+        with output.open("x", encoding="utf-8") as file:
+            file.write(text)
+    except OSError as error:
+        raise click.ClickException(f"Cannot write {output}: {error.strerror}.") from None
+    out.print_result({"path": str(output)}, f"Wrote {output}.")
+    out.next(shlex.join(["chinwag", "study", "run", str(output)]), "after editing its titles and labels")
+
+
+def apply_plan_terms(path: Path, terms: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the terms of `study new` with a plan attached, and with the plan's terms wherever no option was given."""
+    from ...analytics.plans.plan_file import read_plan
+
+    with _convert_study_errors():
+        plan = read_plan(path)
+    context = click.get_current_context()
+    given = {name for name in context.params if context.get_parameter_source(name) != ParameterSource.DEFAULT}
+    if "person_column" in given:
+        given.add("unit")
+    return {**terms, **{name: value for name, value in plan.terms.items() if name not in given}, "plan": plan.text}
+
+
+PLAN_COMMANDS: Final = (run, show_plan)

@@ -1,0 +1,187 @@
+"""Analysis plans: their mistakes, their reports, and the plan that a study's log is written out as."""
+
+import re
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from chinwag import Study, StudyError
+from peer.analytics.labels import Factor, split_term
+from peer.analytics.plans.log_export import write_plan
+from peer.analytics.plans.plan_file import parse_plan
+
+GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "analysis-plans.md"
+PLAN = re.search(r"```toml\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.DOTALL)[1]
+
+
+def make_patients(n=360):
+    rng = np.random.default_rng(8)
+    rows = pd.DataFrame({"age": rng.integers(40, 85, n), "sex": rng.choice(["female", "male"], n), "ecog": rng.integers(0, 3, n) * 1.0})
+    deaths = np.ceil(rng.exponential(600, n))
+    rows = rows.assign(days=np.minimum(deaths, 730), status=np.where(deaths <= 730, "dead", "alive"))
+    rows = rows.assign(arm=rng.choice(["drug", "placebo"], n), code=rng.choice(["K", "L"], n), patient=np.arange(n) // 9)
+    rows["bmi"] = rng.normal(26, 4, n).round(1)
+    rows.loc[:7, "ecog"] = np.nan
+    rows.loc[20:49, "bmi"] = np.nan
+    return rows
+
+
+PATIENTS = make_patients()
+
+
+def start(**terms):
+    return Study.local({name: PATIENTS[k::3] for k, name in enumerate("xyz")}, updates="per-site", exact_times=True, **terms)
+
+
+@pytest.fixture
+def run(tmp_path):
+    def run(study, text):
+        path = tmp_path / "plan.toml"
+        path.write_text(text, encoding="utf-8")
+        return study.run(path)
+
+    return run
+
+
+def add_question(**keys):
+    return PLAN + "\n[[question]]\n" + "".join(f"{key} = {value!r}\n" for key, value in {"title": "Extra", **keys}.items())
+
+
+def test_report_has_only_the_items_of_the_plan_in_their_order(run, tmp_path):
+    study = start()
+    study.mean("bmi", where="age > 60")
+    results = run(study, PLAN.replace("Overall survival", "<script>"))
+    results.report(tmp_path / "report.html")
+    page = (tmp_path / "report.html").read_text(encoding="utf-8")
+    assert [title[:8] for title in re.findall(r"<h2.*?>(.*?)</h2>", page)] == ["Populati", "Table 1.", "Figure 1", "Table 2.", "Methods"]
+    assert not any(text in page for text in ("bmi", "<script", "[T."))
+    assert all(text in page for text in ("Overall (n = 352)", "Age, per 10 years", "1 (reference)", "events = "))
+    n_answers = len(study._backend.list_answers())
+    run(study, PLAN)
+    assert len(study._backend.list_answers()) == n_answers
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        ('"decade + sex + ecog"', '"decade + sx + ecog"', "There is no column 'sx'"),
+        ('"age / 10"', '"agee / 10"', "There is no column 'agee'"),
+        ('"age >= 18"', '"age >="', "Cannot read"),
+        ("at = [6, 12]", 'at = "soon"', "The value of at does not fit"),
+        ("at = [6, 12]", "timez = 6", "'timez' is not a key"),
+        ('kind = "cox"', 'kind = "coxph"', "needs one of these kinds"),
+        ('kind = "cox"', "kind = cox", "not valid TOML"),
+        ("exact_times = true", "exact_time = true", "Did you mean exact_times"),
+        ('decade = "Age, per', 'decades = "Age, per', "'decades' has a label"),
+        ('female = "Female"', 'woman = "Female"', "sex has no category 'woman'"),
+    ],
+)
+def test_mistake_is_reported_once_with_its_line_before_any_question(run, old, new, message):
+    study = start()
+    line = PLAN[: PLAN.index(old)].count("\n") + 1
+    with pytest.raises(StudyError) as raised:
+        run(study, PLAN.replace(old, new))
+    (reported,) = str(raised.value).splitlines()
+    assert f"plan.toml, line {line}: " in reported
+    assert message in reported
+    assert len(study._backend.list_answers()) == 1
+
+
+def test_plan_beyond_the_allowance_or_with_an_unclear_event_asks_nothing(run):
+    with pytest.raises(StudyError, match="allows only 5 more"):
+        run(start(questions=5), PLAN)
+    with pytest.raises(StudyError, match=r"Which is the event: code = K or L.*event = "):
+        run(start(), add_question(kind="glm", formula="code ~ age", family="binomial"))
+    private = Study.local([PATIENTS] * 3, epsilon=1, columns=["age"], ranges={"age": (40, 90)})
+    questions = [f'[[question]]\ntitle = "{kind}"\nkind = "{kind}"\ncolumns = "age"\nspend = 0.6\n' for kind in ("mean", "quantiles")]
+    with pytest.raises(StudyError, match="line 6: Up to here, the plan needs 120"):
+        run(private, "".join(questions))
+    assert private.budget_left == 1
+
+
+def test_refused_question_does_not_stop_the_others(run):
+    results = run(start(), add_question(kind="count", where="age > 200"))
+    assert list(results.refused) == ["Extra"]
+    assert len(results) == 6
+
+
+def test_questions_on_a_refused_population_name_it(run):
+    refused = run(start(), PLAN.replace('"ecog is not missing"', '"age > 200"')).refused
+    assert refused["Figure 1. Overall survival"] == "It uses eligible, which was refused."
+
+
+def test_definitions_and_populations_are_asked_in_the_order_of_their_use():
+    text = """
+        [define]
+        weight = "ipw(ps)"
+        ps = { formula = "propensity(arm ~ decade)", where = "old" }
+        decade = "age / 10"
+        [populations]
+        old = "decade > 5"
+        [[question]]
+        title = "Count"
+        kind = "count"
+    """
+    assert [item.title for item in parse_plan(text, "plan").items] == ["decade", "old", "ps", "weight", "Count"]
+
+
+@pytest.mark.slow
+def test_log_is_written_as_a_plan_that_asks_the_same_queries(run):
+    study = start()
+    study.define(band="recode(ecog, 0 = 'fit', else = 'it is \"frail\"')", known="!is.na(bmi) & arm %in% c(drug)")
+    study.population("scored", "ecog is not missing", "age > 45 or sex == male")
+    view = study.where("scored")
+    view.define(ps="propensity(arm ~ age + sex)")
+    view.where("age < 70").describe(["bmi", "band", "cut(age, 60)"], by="sex")
+    view.glm("code ~ C(arm, ref='placebo') * I(age / 10) + poly(bmi, 2) - 1", "binomial", cluster="patient", tests="poly(bmi, 2)")
+    view.glm("bmi ~ arm + (1 | site:patient)")
+    view.glm("status ~ arm", effect="risk_ratio", weights="ipw(ps, att)", event="alive")
+    view.cox("days", "status", "arm + strata(sex)", ph_test=True, entry="min(age, 50)")
+    view.km("days / 30", "status", by="arm", at=[6, 12])
+    view.quantiles(" + ".join(["sqrt(age) * log10(age)"] * 8), q=[0.2, 0.8])
+    view.crosstab("arm", "known")
+    asked = [query for query, _, _ in study._backend.list_answers()]
+    other = start()
+    assert run(other, write_plan(study._backend.card, asked)).refused == {}
+    assert [query for query, _, _ in other._backend.list_answers()] == asked
+
+
+def test_table_one_has_an_overall_column_and_missing_counts():
+    study = start()
+    answer = study.describe(["bmi", "arm", "ecog"], by="sex").answer
+    overall = answer.get_section("Overall").table
+    assert overall == [pytest.approx(row) for row in study.describe(["bmi", "arm", "ecog"]).answer.table]
+    missing = {tuple(row[:2]): row[2] for row in answer.get_section("Missing values").table}
+    assert missing["bmi", "female"] == PATIENTS.bmi[PATIENTS.sex == "female"].isna().sum()
+    assert missing["bmi", "Overall"] == 30
+    assert "<5" in (missing["ecog", "female"], missing["ecog", "male"])
+    assert missing["ecog", "Overall"] == "hidden"
+
+
+def test_overall_column_does_not_reveal_a_suppressed_cell():
+    rows = PATIENTS.assign(rare=np.where(PATIENTS.sex == "male", PATIENTS.code, "M"))
+    rows.loc[rows.index[rows.sex == "female"][:2], "rare"] = "K"
+    answer = Study.local([rows[k::3] for k in range(3)]).describe("rare", by="sex").answer
+    assert [row[2] for row in answer.get_section("Overall").table if row[1] == "K"] == ["hidden"]
+
+
+def test_figures_have_numbers_at_risk_bands_and_weights():
+    study = start()
+    curves = study.km("days", "status", by="sex").answer
+    women = curves.plot.series[0]
+    assert women.at_risk == [(PATIENTS.days[PATIENTS.sex == "female"] >= time).sum() for time in curves.plot.risk_times]
+    assert women.band[1] == pytest.approx(curves.table[0][-2:], abs=1e-4)
+    forest = study.glm("status ~ arm", "binomial", by="site")
+    assert sum(series.weight or 0 for series in forest.answer.plot.series) == pytest.approx(100)
+    assert forest.statistics["events"] == (PATIENTS.status == "dead").sum()
+    assert len(re.findall(r">\d\.\d\d \[\d\.\d\d, \d\.\d\d\]", forest.to_svg())) == 5
+
+
+def test_name_of_a_coefficient_is_split_around_colons_in_labels():
+    assert split_term("cut(age, 60, 70)[T.[60, 70)]:ratio[T.1:2]:log(x)") == [
+        Factor("cut(age, 60, 70)", "[60, 70)"),
+        Factor("ratio", "1:2"),
+        Factor("log(x)", None),
+    ]
