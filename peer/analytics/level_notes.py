@@ -1,4 +1,4 @@
-"""The notes that say which level an answer took as the event, the treated or the reference."""
+"""The notes that say which level an answer took as the event, the treated or the reference, and which rows share a level."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from protocol.studies.queries import Definition, Query
 from ..expressions.level_choice import Role, is_open_choice, recognize_reference
 from ..expressions.local_table import Frame
 from ..expressions.query_text import format_comparison
+from ..tabular.train_test_split_keys import IDENTIFIER_NAME
 from .query_results import Answer
 
 
@@ -34,6 +35,11 @@ def add_level_notes(answer: Answer, frame: Frame, query: Query) -> None:
             )
     if answer.references:
         answer.notes += _describe_references(frame, answer.references)
+    for variable in (*query.by, *(variable for term in query.terms for variable in term.variables)):
+        note = f"Rows with the same {variable.column} are one group, even if each device numbers its own."
+        is_grouped = variable.transform in (None, "category") and (variable in query.by or frame.is_categorical(variable))
+        if is_grouped and IDENTIFIER_NAME.fullmatch(variable.column) and note not in answer.notes:
+            answer.notes.append(note)
     scores = {definition.name: definition for definition in query.definitions or () if definition.model is not None}
     for name, definition in scores.items():
         _, treatment = frame.evaluate_event(definition.decode_model().values[0])

@@ -53,13 +53,23 @@ class FollowUp(NamedTuple):
 class LifeTable(NamedTuple):
     """One group's survival life table over all devices: the number at risk and the number of events in each time interval.
 
-    `exposed` is the number at risk adjusted for censoring within the interval.
+    `exposed` is the number at risk adjusted for censoring within the interval. `spread` says where in it the events lie.
     """
 
     times: Floats
     at_risk: Ints
     events: Ints
     exposed: Floats
+    spread: EventSpread | None = None
+
+    def locate_event(self, interval: int, fraction: float) -> float:
+        """Estimate the time by which the given fraction of an interval's events has happened."""
+        start = self.times[interval - 1] if interval else 0.0
+        width = self.times[interval] - start
+        if self.spread is None:
+            return float(start + fraction * width)
+        steps_to_end = self.spread.centres[interval] + 0.5 + (0.5 - fraction) * self.spread.widths[interval]
+        return float(start + np.clip(1 - steps_to_end / POSITION_STEPS, 0.0, 1.0) * width)
 
 
 def find_intervals(samples: Sequence[FollowUp], bins: int, suppressor: Suppressor) -> Algorithm[list[Floats]]:
@@ -196,7 +206,10 @@ def tabulate_intervals(
             lost -= _count_departures(late, ends, spread)
         local.append([at_risk, _count_events(sample, ends), lost])
     totals = _split_by_group((yield from sum_counts(np.hstack(local))), edges)
-    return [LifeTable(ends, n, events, n - lost / CENSORING_STEPS) for ends, (n, events, lost) in zip(edges, totals, strict=True)]
+    tables = []
+    for ends, (n, events, lost), spread in zip(edges, totals, spreads, strict=True):
+        tables.append(LifeTable(ends, n, events, n - lost / CENSORING_STEPS, spread))
+    return tables
 
 
 def compute_exposure(rows: FollowUp, ends: Floats) -> Floats:

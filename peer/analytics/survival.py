@@ -173,7 +173,8 @@ def _describe_late_events(groups: Sequence[tuple[str, ...]], tables: Sequence[Li
 
 def _estimate_curve(table: LifeTable) -> tuple[Floats, Floats, Floats]:
     """Return the survival at each time of a life table, with the bounds of its log-log interval from Greenwood's variance."""
-    _, _, events, exposed = table
+    events = table.events
+    exposed = table.exposed
     survival = np.clip(np.minimum.accumulate(np.cumprod(1 - events / np.maximum(exposed, 1))), 0.0, 1.0)
     with np.errstate(all="ignore"):
         variance = np.cumsum(np.where(events == 0, 0.0, events / (exposed * (exposed - events))))
@@ -181,12 +182,14 @@ def _estimate_curve(table: LifeTable) -> tuple[Floats, Floats, Floats]:
         return survival, survival**spread, survival ** (1 / spread)
 
 
-def _find_median(times: Floats, survival: Floats, is_exact: bool) -> float:
+def _find_median(table: LifeTable, survival: Floats, is_exact: bool) -> float:
     """Return the time at which a curve reaches one half. As in R, it is the middle of a step that lies at exactly one half."""
     if not is_exact:
-        return float(np.interp(0.5, np.append(0.0, 1 - survival), np.append(0.0, times)))
-    reached = times[survival <= 0.5 + ROUNDING_ERROR]
-    passed = times[survival < 0.5 - ROUNDING_ERROR]
+        interval = int((survival <= 0.5 + ROUNDING_ERROR).argmax())
+        before = survival[interval - 1] if interval else 1.0
+        return table.locate_event(interval, (before - 0.5) / (before - survival[interval]))
+    reached = table.times[survival <= 0.5 + ROUNDING_ERROR]
+    passed = table.times[survival < 0.5 - ROUNDING_ERROR]
     if not passed.size:
         return float(reached[0])
     return float(reached[0] + passed[0]) / 2
@@ -207,7 +210,7 @@ def tabulate_curves(
     rows: list[list[Any]] = []
     series, medians = [], {}
     for group, table in zip(groups, tables, strict=True):
-        times, at_risk, events, _ = table
+        times, at_risk, events, *_ = table
         survival, *bounds = _estimate_curve(table)
         band = np.nan_to_num(np.column_stack(bounds)).round(BAND_DECIMALS).tolist()
         if not has_intervals:
@@ -216,7 +219,7 @@ def tabulate_curves(
         points = [[0.0, 1.0], *np.column_stack([times, survival]).tolist()]
         series.append(Series(", ".join(group), points, band=[(1.0, 1.0), *map(tuple, band)] if has_intervals else []))
         if (survival <= 0.5 + ROUNDING_ERROR).any():
-            medians[f"median[{', '.join(group)}]" if group else "median"] = _find_median(times, survival, is_exact)
+            medians[f"median[{', '.join(group)}]" if group else "median"] = _find_median(table, survival, is_exact)
     columns = ["at_risk", "events", "survival", *(["ci_low", "ci_high"] if has_intervals else [])]
     answer = build_answer(method, [*list_group_names(query), "time"], columns, rows, **medians)
     if not is_exact:
@@ -239,7 +242,8 @@ def _count_at_stated_times(times: Floats, samples: Sequence[FollowUp], suppresso
 def _drop_unfollowed(table: LifeTable, unfollowed: Floats) -> LifeTable:
     """Remove the intervals that end after the end of follow-up, except one in which every remaining row has had its event."""
     is_kept = (table.times < unfollowed.min(initial=np.inf)) | ((table.events == table.at_risk) & (table.events > 0))
-    return LifeTable(table.times[is_kept], table.at_risk[is_kept], table.events[is_kept], table.exposed[is_kept])
+    spread = table.spread and EventSpread(table.spread.centres[is_kept], table.spread.widths[is_kept])
+    return LifeTable(table.times[is_kept], table.at_risk[is_kept], table.events[is_kept], table.exposed[is_kept], spread)
 
 
 def _tabulate_stated_times(

@@ -49,6 +49,12 @@ def test_one_patient_with_long_follow_up_does_not_distort_a_life_table():
     assert "median" not in result.statistics
 
 
+def test_median_in_a_wide_interval_lies_where_its_events_are():
+    days = np.concatenate([np.linspace(1, 360, 302).round(), np.full(297, 365), [800]])
+    rows = pd.DataFrame({"days": days, "died": (days <= 360) * 1})
+    assert start(rows).km("days", "died", at=[730]).statistics["median"] == pytest.approx(days[299], abs=6)
+
+
 def test_times_that_differ_by_rounding_error_are_tied():
     rng = np.random.default_rng(2)
     rows = pd.DataFrame(
@@ -138,6 +144,11 @@ def test_clusters_span_devices_only_if_they_are_not_numbered_by_each(cluster, co
     fit = Study.local(make_visits()).glm("y ~ x", cluster=cluster)
     assert fit.statistics["clusters"] == count
     assert any("different devices" in note for note in fit.answer.notes)
+
+
+def test_patient_numbers_as_a_term_are_said_to_be_joined():
+    study = Study.local([site.rename(columns={"number": "patient"}) for site in make_visits()])
+    assert "Rows with the same patient are one group" in " ".join(study.glm("y ~ x + C(patient)").answer.notes)
 
 
 @pytest.mark.slow

@@ -22,7 +22,7 @@ from protocol.studies.queries import Definition, Node, Query, StudyColumn, Varia
 from protocol.studies.study_definition import QUESTION, STUDY, Question, StudyCard
 from protocol.tasks import PER_SITE
 
-from ..case import case
+from ..case import Failed, case
 from ..peer_test_harness import Trial, Wire
 from .dissemination import RECORDS
 
@@ -87,7 +87,10 @@ def revision_3_without_consent(t: Trial) -> None:
     wire = t.handshake(me, needs=(STUDIES, STUDIES_2, STUDIES_3))
     offer = make_offer(me, "rounded")
     wire.send_messages(offer)
-    study = wire.expect(StudyReport).study
+    report = wire.expect(StudyReport)
+    if report.revision is not None:
+        raise Failed("the target stated its revision on a connection")
+    study = report.study
     definition = Definition("magnitude", (Node("column", column="age"), Node("log10")))
     query = Query("mean", (Variable("magnitude"),), (), (), (), definitions=(definition,))
     question = Question(study, 1, query, (), (), False, 0.5, revision=3)

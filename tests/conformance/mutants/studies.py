@@ -5,11 +5,12 @@ from .mutant import Mutant
 COORDINATOR = "peer/core/studies/coordinator.py"
 ROUTER = "peer/core/studies/circuit_router.py"
 RELAY = "peer/core/studies/circuit_relay.py"
+REVISIONS = "peer/core/studies/question_revisions.py"
 CREDENTIALS = "protocol/studies/credentials.py"
 
 STUDY_MUTANTS = (
     Mutant("forwarded-study-is-stored", COORDINATOR, "author == sender == card.analyst", "author == card.analyst", ("13.1.2",)),
-    Mutant("study-is-not-reported", COORDINATOR, "actions += self._post(link, report)", "pass", ("13.3.2",)),
+    Mutant("study-is-not-reported", COORDINATOR, "actions += self._post(link, announce_revision(report, link))", "pass", ("13.3.2",)),
     Mutant("question-without-consent-is-stored", COORDINATOR, " or not member.has_data:", ":", ("13.3.3",)),
     Mutant(
         "spellings-are-forwarded",
@@ -17,6 +18,13 @@ STUDY_MUTANTS = (
         "member.log.record.spellings = spellings\n                    return member.log.persist()",
         "return [self.send(other, message) for other in self.links.values()]",
         ("13.3.4",),
+    ),
+    Mutant(
+        "revision-is-stated-anywhere",
+        REVISIONS,
+        "isinstance(link, Circuit) and link.id.startswith(CIRCUIT_ID_PREFIX)",
+        "True",
+        ("13.10.2",),
     ),
     Mutant("study-uses-any-channel", COORDINATOR, "isinstance(channel, Circuit) == card.is_large", "True", ("13.7.1",)),
     Mutant("key-serves-any-purpose", CREDENTIALS, "if body[KEY_BYTES:] != purpose:", "if False:", ("13.7.2",)),

@@ -121,6 +121,10 @@ async def tour_study_routes(folder):
         assert await read_first_line(analyst, f"{path}/table")
         assert await read_first_line(analyst, f"{path}/plot")
         assert await read_first_line(analyst, f"{study}/report")
+        assert 'kind = "histogram"' in (await get(reviewer, f"{study}/plan"))["from_log"]
+        series = [{"kind": "define", "name": "decade", "formula": "age / 10"}, *({"kind": "mean", "columns": [c]} for c in ("decade", "x"))]
+        errors = (await post(analyst, f"{study}/questions/check", {"questions": series}))["errors"]
+        assert [error is None for error in errors] == [True, True, False]
         held = await post(analyst, f"{study}/questions", {"question": {"kind": "mean", "columns": ["age"]}})
         assert (await post(analyst, f"{study}/questions/{held['number']}/cancel"))["state"] == "refused"
         await post(analyst, "/budgets", {"dataset": "0" * 16, "cap": 2.0, "label": "ages"})
