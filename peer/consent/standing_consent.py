@@ -151,12 +151,13 @@ def list_local_columns(card: Task | StudyCard, mapping: Mapping[str, str]) -> li
 def derive_limits(terms: StandingTerms, card: Task | StudyCard) -> StandingTerms:
     """Return `terms` with the narrowest limits on disclosure that correspond to a task or study."""
     record = _derive_record(card)
+    is_exact = record.epsilon is None
     updates = card.updates if isinstance(card, Task) else card.update_policy
     return msgspec.structs.replace(
         terms,
-        updates=updates if record.epsilon is None else None,
+        updates=updates if is_exact else None,
         trees=bool(record.kinds & _COVERED_BY_TREES),
-        exact_answers=bool(record.kinds & {Kind.ANSWERS, Kind.DEFINITIONS}),
+        exact_answers=is_exact and bool(record.kinds & {Kind.ANSWERS, Kind.DEFINITIONS}),
         exact_times=Kind.EVENT_TIMES in record.kinds,
         epsilon=record.epsilon,
     )

@@ -40,8 +40,8 @@ def derive_task_record(task: Task) -> DisclosureRecord:
     """Return the record of everything that a device discloses by taking part in a task."""
     disclosures = [
         *_list_statistics(task),
-        *_list_definitions(task),
         *_list_training(task),
+        *_list_definitions(task),
         *_list_scores(task),
         *_list_subsets(task),
         *_list_groups(task),

@@ -21,12 +21,15 @@ from peer.core.release_rule.exposure_text import PER_SITE_EXPOSURE, WAIVER_EXPOS
 from peer.core.tasks import consent_text, summary
 from peer.core.vertical import task_summary
 from peer.core.vertical.stored_state import TableSettings, VerticalTask
+from peer.expressions.task_definitions import parse_definitions
+from peer.tabular.forecast_proposal import build_columns
 from protocol.custom_models.task_builder import draft_custom_task
 from protocol.custom_models.task_definition import AppSettings, SharedTensor
+from protocol.forecasts import Forecast
 from protocol.model_registry import TABLE_KINDS
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import StudyCard
-from protocol.task_drafts import draft_private_task, draft_task, replace_task
+from protocol.task_drafts import NO_TARGET, draft_private_task, draft_task, replace_task
 from protocol.tasks import LEDGER, UPDATE_POLICIES, Column, Target, Thresholds
 from protocol.vertical import JoinRule, VerticalCard, VerticalParty
 
@@ -40,6 +43,11 @@ def make_task(model="lda", updates=None, about="", names=COLUMNS):
     target = Target("death" if kind.has_target else "", ("no", "yes") if kind.does == "classifies" else ())
     privacy = {"privacy": "sums", "updates": updates, "thresholds": Thresholds(1, 3), "needs": (LEDGER,)} if updates else {}
     return draft_task(columns, target, model, name="mortality", about=about, **privacy)
+
+
+def make_forecast(updates, about):
+    privacy = {"privacy": "sums", "updates": updates, "thresholds": Thresholds(1, 3)} if updates else {}
+    return draft_task(build_columns("time", "kwh"), NO_TARGET, "forecast", forecast=Forecast(3600, 24), about=about, **privacy)
 
 
 def describe_task(task):
@@ -116,6 +124,10 @@ def list_requests(about):
     for updates in UPDATE_POLICIES:
         task = replace_task(make_task("lda", updates, about), wait_for_absent=60)
         requests[f"task with sleeping devices, {updates}"] = describe_task(task)
+    for updates in (None, *UPDATE_POLICIES):
+        requests[f"forecast, {updates}"] = describe_task(make_forecast(updates, about))
+    adults = parse_definitions([StudyColumn("age", True)], [], ["age >= 18"])
+    requests["k-means with a population"] = describe_task(replace_task(make_task("k-means", "per-site", about), definitions=adults))
     per_site = make_task("lda", "per-site", about)
     requests["validated task"] = describe_task(replace_task(per_site, is_validated=True))
     requests["several targets"] = describe_task(replace_task(per_site, extra_targets=(Target("stay", ("long", "short")),)))
@@ -153,6 +165,8 @@ def list_requests(about):
     for name, changes in limits.items():
         form = build_standing_form(msgspec.structs.replace(widest, **changes), "2027-03-31", 10.0)
         requests[name] = {"form": form.to_dict()}, [sentence for sentence in form.details if "every waiver" in sentence]
+    form = build_standing_form(msgspec.structs.replace(widest, until=None), None)
+    requests["standing consent without an end"] = {"form": form.to_dict()}, ["This consent has no end date. It lasts until you revoke it."]
     return requests
 
 
@@ -242,6 +256,16 @@ def test_correction_names_the_change_the_columns_and_how_to_leave():
 )
 def test_approval_with_two_exposures_states_both(kind, second_exposure):
     assert second_exposure in REQUESTS[kind][0]["form"]["risk"]
+
+
+def test_forecast_names_both_columns_and_its_sums():
+    form = REQUESTS["forecast, batched"][0]["form"]
+    assert form["columns"] == ["time", "kwh"]
+    assert "changes between its readings" in " ".join(form["details"])
+
+
+def test_definitions_do_not_displace_the_warning_about_centres():
+    assert "A cluster centre can be one row." in REQUESTS["k-means with a population"][0]["form"]["risk"]
 
 
 def test_long_description_is_cut_and_kept_in_the_details():

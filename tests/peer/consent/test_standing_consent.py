@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from peer.consent import standing_consent
 from peer.consent.standing_consent import StandingTerms, derive_limits, find_excess
 from peer.consent.standing_form import build_standing_form
+from peer.expressions.task_definitions import parse_definitions
 from peer.home.standing_grants import StandingGrant, Statement
 from protocol.keys import key_from_seed
 from protocol.studies.queries import StudyColumn
@@ -135,6 +136,14 @@ def test_k_means_is_covered_only_together_with_trees():
     terms = derive_limits(WIDE, task)
     assert terms.trees
     assert find_excess(terms, task, {}, NOW) is None
+
+
+def test_private_task_with_definitions_suggests_no_consent_to_exact_answers():
+    adults = parse_definitions([StudyColumn("age", True)], [], ["age >= 18"])
+    task = replace_task(build_task(ANALYST, NAMES, "lda", "batched", 20, 1.0, False), definitions=adults)
+    terms = derive_limits(WIDE, task)
+    assert not terms.exact_answers
+    assert find_excess(terms, task, {}, NOW) is not None
 
 
 def test_model_that_is_not_listed_asks(monkeypatch):
