@@ -327,7 +327,7 @@ class TrainingRun:
         cards = Control.of(self._home).get("/tasks")["tasks"]
         card = next(card for card in cards if card["id"] == self._task_id)
         epsilon = card["custom"].get("total_epsilon")
-        if epsilon is not None:  # The daemon of release 0.4.0 does not report it.
+        if epsilon is not None:  # The daemon of an earlier release does not report it.
             self._reporter.report(f"epsilon will be {epsilon:g} in total at delta {DELTA:g} for this device's data as a whole")
 
     def _compare_settings(self, task: CustomTask) -> None:

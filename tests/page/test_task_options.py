@@ -113,7 +113,7 @@ def test_recommended_trees_need_consent_and_respect_the_owners_limits(clinics):
     page, window = clinics.draft("sepsis", "Model settings"), clinics.window
     assert page.get_by_label("Model", exact=True).input_value() == "lda"
     page.get_by_role("button", name="Use boosted trees").click()
-    window.wait_for_text("The totals for trees can reveal single rows")
+    window.wait_for_text("The totals for trees often reveal single rows")
     for label, value in {"Size": "6", "Maximum depth": "2", "Fraction of columns": "1"}.items():
         page.get_by_label(label).fill(value)
     page.keyboard.press("Tab")

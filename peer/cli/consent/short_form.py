@@ -60,7 +60,7 @@ def format_request(
 
     lines = [out.strong(_format_title(description, is_own))]
     lines += _format_field("Why", purpose)
-    if form.get("who"):  # A form that release 0.4.0 wrote or stored has no such answer.
+    if form.get("who"):  # A form that an earlier release wrote or stored has no such answer.
         lines += _format_field("Who", form["who"])
     lines += _format_field("Reads", _describe_reading(form, dataset))
     lines += _format_field("Sends", form["sends"])
