@@ -74,7 +74,7 @@ def load_dataset(
     seed: int,
     folder: str,
     site: str | None = None,
-    define: tuple[str, ...] = (),
+    define: str | None = None,
     where: str | None = None,
 ) -> Dataset:
     """Load at most `limit` rows from each file or site and hold out the fraction `test`. Raise `DataError` for unusable data."""
@@ -109,7 +109,7 @@ def _load_batches(
     alpha: float | None,
     folder: str,
     site: str | None = None,
-    define: tuple[str, ...] = (),
+    define: str | None = None,
     where: str | None = None,
 ) -> tuple[Task, tuple[Rows, ...]]:
     if source == SYNTHETIC_SOURCE:
@@ -130,7 +130,8 @@ def _load_batches(
         sources = [str(replace(parsed, location=str(file))) for file in files]
     if target is None and (KINDS[model].has_target or source in DATASETS):
         target = "target"
-    definitions = infer_definitions(sources[0], define, [where] if where else [])
+    assignments = [line for line in (define or "").splitlines() if line.strip()]
+    definitions = infer_definitions(sources[0], assignments, [where] if where else [])
     reports = [profile_source(each, target, definitions=definitions) for each in sources]
     left_out = [site] if site else []
     if definitions is not None and target is not None:

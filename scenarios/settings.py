@@ -36,7 +36,7 @@ class Data(Table, frozen=True):
 
     source: Annotated[str, Meta(description="digits, breast_cancer, wine, iris, diabetes, synthetic, or CSV files")] = "digits"
     target: Annotated[str | None, Meta(description="target column of the CSV files")] = None
-    define: Annotated[tuple[str, ...], Meta(description='derived columns, each as "NAME = EXPRESSION", as in task new --define')] = ()
+    define: Annotated[str | None, Meta(description="derived columns, one NAME = EXPRESSION per line, as in task new --define")] = None
     where: Annotated[str | None, Meta(description="condition that the rows must meet, as in task new --where")] = None
     partition: Annotated[
         Literal[

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from typing import Literal
 
@@ -111,14 +111,17 @@ def list_feature_columns(task: Task) -> list[RequestedColumn]:
     return columns
 
 
-def request_task_columns(task: Task, *, needs_target: bool, has_population: bool = True) -> ColumnRequest:
+def request_task_columns(
+    task: Task, *, needs_target: bool, has_population: bool = True, absent_targets: Collection[str] = ()
+) -> ColumnRequest:
     """Return the request for the source columns of a task's features and, if `needs_target`, of its target.
 
-    A prediction is made for every row, so it passes `has_population=False`. Raises DataError if the task's definitions are not valid.
+    A prediction is made for every row, so it passes `has_population=False`. A table may lack some of several targets, which are then
+    named in `absent_targets`. Raises DataError if the task's definitions are not valid.
     """
     used = list_feature_columns(task)
     if needs_target:
-        used += [_request_target(target) for target in (task.target, *(task.extra_targets or ()))]
+        used += [_request_target(target) for target in (task.target, *(task.extra_targets or ())) if target.name not in absent_targets]
     derived = list_derived_names(task)
     columns = {(column.name, column.kind): column for column in used if column.name not in derived}
     definitions = None

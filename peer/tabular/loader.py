@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
@@ -116,7 +116,13 @@ class PreparedTable:
 
 
 def prepare_table(
-    task: Task, table: Table, mapping: Mapping[str, str], on_progress: ProgressCallback | None = None, *, purpose: Purpose
+    task: Task,
+    table: Table,
+    mapping: Mapping[str, str],
+    on_progress: ProgressCallback | None = None,
+    *,
+    purpose: Purpose,
+    absent_targets: Collection[str] = (),
 ) -> PreparedTable:
     """Map a table to a task's columns, and apply the task's definitions. Raises DataError."""
     for name in list_derived_names(task):
@@ -126,7 +132,8 @@ def prepare_table(
     mapping = resolve_task_mapping(task, table, mapping)
     task = adapt_to_encoded_table(task, table, mapping)
     is_prediction = purpose == "prediction"
-    request = request_task_columns(task, needs_target=task.has_target and not is_prediction, has_population=not is_prediction)
+    needs_target = task.has_target and not is_prediction
+    request = request_task_columns(task, needs_target=needs_target, has_population=not is_prediction, absent_targets=absent_targets)
     check_distinct_columns(request, table, mapping)
     mapped = map_table(request, table, mapping, on_progress, is_shared=purpose == "training")
     return _apply_definitions(task, mapped, is_shared=purpose == "training")
@@ -181,10 +188,9 @@ def _load_several_targets(
     """Load the rows that have a label for any target. The table may lack some of the target columns."""
     names = [target.name for target in (task.target, *(task.extra_targets or ()))]
     tasks = find_target_tasks(task, table, mapping)
-    first, *others = (each.target for each in tasks.values())
-    present = replace(task, target=first, extra_targets=tuple(others)) if others else next(iter(tasks.values()))
+    absent = [name for k, name in enumerate(names) if k not in tasks]
     inferring, reading = split_progress(on_progress)
-    prepared = prepare_table(present, table, mapping, inferring, purpose="scoring" if allow_missing else "training")
+    prepared = prepare_table(task, table, mapping, inferring, purpose="scoring" if allow_missing else "training", absent_targets=absent)
     mapped = prepared.mapped
     table = mapped.table
     features = FeatureBuilder(prepared.task, mapped, allow_missing=allow_missing)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict
 from pathlib import Path
@@ -30,6 +31,7 @@ from .profile_cache import load_profile
 from .registry import add, list_datasets, refresh, remove
 
 if TYPE_CHECKING:
+    from ...api_client import Control
     from ...tabular.column_profile import ColumnReport
     from ...tabular.dataset_profile import DataReport
 
@@ -125,7 +127,7 @@ def map_columns(
     The mapping is saved in config.toml, and later tasks and studies on the same dataset start from it. THEIRS= with an empty
     right side removes an entry.
     """
-    from ...api_client import Control, ControlError, Exit, check_task_supported
+    from ...api_client import Control, ControlError, Exit, check_task_supported, match_tasks
     from ..tasks.accept import find_proposal, format_proposal, send_proposal
 
     if not texts and not units:
@@ -134,7 +136,10 @@ def map_columns(
     source = select_sheet(out, source, sheet)
     try:
         control = Control.of(out.home)
-        task_info = find_task(control.get("/tasks")["tasks"], task)
+        tasks = control.get("/tasks")["tasks"]
+        if not match_tasks(tasks, task):
+            _refer_to_study(control, task, source, texts, units)
+        task_info = find_task(tasks, task)
     except ControlError as error:
         if error.exit != Exit.NOT_RUNNING or cluster is not None:
             raise
@@ -157,6 +162,23 @@ def map_columns(
     out.print_result(
         answer | {"map": mapping}, f"{task_info['name']}: {_format_mapping(mapping)}", *format_acceptance(answer.get("report") or {})
     )
+
+
+def _refer_to_study(control: Control, name: str, source: str | None, texts: Iterable[str], units: Iterable[tuple[str, str]]) -> None:
+    """Raise ControlError with the equivalent command if `name` is a study, whose mapping is given when it is accepted."""
+    from ...api_client import ControlError, Exit
+    from ..tasks.resolve import fetch_studies
+
+    if all(study["name"] != name for study in fetch_studies(control)):
+        return
+    words = ["chinwag", "study", "accept", name]
+    if source is not None:
+        words += ["--data", source]
+    for text in texts:
+        words += ["--map", text]
+    for column, unit in units:
+        words += ["--unit", f"{column}={unit}"]
+    raise ControlError(f"{name} is a study. Accept it again to change its mapping.", shlex.join(words), Exit.USAGE)
 
 
 def format_profile(out: CommandOutput, profile: DataReport) -> list[str]:

@@ -8,7 +8,7 @@ EXCHANGING, PARTICIPATION = "peer/core/exchange_coordinator.py", "peer/core/task
 STATISTICS, AVERAGED = "peer/core/model_state/statistics.py", "peer/core/model_state/gossip_average.py"
 MERGING, TENSORS, CANDIDATES = "protocol/merge_rules.py", "protocol/tensors.py", "peer/discovery/discovered_peers.py"
 DATASET, WEIGHTS, DRIFT = (
-    "peer/tabular/loader.py",
+    "peer/tabular/feature_builder.py",
     "peer/core/model_state/weights.py",
     "peer/core/model_state/control_variate_correction.py",
 )
@@ -50,15 +50,15 @@ ROWS = (
     Mutant(
         "accepts-out-of-range-values",
         DATASET,
-        "if (outside := np.flatnonzero((values < low) | (values > high))).size:",
+        "if outside.size:",
         "if False:",
         ("7.3.5",),
     ),
     Mutant(
         "accepts-missing-values",
         DATASET,
-        "if not (column.is_gappy or self._allow_missing) and (missing",
-        "if False and (missing",
+        "if column.is_gappy or self._allow_missing:",
+        "if True:",
         ("7.3.5",),
     ),
     Mutant(

@@ -68,7 +68,7 @@ def test_statistics_are_additive(make_task, model):
 def test_block_size_does_not_change_statistics(make_task, monkeypatch):
     task, rows = make_task(columns=COLUMNS), generate_rows("lda", 50)
     whole = compute_statistics(task, rows)
-    monkeypatch.setattr("peer.learning.local_statistics.BLOCK_ROWS", 7)
+    monkeypatch.setattr("peer.learning.models.base.BLOCK_ROWS", 7)
     for name, value in compute_statistics(task, rows).items():
         np.testing.assert_allclose(value, whole[name], rtol=1e-12)
 

@@ -1,11 +1,15 @@
 """Tasks with derived columns and a population."""
 
+import json
+from contextlib import suppress
 from dataclasses import replace
 
 import msgspec
 import numpy as np
 import pandas as pd
 import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
 from sklearn.discriminant_analysis import LinearDiscriminantAnalysis
 
 from peer.consent.standing_consent import StandingTerms, find_excess
@@ -26,10 +30,11 @@ from peer.tabular.dataset_profile import derive_card_fields, profile_source
 from peer.tabular.loader import read_features, read_manual_row, read_rows, read_rows_and_table
 from peer.tabular.new_task_request import propose_card
 from peer.tabular.preview import preview
-from protocol.studies.queries import Definition, Node
+from protocol.studies.queries import ARITY, Comparison, Definition, Node
 from protocol.task_drafts import replace_task
 from protocol.tasks import Task
 from protocol.wire import decode
+from scenarios.scenario import expand_cells, parse, partition_dataset
 
 DEFINE = ["death5 = died == 'yes' and months <= 60", "bmi = weight_kg / (height / 100)^2"]
 WHERE = ["months > 60 or died == 'yes'"]
@@ -207,3 +212,48 @@ def test_private_task_needs_a_range_and_lists_no_category_of_the_author(source):
         draft(source, epsilon=1.0, classes=("0", "1"))
     task = draft(source, epsilon=1.0, classes=("0", "1"), ranges={"bmi": (10.0, 60.0)})
     assert all(column.levels is None for column in task.definitions.columns)
+
+
+def test_scenario_applies_definitions_to_every_file(tmp_path):
+    sites = [make_patients(seed) for seed in (0, 1)]
+    for number, site in enumerate(sites):
+        save(site, tmp_path / f"{number}.csv")
+    data = {"source": str(tmp_path), "partition": "files", "target": "death5", "define": "\n".join(DEFINE), "where": WHERE[0]}
+    text = "[data]\n" + "".join(f"{key} = {json.dumps(value)}\n" for key, value in data.items())
+    dataset = partition_dataset(expand_cells(parse(text, "five-year"))[0], 0).dataset
+    X, y = prepare(pd.concat(sites))
+    assert [column.name for column in dataset.task.columns] == list(X.columns)
+    assert len(dataset.train) + len(dataset.test) == len(X)
+    assert dataset.train.y.sum() + dataset.test.y.sum() == y.sum()
+
+
+LEAVES = [
+    *(Node("column", column=name) for name in ("months", "died", "death5", "bmi", "age", "year(months)")),
+    Node("number", number=1e24),
+    Node("label", label="yes"),
+    Node("missing"),
+    Node("test", test=Comparison("months", "in", (), ("yes",))),
+    Node("test", test=Comparison("died", "<", (1.0,), ())),
+]
+
+
+def apply_any_operation(operands):
+    def apply(operation):
+        arguments = st.tuples(*[operands] * ARITY[operation])
+        return arguments.map(lambda trees: (*(node for tree in trees for node in tree), Node(operation)))
+
+    return st.sampled_from([operation for operation, arity in ARITY.items() if arity]).flatmap(apply)
+
+
+EXPRESSIONS = st.recursive(st.sampled_from(LEAVES).map(lambda node: (node,)), apply_any_operation, max_leaves=4)
+
+
+@pytest.mark.slow
+@settings(max_examples=100, deadline=None)
+@given(EXPRESSIONS, st.booleans())
+def test_any_expression_on_a_card_is_evaluated_or_refused(task, source, nodes, is_condition):
+    changes = {"where": nodes} if is_condition else {"variables": (task.definitions.variables[0], Definition("bmi", nodes))}
+    task = replace(task, definitions=replace(task.definitions, **changes))
+    assert describe(bytes(32), task)["definition_lines"]
+    with suppress(DataError):
+        assert not np.isinf(read_rows(task, source, {}).X).any()

@@ -67,6 +67,38 @@ def test_new_card_contains_schema_but_no_values(chinwag: Run, ready: Any, file: 
     assert "33 rows to learn from, 8 held out for scoring; on its own, this device reaches accuracy 75 %" in ran.out
 
 
+@pytest.mark.parametrize(("options", "features"), [((), ["temp"]), (("--keep", "rpm"), ["temp", "rpm"])])
+def test_columns_that_define_the_target_are_features_only_if_kept(chinwag, ready, options, features):
+    words = ["--define", "fast = rpm > 1420", "--define", "unused = temp * 2", "--where", "site == 'north'", "--target", "fast"]
+    ran = chinwag("task", "new", "speed", *words, "--drop", "fault", "--drop", "unused", *options, "--yes")
+    assert ran.code == 0, ran.err
+    card = ready.body_of("POST /tasks")
+    assert [column["name"] for column in card["columns"]] == features
+    assert [variable["name"] for variable in card["definitions"]["variables"]] == ["fast"]
+    assert "40 of 41 rows meet the condition site == 'north'." in ran.out
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        (("--keep", "rpm"), "has no effect"),
+        (("--where", "rmp > 1"), "Did you mean 'rpm'"),
+        (("--where", "rpm > 9000"), "meets the condition"),
+        (("--where", "rpm > 1", "--forecast", "temp"), "does not apply to a forecast"),
+    ],
+)
+def test_definition_that_cannot_apply_is_refused(chinwag, ready, options, message):
+    ran = chinwag("task", "new", "speed", *options, "--yes")
+    assert ran.code != 0
+    assert message in ran.err
+
+
+def test_mapping_for_a_study_is_referred_to_study_accept(chinwag, ready):
+    ready.respond("GET /studies", {"studies": [{"name": "trial"}]})
+    ran = chinwag("--json", "data", "map", "trial", "age=Alter", "--unit", "size=cm")
+    assert ran.json["next"].endswith("study accept trial --map age=Alter --unit size=cm")
+
+
 def test_dry_run_shows_the_card_and_creates_nothing(chinwag, ready):
     del ready.answers["POST /tasks"]  # A request to create the task would now fail.
     ran = chinwag("--json", "task", "new", "pump-faults", "--dry-run", "--yes")

@@ -41,4 +41,4 @@ def test_new_task_uses_the_saved_mapping_unless_an_option_overrides_it(chinwag, 
     assert card["target"]["classes"] == ["no", "yes"]
     assert card["columns"][0]["unit"] == "°F"
     assert {text for column in card["columns"][1:] for text in column["texts"]} == {"F", "male"}
-    assert daemon.body_of(f"POST /tasks/{'12' * 32}/accept")["map"] == RECODES | {"sex:man": "male"}
+    assert daemon.body_of(f"POST /tasks/{'12' * 32}/accept")["map"] == RECODES | {"sex:man": "male", "temp: unit": "°F"}

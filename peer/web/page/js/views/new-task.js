@@ -35,7 +35,7 @@ export default function newTaskView(kind) {
 	const targets = profile.columns.filter((column) => canBeTarget(column) || column.name === profile.target).map(({ name }) => [name, name]);
 	const target = createSelect("target", targets, profile.target, () => apply(chooseTarget(target.value)));
 	const summary = derived && h("p", { class: "soft", role: "status" }, describeDefinitions(derived));
-	const choices = h("div", {}, h("div", { class: "pairs" }, renderDefaultDatasetChoice(), renderField("Column to predict", target)), summary, errorBox);
+	const choices = h("div", { class: derived && "stack" }, h("div", { class: "pairs" }, renderDefaultDatasetChoice(), renderField("Column to predict", target)), summary, errorBox);
 	const obstacle = h("p", {}, profile.obstacle ?? "No column of this file can be learned.");
 	const body = profile.card ? renderTaskForm(profile, choices, definitions, () => (cached = null)) : [choices, obstacle, definitions.element];
 	return { page: h("div", { class: "new-task" }, tabs, title, body) };
