@@ -245,7 +245,7 @@ class StudyReporter:
         if outdated := self._list_names(peer for peer in self._list_held_back() if peer in log.cohort):
             names = join_names(outdated)
             why = f"A change on {names} is still waiting for its owner's approval or for more rows, so answers use the earlier rows."
-            return why, f"on {names}: chinwag approve; then here: chinwag study refresh {study}"
+            return why, f"on {names}: chinwag approve {study}; then here: chinwag study refresh {study}"
         if not log.card.epsilon and tuple(self.analyst.enrolled) != log.cohort:
             return self._explain_outdated_cohort(), f"chinwag study refresh {study}"
         return None, f"chinwag ask describe --study {study}"

@@ -118,7 +118,7 @@ def test_no_task_outside_the_grant_is_accepted_directly_or_through_revisions(ter
 )
 def test_no_study_outside_the_grant_is_accepted(terms, analyst, names, mapping, policy, epsilon, min_cell, has_option):
     columns = tuple(StudyColumn(name, True, low=0.0, high=1.0) for name in names)
-    card = StudyCard(bytes(32), analyst, bytes(16), "cohort", "", columns, min_cell, 500, 1, False)
+    card = StudyCard(bytes(32), analyst, bytes(16), "cohort", "", columns, min_cell, 500, 1, False, plan=b"title = 'Cohort'")
     if epsilon is not None:
         card = replace(card, epsilon=epsilon, person="stay" if has_option else None)
     else:
