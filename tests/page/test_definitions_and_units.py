@@ -84,7 +84,7 @@ def test_unit_and_spelling_given_for_a_study_hold_for_a_task(sites, capsys):
     page.get_by_label(CONVERSION).check()
     page.get_by_label("died “si”").select_option("yes")
     page.get_by_role("button", name="Accept", exact=True).click()
-    sites.window.wait_for_text("Leave the study")
+    sites.window.wait_for_text("Change the file or the options")
 
     run(0, "task", "new", "risk", "--data", str(sites.sources[0]), "--target", "died")
     sites.wait_until(lambda: sites.controls[1].get("/tasks")["tasks"])

@@ -32,11 +32,11 @@ def accept_built_in(out: CommandOutput, control: Control, card: dict[str, Any], 
         message = f"This device has no rows for the task {card['name']!r} yet."
         raise ControlError(message, out.settings.extend_command("--data", "FILE"), Exit.SCHEMA)
     proposal = find_proposal(control, card, fields.get("source"), mapping, chosen["propose"])
+    own_mapping = fetch_task_mapping(control, card["id"], fields.get("source"), mapping)
     if not chosen["is_sure"]:
-        out.print_info(*_preview_rows(out, card, proposal, source, mapping))
+        out.print_info(*_preview_rows(out, card, proposal, source, own_mapping))
     out.print_info(*format_proposal(card, proposal), *([describe_at_once(card)] if chosen["at_once"] else []))
     add_local_choices(out, card, fields, chosen)
-    own_mapping = fetch_task_mapping(control, card["id"], fields.get("source"), mapping)
     out.print_info(*format_consent_request(out, name_own_columns(card, own_mapping), dataset), "")
     require_consent(out, chosen["is_sure"], "Take part in this task?")
     proposed = send_proposal(control, card, proposal)
