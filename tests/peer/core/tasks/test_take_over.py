@@ -36,6 +36,13 @@ def lose_author(world):
     world.run()
 
 
+def test_revoked_author_keeps_its_name_on_every_device(fleet):
+    world, _ = fleet
+    lose_author(world)
+    world.skip_days(1)
+    assert {device.node.tasks()[0]["author_name"] for device in world.online} == {"b"}
+
+
 def test_task_of_a_member_cannot_be_taken_over(fleet):
     world, task = fleet
     founder, _, claimant, *_ = world.devices
