@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
+
+import pytest
 
 from peer.web.routes.prometheus_metrics import render_metrics
 
@@ -40,6 +43,8 @@ COVERAGE = {
     "devices": [{"as_of": NOW - 900, "is_online": True}, {"as_of": NOW - 600, "is_online": False}, {"as_of": None, "is_online": False}],
 }
 BLOCKED = PUMPS | {"state": "blocked", "blocked": {"cause": "approval"}, "approval": {"kind": "correction"}, "coverage": COVERAGE}
+
+needs_promtool = pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is missing: apt install prometheus")
 
 
 def render_blocked_task():
@@ -94,12 +99,15 @@ def test_blocked_task_and_membership_are_reported():
     } <= set(lines)
 
 
+@needs_promtool
 def test_promtool_accepts_the_metrics():
     text = render_blocked_task()
     result = subprocess.run(["promtool", "check", "metrics"], input=text, text=True, capture_output=True)
     assert result.returncode == 0, result.stderr
 
 
+@needs_promtool
+@pytest.mark.slow
 def test_alert_rules_use_existing_metrics_and_pass_their_tests():
     declared = set(re.findall(r"# TYPE (\w+)", render_blocked_task()))
     assert set(re.findall(r"chinwag_\w+", (RULES / "alerts.yml").read_text("utf-8"))) <= declared
