@@ -1,4 +1,4 @@
-"""Accuracy of forecasts on public series: `python -m benchmarks.forecasts.accuracy FOLDER [--chronos]`.
+"""Accuracy of forecasts on public series: `python -m benchmarks.forecasts.accuracy FOLDER`.
 
 Each device in turn has exactly 3 or 21 days of readings, at origins drawn after the other devices' 90 days (50 of rooms, 180 of daily
 series). It forecasts the whole horizon by the method that it would serve. An entry is the geometric mean over devices of the mean
@@ -7,7 +7,7 @@ absolute error, relative to the better of the two naive forecasts on the same or
     joins       the model is fitted to the other devices' long logs and to this device's training periods
     alone       it is fitted to this device's training periods only
     new fleet   all devices have equally short logs
-    chronos     the median of amazon/chronos-bolt-small, which needs the package chronos-forecasting
+    next 14 d   the device joined with 3 days, and forecasts at any time in the following 14 with the others' model
 
 Coverage is the fraction of readings inside the 90 % interval of a device that joins with 14 days.
 """
@@ -17,7 +17,6 @@ from __future__ import annotations
 import argparse
 import re
 from collections import defaultdict
-from collections.abc import Callable
 from pathlib import Path
 
 import numpy as np
@@ -38,8 +37,6 @@ DEVICES_PER_ORIGIN = 2
 AGES_DAYS = (3, 21)
 COVERAGE_DAYS = 14
 FLEET_DAYS = {DAY_S: 180, HOUR_S: 90, 600: 50}
-
-Pretrained = Callable[[np.ndarray, int], np.ndarray]
 
 
 def to_series(values: np.ndarray, settings: Forecast) -> Series:
@@ -67,20 +64,25 @@ def serve(values: np.ndarray, settings: Forecast, products: np.ndarray) -> dict[
     return forecasts | {"served": forecasts[scores.best]}
 
 
-def measure(public: PublicSeries, pretrained: Pretrained | None) -> dict[str, float]:
+def draw_origins(table: np.ndarray, settings: Forecast) -> tuple[np.ndarray, list[np.ndarray]]:
+    """Return the periods before which the logs end, and for each the devices that forecast. `table` has a row per device."""
+    earliest = (FLEET_DAYS[settings.step] + max(AGES_DAYS)) * DAY_S // settings.step
+    ends = np.random.default_rng(0).integers(earliest, table.shape[1] - settings.horizon, N_ORIGINS)
+    turns = np.arange(N_ORIGINS * DEVICES_PER_ORIGIN).reshape(N_ORIGINS, -1) % len(table)
+    return ends, [devices[~np.isnan(table[devices, end - 1])] for end, devices in zip(ends, turns, strict=True)]
+
+
+def measure(public: PublicSeries) -> dict[str, float]:
     settings = public.settings
     table = public.table.to_numpy(float).T
     day = DAY_S // settings.step
     fleet_end = FLEET_DAYS[settings.step] * day
     established = np.array([sum_training_products(values[:fleet_end], settings) for values in table])
     others = established.sum(axis=0) - established
-    ends = np.random.default_rng(0).integers(fleet_end + max(AGES_DAYS) * day, table.shape[1] - settings.horizon, N_ORIGINS)
-    turns = np.arange(N_ORIGINS * DEVICES_PER_ORIGIN).reshape(N_ORIGINS, -1) % len(table)
-    chosen = [devices[~np.isnan(table[devices, end - 1])] for end, devices in zip(ends, turns, strict=True)]
+    ends, chosen = draw_origins(table, settings)
 
     results = {}
     for age in AGES_DAYS:
-        medians = predict_all(pretrained, table, ends, chosen, age * day, settings.horizon) if pretrained else {}
         errors: dict[str, np.ndarray] = defaultdict(lambda: np.zeros(len(table)))
         for end, devices in zip(ends, chosen, strict=True):
             logs = table[:, end - age * day : end]
@@ -90,11 +92,19 @@ def measure(public: PublicSeries, pretrained: Pretrained | None) -> dict[str, fl
                 forecasts = {"last": joined["last_value"], "cycle": joined["previous_cycle"], "joins": joined["served"]}
                 forecasts["alone"] = serve(logs[k], settings, own[k])["served"]
                 forecasts["new fleet"] = serve(logs[k], settings, own.sum(axis=0))["served"]
-                forecasts |= {"chronos": medians[end, k]} if medians else {}
                 for name, forecast in forecasts.items():
                     errors[name][k] += np.nansum(np.abs(forecast - table[k, end : end + settings.horizon]))
         naive = np.minimum(errors.pop("last"), errors.pop("cycle"))
         results |= {f"{age} d {name}": geometric_mean(error / naive) for name, error in errors.items()}
+
+    totals = np.zeros((len(table), 3))
+    lengths = np.random.default_rng(0).integers(AGES_DAYS[0] * day, (AGES_DAYS[0] + COVERAGE_DAYS) * day, N_ORIGINS)
+    for end, length, devices in zip(ends, lengths, chosen, strict=True):
+        for k in devices:
+            forecasts = serve(table[k, end - length : end], settings, others[k])
+            compared = np.array([forecasts[method] for method in ("served", "last_value", "previous_cycle")])
+            totals[k] += np.nansum(np.abs(compared - table[k, end : end + settings.horizon]), axis=1)
+    results["next 14 d"] = geometric_mean(totals[:, 0] / totals[:, 1:].min(axis=1))
 
     is_inside = []
     for end, devices in zip(ends, chosen, strict=True):
@@ -106,49 +116,25 @@ def measure(public: PublicSeries, pretrained: Pretrained | None) -> dict[str, fl
     return results | {"coverage": float(np.mean(is_inside))}
 
 
-def predict_all(
-    pretrained: Pretrained, table: np.ndarray, ends: np.ndarray, chosen: list[np.ndarray], length: int, horizon: int
-) -> dict[tuple[int, int], np.ndarray]:
-    """Run the pretrained model on all logs in one batch. The keys are the end of the log and the device."""
-    keys = [(end, k) for end, devices in zip(ends, chosen, strict=True) for k in devices]
-    logs = np.array([table[k, end - length : end] for end, k in keys])
-    return dict(zip(keys, pretrained(logs, horizon), strict=True))
-
-
 def geometric_mean(values: np.ndarray) -> float:
     return float(np.exp(np.log(values).mean()))
-
-
-def load_chronos() -> Pretrained:
-    import torch
-    from chronos import BaseChronosPipeline
-
-    pipeline = BaseChronosPipeline.from_pretrained("amazon/chronos-bolt-small")
-
-    def predict(logs: np.ndarray, horizon: int) -> np.ndarray:
-        quantiles, _ = pipeline.predict_quantiles(torch.tensor(logs, dtype=torch.float32), horizon, quantile_levels=[0.5])
-        return quantiles[:, :, 0].numpy()
-
-    return predict
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path)
-    parser.add_argument("--chronos", action="store_true", help="Also run the pretrained model.")
     parser.add_argument("--only", default="", help="Run only the series whose name matches this regular expression.")
     arguments = parser.parse_args()
-    pretrained = load_chronos() if arguments.chronos else None
     rows = []
     for public in load_series(arguments.folder):
         if not re.search(arguments.only, public.name):
             continue
-        results = measure(public, pretrained)
+        results = measure(public)
         if not rows:
             print("| Series | Tuned on |", " | ".join(results), "|")
             print("|---" * (len(results) + 2) + "|")
         rows.append(list(results.values()))
-        print(f"| {public.name} | {'no' if public.is_held_out else 'yes'} |", " | ".join(f"{x:.2f}" for x in rows[-1]), "|", flush=True)
+        print(f"| {public.name} | {'no' if public.is_held_out else 'yes'} |", " | ".join(f"{x:.3f}" for x in rows[-1]), "|", flush=True)
     print("| geometric mean | |", " | ".join(f"{geometric_mean(column):.3f}" for column in np.array(rows).T), "|")
 
 

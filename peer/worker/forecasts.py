@@ -131,7 +131,7 @@ def explain_method(scores: Scores, step_s: int, *, has_model: bool) -> str:
         return f"{naive}, because there is no model yet."
     if not scores.errors:
         return f"{naive}, until it has enough readings to score the model."
-    return f"{naive}, until the model beats it on the latest readings."
+    return f"{naive}, until the model beats both naive forecasts on the latest readings."
 
 
 def _list_recent(readings: Readings) -> list[RecentReading]:

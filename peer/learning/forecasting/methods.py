@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 import numpy as np
+from numpy.typing import NDArray
 
 from protocol.forecasts import DAY_S, Forecast
 
@@ -62,7 +63,7 @@ class Predictor:
 
     @property
     def methods(self) -> list[Method]:
-        """The available methods. The simplest comes first, so that it wins a tie."""
+        """The available methods."""
         if self._coefficients is None:
             return ["last_value", "previous_cycle"]
         return ["last_value", "previous_cycle", "model"]
@@ -97,31 +98,53 @@ class Predictor:
 
 @dataclass(frozen=True, slots=True)
 class Scores:
-    """The mean absolute error of each method over the whole horizon, in the unit of the readings. It is empty if too few are held out."""
+    """The method to serve (`best`), and the mean absolute error of each over the whole horizon on `n_periods` held-out periods.
 
+    `errors` is in the unit of the readings, and is empty if too few periods are held out.
+    """
+
+    best: Method
     errors: dict[Method, float]
     n_periods: int
 
-    @property
-    def best(self) -> Method:
-        """The method to serve."""
-        return min(self.errors, key=self.errors.__getitem__, default="last_value")
-
 
 def score_methods(predictor: Predictor, first_held_out: int) -> Scores:
-    """Compare the methods on the readings from the position `first_held_out` on. All are scored on the same origins and targets."""
+    """Compare the methods on the readings from the position `first_held_out` on. The model is served if it beats both naive forecasts."""
+    history = predictor.history
     targets = predictor.list_targets(first_held_out)
-    n_periods = int(np.count_nonzero(~np.isnan(predictor.history.observed[max(first_held_out, 0) :])))
-    has_origin = ~np.isnan(predictor.compute_errors("last_value", targets, predictor.leads))
+    n_periods = int(np.count_nonzero(~np.isnan(history.observed[max(first_held_out, 0) :])))
     # A forecast from the first cycle of a log lacks the seasonal features, so it says little about the later ones.
-    has_origin &= targets - predictor.leads[:, None] >= predictor.history.cycle
-    if np.count_nonzero(has_origin.any(axis=0)) < MIN_SCORED_PERIODS:
-        return Scores({}, n_periods)
+    origins = targets - predictor.leads[:, None]
+    is_scored = (origins >= history.cycle) & ~np.isnan(gather(history.filled, origins))
+    if np.count_nonzero(is_scored.any(axis=0)) < MIN_SCORED_PERIODS:
+        return Scores(_choose_naive_method(predictor), {}, n_periods)
 
+    errors = {method: _average_error(predictor, method, targets, is_scored) for method in predictor.methods}
+    if errors.get("model", np.inf) < min(errors["last_value"], errors["previous_cycle"]):
+        return Scores("model", errors, n_periods)
+    return Scores(_choose_naive_method(predictor), errors, n_periods)
+
+
+def _choose_naive_method(predictor: Predictor) -> Method:
+    """Return the naive forecast with the lower error over all recent cycles.
+
+    Neither is fitted, so every reading can judge them. The held-out ones alone would choose the last value for a solar panel after two
+    dark days, and be five times as wrong on the third.
+    """
+    history = predictor.history
+    targets = predictor.list_targets(len(history) - 2 * HELD_OUT_CYCLES * history.cycle)
+    has_origin = ~np.isnan(gather(history.filled, targets - predictor.leads[:, None]))
+    has_cycle = has_origin & (targets >= history.cycle)
+    if np.count_nonzero(has_cycle.any(axis=0)) < MIN_SCORED_PERIODS:
+        return "last_value"
+    if _average_error(predictor, "previous_cycle", targets, has_cycle) < _average_error(predictor, "last_value", targets, has_origin):
+        return "previous_cycle"
+    return "last_value"
+
+
+def _average_error(predictor: Predictor, method: Method, targets: Integers, is_scored: NDArray[np.bool_]) -> float:
+    """Return the mean absolute error of the forecasts that `is_scored` (leads, targets) selects."""
     # Each fitted lead stands for the leads since the previous one.
-    weights = has_origin * np.diff(predictor.leads, prepend=0)[:, None]
-    errors = {}
-    for method in predictor.methods:
-        absolute_errors = np.abs(predictor.compute_errors(method, targets, predictor.leads))
-        errors[method] = float(np.average(absolute_errors[has_origin], weights=weights[has_origin]))
-    return Scores(errors, n_periods)
+    weights = is_scored * np.diff(predictor.leads, prepend=0)[:, None]
+    absolute_errors = np.abs(predictor.compute_errors(method, targets, predictor.leads))
+    return float(np.average(absolute_errors[is_scored], weights=weights[is_scored]))
