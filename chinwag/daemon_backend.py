@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from chinwag.backend_interface import NetworkUnavailable, ProgressCallback, StoppingCriteria, TaskResult, TrainedAdapter, TrainingResult
 from chinwag.category_proposals import propose_frame_values
@@ -35,6 +36,7 @@ from peer.learning.multi_model_tasks.cluster_criteria import get_labels
 from peer.learning.training.model_adapters import Adapter
 from peer.tabular.io.file_validation import MAX_FILE_BYTES
 from peer.tabular.loader import read_rows
+from peer.tabular.readings import years_to_seconds
 from protocol.task_revisions import list_categories
 from protocol.tasks import Column, Task
 
@@ -191,7 +193,9 @@ def encode_csv(task: Task, rows: Rows, *, is_weighted: bool = False) -> tuple[by
     """
     columns, categories = {}, list_categories(task)
     for k, column in enumerate(task.columns):
-        if column.is_other:
+        if task.forecast is not None and column.part is not None:
+            columns[column.origin] = _format_times(rows.X[:, k])
+        elif column.is_other:
             columns[column.origin] = _decode_categories(task, column, rows)
         elif column.texts is None or column.source not in categories:
             columns[column.name] = ["" if v != v else rows.texts[k][int(v)] if rows.texts else repr(v) for v in rows.X[:, k].tolist()]
@@ -204,6 +208,12 @@ def encode_csv(task: Task, rows: Rows, *, is_weighted: bool = False) -> tuple[by
     if is_weighted or rows.weight is not None:
         columns[WEIGHT_KEY] = list(map(repr, rows.weights.tolist()))
     return _lines([list(columns)]), _lines([list(line) for line in zip(*columns.values(), strict=True)])
+
+
+def _format_times(years: NDArray[np.float64]) -> list[str]:
+    """Convert the date feature `years` back to ISO times, with empty cells for missing ones."""
+    times = np.datetime_as_string(years_to_seconds(years).astype("datetime64[s]"))
+    return ["" if text == "NaT" else text for text in times.tolist()]
 
 
 def _decode_categories(task: Task, other: Column, rows: Rows) -> list[str]:

@@ -95,7 +95,7 @@ def adapt_to_encoded_table(task: Task, table: Table, mapping: Mapping[str, str])
         if column.source is not None and column.source not in derived and mapping.get(column.source, column.source) not in table.names:
             encoded.setdefault(column.source, set()).add(column.name)
     ready = {source for source, names in encoded.items() if names <= set(table.names)}
-    if not ready:
+    if not ready or task.forecast is not None:  # A forecast needs the times themselves.
         return task
     # Secure aggregation may require a range. The widest feature counts the years since 2000.
     low, high = (-10_000.0, 10_000.0) if task.has_private_sums else (None, None)

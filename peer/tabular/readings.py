@@ -33,7 +33,11 @@ EPOCH: Final = datetime(1970, 1, 1)
 
 STRAY_GAP_S: Final = 366 * DAY_S
 MAX_STRAY_FRACTION: Final = 0.05
-"""Up to this fraction of the readings is ignored if it lies more than `STRAY_GAP_S` from the rest, because a clock was not set."""
+MAX_STRAYS: Final = 50
+"""A group of readings more than `STRAY_GAP_S` from the rest is ignored up to this size, because a clock was not set.
+
+A larger group may come from a sensor that is in use again.
+"""
 
 TIME_RANGE_S: Final = (-300 * 365 * DAY_S, 500 * 365 * DAY_S)
 """Times outside this range, about the years 1670 to 2470, are placeholders such as 9999-12-31."""
@@ -95,7 +99,7 @@ def read_timed_values(
     time_name, value_name = (column.origin for column in task.columns)
     # One bad cell must not stop an unattended device, so invalid cells count as missing, with a note.
     rows, table, _ = read_rows_and_table(task, source, mapping, is_growing=is_growing, allow_missing=True, on_progress=on_progress)
-    times_s = np.rint((rows.X[:, 0] * YEAR_DAYS + DAYS_TO_2000) * DAY_S)
+    times_s = years_to_seconds(rows.X[:, 0])
     has_time = (times_s > TIME_RANGE_S[0]) & (times_s < TIME_RANGE_S[1])
     if not has_time.any():
         problem = f"{source_label(source)} has no usable times: {time_name} must hold dates, with or without the time of day."
@@ -130,6 +134,11 @@ def resample(timed: TimedValues, settings: Forecast, name: str) -> Readings:
     return readings
 
 
+def years_to_seconds(years: Floats) -> Floats:
+    """Convert the date feature `years` to whole seconds since 1970."""
+    return np.rint((years * YEAR_DAYS + DAYS_TO_2000) * DAY_S)
+
+
 def _decide_counter(timed: TimedValues, settings: Forecast, name: str) -> tuple[bool, list[str]]:
     """Return True if the readings are running totals, with a note if that differs from the card.
 
@@ -149,7 +158,7 @@ def _find_strays(times_s: Floats) -> NDArray[np.bool_]:
     """Mark the ascending times that belong to a small group far from the others."""
     groups = np.cumsum(np.diff(times_s, prepend=times_s[0]) > STRAY_GAP_S)
     sizes = np.bincount(groups)
-    is_stray: NDArray[np.bool_] = sizes[groups] <= MAX_STRAY_FRACTION * sizes.max()
+    is_stray: NDArray[np.bool_] = sizes[groups] <= min(MAX_STRAY_FRACTION * sizes.max(), MAX_STRAYS)
     return is_stray
 
 

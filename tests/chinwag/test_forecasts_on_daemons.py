@@ -100,3 +100,21 @@ def test_forecast_task_from_creation_to_an_update_with_a_device_asleep(fleet, ca
     # The stopped device still forecasts.
     assert chinwag.main(["--home", str(fleet["dan"].home), "--json", "forecast"]) == 0
     assert json.loads(capsys.readouterr().out)["summary"]["method"] == "model"
+
+
+def test_readings_of_a_data_frame_reach_the_daemon_with_their_times(tmp_path):
+    device = Device(LocalHost("ada"), tmp_path / "home")
+    provision_network([device], port=0, interfaces=("127.0.0.1",), discovery=("static",))
+    make_log("ada", 30).to_csv(tmp_path / "log.csv", index=False)
+    device.start("--until-stdin-closes")
+    try:
+        device.wait_until_up()
+        device.chinwag("task", "new", "load", "--data", str(tmp_path / "log.csv"), "--forecast", "kwh", "--horizon", "24h", "--yes")
+        forecaster = chinwag.GossipForecaster(network=chinwag.Network.task("load", device.home), timeout_s=0.0)
+        with pytest.warns(chinwag.NetworkWarning):
+            forecaster.fit(make_log("ada", 20))
+        steps = Control.of(device.home).get("/forecast/load")["steps"]
+    finally:
+        device.stop()
+    assert steps[0]["time"] == "2026-03-21T00:00:00"
+    assert [step["time"] for step in steps] == [time.isoformat() for time in forecaster.predict()["time"]]
