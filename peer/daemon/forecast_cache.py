@@ -31,8 +31,8 @@ QUICK_SOURCE_BYTES: Final = 2_000_000
 MAX_BUSY_FRACTION: Final = 0.1
 """Largest fraction of time spent on renewing one task's forecast in the background."""
 
-RETRY_S: Final = 60.0
-"""Seconds after which a failure is retried although nothing has changed, because memory may have been short."""
+RETRY_S: Final = 600.0
+"""Seconds after which a failure is retried although nothing has changed, because the file may have been locked."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -80,6 +80,8 @@ class ForecastCache:
         inputs = self._get_inputs(task)
         _, size_bytes, _ = stat_source(inputs.settings["source"]) or (0, 0, 0)
         is_usable = entry.report is not None and entry.basis == inputs.basis
+        if entry.error is not None:
+            entry.version = None  # A request retries at once.
         if not is_usable or size_bytes <= QUICK_SOURCE_BYTES:
             # A renewal that is under way may have read the file before its last change.
             for _ in range(2):

@@ -77,6 +77,10 @@ def _decode_date(parts: Mapping[str, float]) -> str:
     if "day-sin" in parts:
         minutes = round(24 * 60 * clock) % (24 * 60)
         words.append(f"{minutes // 60:02}:{minutes % 60:02}")
+    elif list(parts) == ["years"]:  # This is the time of a forecast's reading, whose time of day matters.
+        minutes = int(24 * 60 * YEAR_DAYS * parts["years"] + 1e-3) % (24 * 60)
+        if minutes:
+            words.append(f"{minutes // 60:02}:{minutes % 60:02}")
     return " ".join(words)
 
 

@@ -148,6 +148,20 @@ def _render_task_metrics(tasks: Sequence[Mapping[str, Any]], update_times: Mappi
         "model_offline_rows_age_seconds", "gauge", "Age of the oldest contribution of an offline device to the model.", offline_ages
     )
 
+    forecasts = [(labels, task["forecast"]) for labels, task in active if task.get("forecast")]
+    if forecasts:
+        yield from _render_forecast_metrics(forecasts)
+
+
+def _render_forecast_metrics(forecasts: Sequence[tuple[Mapping[str, str], Mapping[str, Any]]]) -> Iterator[str]:
+    """Render the metrics of forecast tasks, each given by its labels and its summary."""
+    errors = [({**labels, "method": method}, error) for labels, summary in forecasts for method, error in summary["errors"].items()]
+    stale = [(labels, summary["is_stale"]) for labels, summary in forecasts]
+    unusual = [(labels, summary["is_unusual"]) for labels, summary in forecasts]
+    yield from _render_metric("forecast_error", "gauge", "Mean absolute error on the held-out readings.", errors)
+    yield from _render_metric("forecast_stale", "gauge", "1 while the readings are overdue.", stale)
+    yield from _render_metric("forecast_unusual", "gauge", "1 while the latest reading is unusual.", unusual)
+
 
 def _find_oldest_offline_rows(coverage: Mapping[str, Any]) -> float | None:
     times = [device["as_of"] for device in coverage["devices"] if not device["is_online"] and device["as_of"] is not None]
