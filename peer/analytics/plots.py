@@ -170,6 +170,7 @@ def _draw_curve_panel(plot: Plot, width: int) -> tuple[list[str], int]:
     if has_risk_table:
         marks.append(f'<g font-weight="bold">{_draw_text(8, height, "Number at risk", "start")}</g>')
         height += LINE
+    long_markers: set[str] = set()
     for series, colour, dash in zip(plot.series, cycle(COLOURS), cycle(dashes)):
         if series.name:
             left = 8 if has_risk_table else CURVE_LEFT
@@ -178,8 +179,14 @@ def _draw_curve_panel(plot: Plot, width: int) -> tuple[list[str], int]:
             height += LINE
         if ticks is not None:
             counts = dict(zip(plot.risk_times, series.at_risk, strict=True))
-            marks += [_draw_text(x(time), height, _shorten(format_cell(counts[time]).partition(" ")[0])) for time in ticks]
+            texts = [format_cell(counts[time]) for time in ticks]
+            # A marker such as "<5 at a site" has no room in a column.
+            long_markers.update(text for text in texts if " " in text)
+            marks += [_draw_text(x(time), height, "†" if " " in text else _shorten(text)) for time, text in zip(ticks, texts, strict=True)]
             height += LINE
+    for marker in sorted(long_markers):
+        marks.append(_draw_text(8, height, f"† {_shorten(marker)}", "start"))
+        height += LINE
     return marks, height
 
 

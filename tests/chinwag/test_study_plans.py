@@ -179,6 +179,13 @@ def test_figures_have_numbers_at_risk_bands_and_weights():
     assert len(re.findall(r">\d\.\d\d \[\d\.\d\d, \d\.\d\d\]", forest.to_svg())) == 5
 
 
+def test_number_at_risk_that_is_small_at_one_of_two_sites_is_not_called_small():
+    study = Study.local([PATIENTS[:12], PATIENTS[12:]], updates="per-site", exact_times=True)
+    figure = study.km("days", "status").to_svg()
+    assert "† &lt;5 at a site" in figure
+    assert ">&lt;5<" not in figure
+
+
 def test_name_of_a_coefficient_is_split_around_colons_in_labels():
     assert split_term("cut(age, 60, 70)[T.[60, 70)]:ratio[T.1:2]:log(x)") == [
         Factor("cut(age, 60, 70)", "[60, 70)"),

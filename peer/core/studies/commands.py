@@ -24,6 +24,10 @@ class CommandRefused(Exception):
     """A command is not possible in the study's current state."""
 
 
+CORRECTED_KINDS: Final = ("km", "cox", "balance")
+"""The kinds of question whose answer could be wrong before revision 3 although the query is the same. They are asked again."""
+
+
 def accept(
     member: Member,
     now: Seconds,
@@ -99,8 +103,9 @@ def find_repeat(member: Member, question: Question) -> int | None:
             continue
         if earlier.columns != question.columns and not log.is_discovery(number):
             continue
-        # A later revision corrects some exact answers. A private answer is not worth its budget again.
-        if entry.is_finished and (earlier.revision or 1) < (question.revision or 1) and not log.card.epsilon:
+        # A private answer is not worth its budget again.
+        is_corrected = question.query.kind in CORRECTED_KINDS and (earlier.revision or 1) < 3 <= (question.revision or 1)
+        if entry.is_finished and is_corrected and not log.card.epsilon:
             continue
         if not entry.is_finished and earlier.is_partial == question.is_partial:
             return number

@@ -1,8 +1,13 @@
 """A study whose members do not all advertise the capability for the latest revision."""
 
+from dataclasses import replace
+
 import pytest
 
+from peer.analytics.query_builder import build_question
+from peer.analytics.request_schemas import QuestionRequest
 from peer.core.studies import circuit_router, question_revisions
+from peer.core.studies.commands import find_repeat
 from scenarios.sim.secagg_test_network import Consortium
 from scenarios.sim.studies import SimulatedStudy
 
@@ -33,3 +38,17 @@ def test_sites_of_a_large_study_state_their_revision_only_to_an_analyst_that_kno
     study.wait(study.start())
     record = study.get_member(study.analyst).log.record
     assert (len(record.upgraded), len(record.upgraded_to_3)) == (3, count)
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_repeat"), [({"kind": "mean", "columns": ["u"]}, True), ({"kind": "km", "columns": ["abs(u)", "v > 0.5"]}, False)]
+)
+def test_stored_answer_of_an_earlier_revision_is_kept_unless_it_may_be_wrong(fields, is_repeat):
+    world = Consortium(3)
+    study = SimulatedStudy(world)
+    study.accept(world.devices)
+    study.wait(study.start())
+    question = build_question(study.id, study.card, study.card.columns, QuestionRequest(**fields), ())
+    study.command(study.analyst, "ask", question=replace(question, revision=2))
+    assert study.wait(2).devices == 3
+    assert (find_repeat(study.get_member(study.analyst), question) == 2) == is_repeat
