@@ -35,7 +35,7 @@ from .ledger_state import LedgerState
 from .owner_approvals import ApprovalKind, PendingApproval, find_pending_approval
 from .restored_backups import recover_releases
 from .scope_state import ComparisonKey, ScopeState
-from .turns import update_turn
+from .task_turns import update_turn
 
 RESERVATION_S: Final = 20.0
 """Seconds for which one scope has the sole right to put a new snapshot of a dataset into a version."""
