@@ -678,6 +678,27 @@ REMEMBERED = (
     ),
 )
 
+COMMANDS = "peer/core/overlay/membership_commands.py"
+
+RECOVERY: Final = (
+    Mutant(
+        "grants-authority-without-offer",
+        COMMANDS,
+        "case InviterKey(key) if link.id in self._offered:",
+        "case InviterKey(key):",
+        ("21.1.1",),
+    ),
+    Mutant("readmits-with-ordinary-token", MEMBERSHIP, "if join.former is not None:", "if False:", ("21.2.1",)),
+    Mutant("former-revocation-counts-as-present", COMMANDS, "add_former_revocation(card, now)", "add_revocation(card)", ("21.2.3",)),
+    Mutant(
+        "accepts-premature-takeover",
+        "peer/core/tasks/lifecycle.py",
+        "membership.is_known_revoked(PeerId(author)) and not",
+        "not",
+        ("12.1.5",),
+    ),
+)
+
 MEMBERSHIP_MUTANTS: Final = (
     *BYTES,
     *JOIN_ENDPOINT,
@@ -689,4 +710,5 @@ MEMBERSHIP_MUTANTS: Final = (
     *TASK_CARDS,
     *RESULTS,
     *REMEMBERED,
+    *RECOVERY,
 )

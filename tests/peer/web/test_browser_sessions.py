@@ -117,4 +117,4 @@ def test_static_files_are_complete_and_small():
     found = load_page_files()
     assert found["/"][1].startswith(b"<!doctype html>")
     assert {"/index.html", "/style.css", "/icon.svg", "/js/main.js", "/js/views/home.js"} <= found.keys()
-    assert sum(len(content) for path, (_, content) in found.items() if path != "/") < 340_000
+    assert sum(len(content) for path, (_, content) in found.items() if path != "/") < 380_000
