@@ -2,7 +2,7 @@
 
     python -m scenarios.shipped [NAME_OR_FILE …] [--seed N] [--out DIR] [--reduced]
 
-`--seed` replaces the seeds listed in the files. `--reduced` runs the largest scenarios with fewer peers and the same expectations.
+`--seed` replaces the seeds listed in the files. `--reduced` runs the largest scenarios with fewer peers or days and the same expectations.
 Results are deleted unless `--out` is given or a check fails.
 
 This is a command rather than a test because the runs take minutes and the scenario files already state their own checks.
@@ -28,6 +28,7 @@ REDUCTIONS: Final = {
     "hegedus-2021": {"count = 100": "count = 30"},
     "hundred-cities": {"count = 300": "count = 90", "cities = 100": "cities = 30"},
     "label-skew": {"count = [16, 32, 100]": "count = [16, 32]"},
+    "unattended-year": {"days = 365": "days = 120", "sleeps = 5": "sleeps = 2", "partitions = 2": "partitions = 1"},
 }
 """The lines that `--reduced` replaces in the built-in scenarios that would otherwise take most of the time."""
 
@@ -99,7 +100,10 @@ def run_all(chosen: Sequence[str], folder: Path, report: Callable[[str], None], 
 
 
 def write_reduced(name: str, folder: Path) -> str:
-    """Write a copy of a large built-in scenario with fewer peers into `folder`, and return its path. Return any other name unchanged."""
+    """Write a copy of a large built-in scenario with fewer peers or days into `folder`, and return its path.
+
+    Return any other name unchanged.
+    """
     if name not in REDUCTIONS:
         return name
     lines = (BUILTIN_DIRECTORY / f"{name}.toml").read_text(encoding="utf-8").splitlines()

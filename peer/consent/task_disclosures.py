@@ -288,5 +288,8 @@ def _list_update_caveats(task: Task) -> list[str]:
         caveats.append("While this device is off, its last statistics stay in the model, until you leave or pause.")
     if task.updates == "batched":
         caveats.append("If this device is absent for 30 days, the others may agree to go on without it, which exposes its earlier sums.")
-    caveats.append("A copy of the contributed rows stays on this device, so that new tasks can start from it. You can delete it.")
+    caveats.append(
+        "A copy of the contributed rows stays on this device, so that new tasks can start from it. It is also used while the file is "
+        "short or unreadable. You can delete it."
+    )
     return caveats

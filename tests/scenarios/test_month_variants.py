@@ -7,7 +7,7 @@ import pytest
 from peer.core import events as ev
 from peer.core.secagg.attendance_record import AttendanceRecord
 from scenarios.sim import lifecycle_soak, released_devices
-from scenarios.sim.month_variants import PartitionedMonth, PerSiteMonth
+from scenarios.sim.month_variants import PartitionedMonth, PerSiteMonth, UpkeepMonth
 from scenarios.sim.secagg_test_network import DAY_S, Consortium
 
 pytestmark = pytest.mark.slow
@@ -30,6 +30,11 @@ def test_invariants_hold_with_per_site_updates():
 def test_invariants_hold_with_partitions_backups_and_older_members():
     counts = run_months(PartitionedMonth, (6, 8, 23))
     assert all(counts[key] for key in ("carrying sessions", "checked totals", "partitions", "restored backups", "0.3.0 members"))
+
+
+def test_invariants_hold_for_unattended_loggers():
+    counts = run_months(UpkeepMonth, (1, 2))
+    assert all(counts[key] for key in ("sleep", "rotation", "lock", "partition", "restore", "replacement"))
 
 
 def test_total_that_keeps_a_replaced_snapshot_is_found(monkeypatch):

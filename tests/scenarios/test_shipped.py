@@ -69,9 +69,9 @@ def test_unevaluated_expectation_fails(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", shipped.REDUCTIONS)
-def test_reduced_scenario_has_fewer_peers_and_the_same_expectations(name: str, tmp_path: Path) -> None:
+def test_reduced_scenario_is_smaller_and_has_the_same_expectations(name: str, tmp_path: Path) -> None:
     full = scenario.load(name)
     reduced = scenario.load(shipped.write_reduced(name, tmp_path))
     assert reduced.findings == full.findings
-    largest = [max(cell.peers.count for cell in scenario.expand_cells(each)) for each in (reduced, full)]
+    largest = [max(cell.peers.count * (cell.upkeep.days or 1) for cell in scenario.expand_cells(each)) for each in (reduced, full)]
     assert largest[0] < largest[1]
