@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -72,6 +72,9 @@ WEEK_DAYS: Final = 7
 MIN_HOUR_SPAN_S: Final = 20 * 3600
 """Shortest period that counts as covering the day. One day of readings at intervals of four hours just qualifies."""
 
+MAX_PENDING_DAYS: Final = 2**16
+"""Number of dates that are collected before they are counted. They take 512 KiB."""
+
 MAX_LISTED_DAYS: Final = 3
 """Maximum number of placeholders that the notes on one column name."""
 
@@ -130,24 +133,55 @@ class DayCounts:
     """The number of rows on each day of a date column."""
 
     def __init__(self) -> None:
-        self.days: Ints = np.empty(0, np.int64)
+        self._days: Ints = np.empty(0, np.int64)
+        self._counts: Ints = np.empty(0, np.int64)
+        self._pending: list[Ints] = []
+        """Batches that have not been counted yet. Counting many at once is several times faster."""
+        self._n_pending = 0
+        self._placeholders: Placeholders | None = None
+
+    @property
+    def days(self) -> Ints:
         """The distinct days in ascending order."""
-        self.counts: Ints = np.empty(0, np.int64)
+        self._count_pending()
+        return self._days
 
     def add(self, days: Ints, counts: Ints | None = None) -> None:
         """Count a batch of days. Each stands for one row unless `counts` is given."""
-        if counts is None:
-            days, counts = np.unique(days, return_counts=True)
-        self.days, indices = np.unique(np.concatenate([self.days, days]), return_inverse=True)
-        weights = np.concatenate([self.counts, counts])
-        self.counts = np.bincount(indices, weights, len(self.days)).astype(np.int64)
+        self._placeholders = None
+        if counts is not None:
+            self._merge(days, counts)
+            return
+        self._pending.append(days)
+        self._n_pending += len(days)
+        if self._n_pending > MAX_PENDING_DAYS:
+            self._count_pending()
 
-    def count(self, days: Iterable[int]) -> int:
+    def _count_pending(self) -> None:
+        if self._pending:
+            self._merge(*np.unique(np.concatenate(self._pending), return_counts=True))
+            self._pending = []
+            self._n_pending = 0
+
+    def _merge(self, days: Ints, counts: Ints) -> None:
+        self._days, indices = np.unique(np.concatenate([self._days, days]), return_inverse=True)
+        weights = np.concatenate([self._counts, counts])
+        self._counts = np.bincount(indices, weights, len(self._days)).astype(np.int64)
+
+    def count(self, days: Sequence[int] | Ints) -> int:
         """Return the number of rows on the given days."""
-        return int(self.counts[np.isin(self.days, list(days))].sum())
+        is_wanted = np.isin(self.days, days)
+        return int(self._counts[is_wanted].sum())
 
     def find_placeholders(self, confirmed: Collection[int] = ()) -> Placeholders:
         """Return the suspected placeholders, except for the days that the user has `confirmed` as real."""
+        if self._placeholders is None:
+            self._placeholders = self._classify_days()
+        certain = tuple(day for day in self._placeholders.certain if day not in confirmed)
+        doubtful = tuple(day for day in self._placeholders.doubtful if day not in confirmed)
+        return Placeholders(certain, doubtful)
+
+    def _classify_days(self) -> Placeholders:
         is_plausible = (self.days >= PLAUSIBLE_DAYS.start) & (self.days < PLAUSIBLE_DAYS.stop)
         certain: list[int] = self.days[~is_plausible].tolist()
         doubtful: list[int] = []
@@ -155,7 +189,7 @@ class DayCounts:
         runs = np.split(days, np.flatnonzero(np.diff(days) > MIN_GAP_DAYS) + 1)
         main = max(runs, key=self._rank_run)
         suspects = [run for run in runs if run is not main and run[-1] - run[0] <= MAX_RUN_DAYS]
-        ordinary = np.setdiff1d(days, np.concatenate([days[:0], *suspects]))
+        ordinary = np.setdiff1d(days, np.concatenate([days[:0], *suspects]), assume_unique=True)
         if self.count(ordinary) >= MIN_OTHER_ROWS:
             ordinary_range = DateRange(int(ordinary[0]), int(ordinary[-1]))
             # The nearest comes first, so that a sparse series extends the range step by step.
@@ -167,7 +201,7 @@ class DayCounts:
                     doubtful += run.tolist()
                 else:
                     ordinary_range = DateRange(min(ordinary_range.first, int(run[0])), max(ordinary_range.last, int(run[-1])))
-        return Placeholders(tuple(sorted(set(certain) - set(confirmed))), tuple(sorted(set(doubtful) - set(confirmed))))
+        return Placeholders(tuple(sorted(certain)), tuple(sorted(doubtful)))
 
     def _rank_run(self, run: Ints) -> tuple[bool, int, int]:
         """Return a sort key that is highest for the run of dates that is most likely to be real."""
@@ -192,7 +226,7 @@ class DayCounts:
 
     def list_ordinary_days(self) -> Ints:
         """Return the distinct days without the certain placeholders."""
-        return np.setdiff1d(self.days, np.array(self.find_placeholders().certain, np.int64))
+        return np.setdiff1d(self.days, np.array(self.find_placeholders().certain, np.int64), assume_unique=True)
 
     def find_range(self) -> DateRange | None:
         """Return the range of the days without the certain placeholders, or None if there are no such days."""
