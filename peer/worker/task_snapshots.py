@@ -84,27 +84,28 @@ def open_split(
 
 def hash_training_rows(task: Task, split: DatasetSplit, settings: Mapping[str, Any]) -> Cells:
     """Hash a task's training rows, both as they are encoded and as they stand in the file that `settings` names."""
+    mapping = settings.get("map") or {}
     if task.forecast is not None:
-        return _hash_periods(task, split)
+        return _hash_periods(task, split, mapping)
     assert split.train.positions is not None
     held_out = split.test.positions if split.test.positions is not None else np.empty(0, np.intp)
     columns, targets = list_source_columns(task)
     names = [*columns, *targets]
-    mapping = settings.get("map") or {}
     read = {mapping.get(name, name) for name in (*names, WEIGHT_KEY)}
     source = read_source_rows(settings["source"], read, split.train.positions, held_out, is_growing=bool(settings.get("is_growing")))
     return replace(Cells.from_rows(task, split.train), source=source)
 
 
-def _hash_periods(task: Task, split: DatasetSplit) -> Cells:
+def _hash_periods(task: Task, split: DatasetSplit, mapping: Mapping[str, str]) -> Cells:
     """Hash the periods of a forecast task. Like the result of a pivot, they take the place of the file's rows.
 
-    The columns are named after the step, so that only forecasts with the same periods are compared row by row.
+    The columns are named after the step and the file's column, so that values are compared only between forecasts of the same readings.
     """
     assert task.forecast is not None
     assert split.train.positions is not None
     assert split.test.positions is not None
-    names = (f"period of {task.forecast.step} s", f"value per {task.forecast.step} s")
+    column = task.columns[1].origin
+    names = (f"period of {task.forecast.step} s", f"{mapping.get(column, column)} per {task.forecast.step} s")
     source_cells = Cells.from_columns({SOURCE_PREFIX + name: column for name, column in zip(names, split.rows.X.T, strict=True)})
     source = SourceRows(source_cells, source_cells.names, split.train.positions, split.test.positions)
     return replace(Cells.from_columns(dict(zip(names, split.train.X.T, strict=True))), source=source)
