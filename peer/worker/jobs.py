@@ -48,7 +48,7 @@ from ..learning.models import fit
 from ..learning.multi_model_tasks.multi_target import select_target
 from ..learning.multi_model_tasks.submodel_selection import compute_mean_score, select_models
 from ..learning.secagg.multi_step_algorithm import AlgorithmRuns
-from ..learning.secagg.row_fingerprints import fingerprint_rows
+from ..learning.secagg.row_fingerprints import digest_fingerprints, fingerprint_rows
 from ..learning.secagg.training import run_training_job
 from ..learning.training import gossip_sgd
 from ..learning.training.local_baseline import fit_local_baseline
@@ -113,6 +113,9 @@ class TaskDataset:
             arrays |= {f"alone/{name}": array for name, array in converge_locally(self.task, self.train).items()}
         if self.task.has_private_sums:
             arrays["marks"] = fingerprint_rows(self.train)
+            if self.task.forecast is not None and self.task.uses_ledger:
+                # The ledger counts changed rows in this process, so the daemon need not hold megabytes for a long log.
+                arrays["marks"] = digest_fingerprints(arrays["marks"])
         return arrays
 
     def score_baseline(self, own: Arrays | None = None) -> float | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hashlib import sha256
 from typing import Final
 
 import numpy as np
@@ -25,6 +26,12 @@ def fingerprint_rows(rows: Rows) -> Floats:
         hashes *= np.uint64(0xC4CEB9FE1A85EC53)
         hashes ^= hashes >> np.uint64(29)
     return np.sort((hashes >> np.uint64(64 - BITS)).astype(np.float64))
+
+
+def digest_fingerprints(fingerprints: Floats) -> Floats:
+    """Return a few numbers that tell whether any row has changed, but not how many."""
+    digest = sha256(fingerprints.tobytes()).digest()
+    return np.frombuffer(digest, dtype="<u4").astype(np.float64)
 
 
 def count_changed_rows(before: Floats, after: Floats) -> int:
