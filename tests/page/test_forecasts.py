@@ -1,0 +1,37 @@
+"""A forecast task in the page, from the upload of a log to its chart, on one real daemon."""
+
+import pytest
+
+from benchmarks.studies import start_sites
+from tests.chinwag.test_forecasts_on_daemons import make_log
+
+from .browsers import audit_page
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+PHONE = {"schemes": ["light"], "widths": [320]}
+
+
+def test_forecast_is_created_and_plotted(windows):
+    with start_sites(1, 1) as (_, [control], [source]):
+        make_log("ada", 20).to_csv(source, index=False)
+        window = windows()
+        page = window.page
+        page.goto(control.post("/links")["url"] + "/data")
+        page.locator("#file").set_input_files(source)
+        window.wait_for_text("480 rows")
+
+        page.get_by_role("link", name="New task").click()
+        page.get_by_role("link", name="Forecast readings").click()
+        page.get_by_label("How far ahead").select_option("6 hours")
+        window.wait_for_text("the horizon is 6 h")
+        assert audit_page(page, "new-forecast", **PHONE) == []
+        page.get_by_label("I understand").check()
+        page.get_by_role("button", name="Create and ask the others").click()
+
+        page.get_by_text("See the forecast").click(timeout=120_000)
+        page.locator(".forecast svg polygon").wait_for()
+        window.wait_for_text("The readings are stale")
+        assert audit_page(page, "forecast", **PHONE) == []
+        assert len(control.get("/forecast/forecast")["steps"]) == 6
+        page.goto("about:blank")
