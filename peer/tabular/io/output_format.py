@@ -83,6 +83,10 @@ def write_table(target: str, header: Sequence[str], rows: Iterable[Sequence[str]
             return _write_csv(stream, header, rows, style)
         finally:
             stream.detach()
+    if Path(target).is_char_device() or Path(target).is_fifo():
+        # Replacing a target such as /dev/null or a named pipe would turn it into an ordinary file.
+        with open(target, "w", newline="", encoding=style.encoding) as file:
+            return _write_csv(file, header, rows, style)
     temporary = Path(f"{target}.new")
     try:
         if _is_workbook(target):
