@@ -67,11 +67,12 @@ def check_release(permit: Permit, session: Collection[bytes], terms: Terms, hist
         _require(set(plan.members) <= set(session), "the session lacks a member of the plan")
         _check_version(plan, plan.version, terms, history)
     if plan.carry is not None:
-        _check_carry(plan, plan.carry, terms, history)
+        _check_carry(permit, plan.carry, terms, history)
 
     # The input of a leaving device only cancels its snapshot, so it reads no rows.
     if permit.role == Role.WAIVED:
-        _check_waived_rows(permit.view, history)
+        _require(history.stage == Stage.WAIVED, "this device's waiver is not in effect")
+        _check_local_rule(permit.view, history)
     elif permit.me in plan.roles:
         assert plan.version is not None
         _check_protected_rows(permit, plan.version, terms, history)
@@ -96,6 +97,10 @@ def _check_version(plan: Plan, version: Version, terms: Terms, history: History)
     anchors = graph.get_anchors(version) & protected
     if version.cohort is None:
         _require(len(anchors) >= max(version.quorum, terms.quorum), "too few devices have fresh rows")
+        # Later waivers preserve only the quorum that the version records, so a scope must record its own.
+        _require(version.scope != terms.scope or version.quorum >= terms.quorum, "the version records too small a quorum")
+        is_known = version.id in graph.versions or version.id in history.entered
+        _require(version.scope == terms.scope or is_known, "the version would be started in the name of another scope")
     else:
         # Release 0.2.0 did not record who was fresh, so only the exact sum that it has already revealed is known to be safe.
         _require(protected == members and version.quorum >= terms.quorum, "a sum of release 0.2.0 would be changed")
@@ -106,12 +111,20 @@ def _check_version(plan: Plan, version: Version, terms: Terms, history: History)
         _require(len(anchors) == len(plan.roles) == version.quorum, "a subset could lack fresh rows")
 
 
-def _check_carry(plan: Plan, carry: Carry, terms: Terms, history: History) -> None:
+def _check_carry(permit: Permit, carry: Carry, terms: Terms, history: History) -> None:
     """Check that the updated total holds exactly the planned devices, and check on behalf of those that are absent."""
+    plan = permit.plan
+    # The holder adds its stored total whatever the plan says, so it confirms the list. Origins must come from a signed offer.
+    totals = {peer: offer.attendance.total for peer, offer in history.offers[terms.scope].items() if offer.attendance is not None}
+    _require(carry.total in totals.values() and carry.holder in plan.members, "no member holds the total")
+    if carry.holder == permit.me:
+        stored = [(snapshot.peer, snapshot.session) for snapshot in totals.get(permit.me, ())]
+        _require(stored == [(snapshot.peer, snapshot.session) for snapshot in carry.total], "this device holds another total")
+
     listed = {snapshot.peer for snapshot in carry.total}
     _require(listed <= carry.leaving.union(plan.roles), "a snapshot would stay in the total without being part of the plan")
     _require(carry.absent <= listed.intersection(plan.roles), "a carried device is not in both the total and the plan")
-    _require(carry.leaving.isdisjoint(plan.roles), "a device would both leave and stay")
+    _require(carry.leaving <= listed.difference(plan.roles), "a leaving device is not in the total, or would also stay")
     _require(len(plan.members) >= terms.quorum, "too few devices mask the update")
     version = plan.version
     for snapshot in carry.total:
@@ -138,6 +151,8 @@ def _check_protected_rows(permit: Permit, version: Version, terms: Terms, histor
             # The other members rely on these rows to hide theirs.
             _require(is_current and comparison.is_fresh, "this device's rows are not fresh")
             _require(history.stage == Stage.PROTECTED, "this device's rows hide nobody, because its waiver has begun")
+        # Once released, these rows may be repeated without a version, so a version is no way around the per-site policy.
+        _check_local_rule(permit.view, history)
         return
 
     _require(permit.role != Role.NEW, "the version is not new")
@@ -145,18 +160,16 @@ def _check_protected_rows(permit: Permit, version: Version, terms: Terms, histor
         # Edited rows could put this device into another subset than before.
         _require(permit.role != Role.CORRECTION and version.id not in history.corrected, "a corrected version would be divided")
     if permit.role == Role.CORRECTION:
-        _require(history.may_correct, "the owner has not approved the correction")
+        _require(history.may_correct and history.stage != Stage.WAIVED, "the owner has not approved the correction")
         _require(is_current and version.id in comparison.correctable, "the correction would expose rows that hide other devices")
         return
-    repeating = [comparison.unchanged.get(version.id), comparison.copies.get(version.id)]
-    if version.id in comparison.unchanged:
-        repeating.append(history.view)
-    _require(permit.view in repeating, "the rows differ from those in the version")
+    is_unchanged = version.id in comparison.unchanged and permit.view in (history.view, comparison.unchanged[version.id])
+    is_kept_copy = permit.view == comparison.copies.get(version.id)
+    _require(is_unchanged or is_kept_copy, "the rows differ from those in the version")
 
 
-def _check_waived_rows(view: str, history: History) -> None:
-    """Check an input whose totals the members can derive."""
-    _require(history.stage == Stage.WAIVED, "this device's waiver is not in effect")
+def _check_local_rule(view: str, history: History) -> None:
+    """Under the per-site policy, check that the rows are fresh, repeat a release or have the owner's approval."""
     if not history.has_local_rule or view in history.released_views:
         return
     if view == history.view and history.may_skip_local_rule:

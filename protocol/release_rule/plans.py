@@ -98,8 +98,17 @@ class Plan:
         for peer, role in sorted(self.roles.items()):
             hasher.update(peer + bytes([role == Role.WAIVED]))
         if self.carry is not None:
-            hasher.update(self.carry.digest())
+            hasher.update(_hash_carry(self.carry))
         return hasher.digest()
+
+
+def _hash_carry(carry: Carry) -> bytes:
+    """Hash the total that a plan updates, the member that adds it, and which of its snapshots are carried or subtracted."""
+    hasher = hashlib.sha256(b"chinwag carry\0" + carry.holder)
+    markers = dict.fromkeys(carry.leaving, b"\x02") | dict.fromkeys(carry.absent, b"\x01")
+    for snapshot in carry.total:
+        hasher.update(snapshot.peer + snapshot.session + markers.get(snapshot.peer, b"\x00"))
+    return hasher.digest()
 
 
 @dataclass(frozen=True, slots=True)

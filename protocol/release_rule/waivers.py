@@ -138,13 +138,13 @@ class WaiverGraph:
                 witnesses += 1
         return witnesses >= version.quorum
 
-    # Lost devices
+    # Lost devices. An owner may propose to give up a dataset that is *lost*. It is *abandoned* once all its partners have agreed.
 
     @cached_property
     def abandoned(self) -> set[Input]:
         """The datasets of offline devices that all remaining members of their versions have agreed to go on without."""
-        absent = [lost for lost in self._proposed_lost if get_owner(lost) not in self.online]
-        return {lost for lost in absent if self.may_abandon(lost) and not self.find_missing_approvers(lost)}
+        offline = [lost for lost in self._proposed_lost if get_owner(lost) not in self.online]
+        return {lost for lost in offline if self.may_abandon(lost) and not self.find_missing_approvers(lost)}
 
     def may_abandon(self, input_: Input) -> bool:
         """Return False if the dataset was summed under release 0.2.0, whose policy cannot give up a device."""
@@ -152,9 +152,10 @@ class WaiverGraph:
 
     def find_missing_approvers(self, lost: Input) -> set[Input]:
         """Return the datasets whose owners have yet to agree to go on without `lost`, which exposes its earlier totals."""
-        excused = self._proposed_lost | self._select_stage(Stage.WAIVED)
-        gone = {input_ for input_ in excused if get_owner(input_) not in self.online}
-        return {partner for partner in self.get_partners(lost) - gone if lost not in self._get_abandoned_by(partner)}
+        # An offline partner need not agree if it has waived, or is proposed as lost itself.
+        candidates = self._proposed_lost | self._select_stage(Stage.WAIVED)
+        excused = {input_ for input_ in candidates if get_owner(input_) not in self.online}
+        return {partner for partner in self.get_partners(lost) - excused if lost not in self._get_abandoned_by(partner)}
 
     @cached_property
     def _proposed_lost(self) -> set[Input]:

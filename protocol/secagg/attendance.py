@@ -6,7 +6,6 @@ the snapshots of the others are *carried* into the new total. `release_rule/abse
 
 from __future__ import annotations
 
-import hashlib
 from dataclasses import dataclass
 from typing import Final
 
@@ -115,20 +114,6 @@ class Carry:
     holder: PeerId
     absent: frozenset[PeerId]
     leaving: frozenset[PeerId] = frozenset()
-
-    def digest(self) -> bytes:
-        """Return the hash that enters the permit, so that all members update the same total in the same way."""
-        hasher = hashlib.sha256(b"chinwag carry\0" + self.holder)
-        for snapshot in self.total:
-            hasher.update(snapshot.peer + snapshot.session + self._encode_role(snapshot.peer))
-        return hasher.digest()
-
-    def _encode_role(self, peer: PeerId) -> bytes:
-        if peer in self.absent:
-            return b"\x01"
-        if peer in self.leaving:
-            return b"\x02"
-        return b"\x00"
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,7 +39,7 @@ def check_and_record(state: ScopeState, permit: Permit, session: Collection[byte
 def _build_history(state: ScopeState, graph: WaiverGraph, offers: OffersByScope) -> History:
     dataset = state.dataset
     comparison = Comparison()  # A comparison of other rows says nothing about these.
-    if state.has_compared_view:
+    if state.compared is not None and state.compared.view == state.view:
         comparison = state.comparison
     return History(
         stage=dataset.record.stage,

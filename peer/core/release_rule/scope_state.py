@@ -295,6 +295,8 @@ class ScopeState:
             key = plan.version.id
             if role != Role.CORRECTION:
                 view = self.comparison.unchanged.get(key) or self.comparison.copies.get(key, view)
+            if key not in dataset.versions and self.choice.is_local:
+                view = self.choice.view or view  # The per-site policy applies from the moment at which the waiver begins.
             releases_new_rows = role == Role.CORRECTION or key not in dataset.versions
         elif self.choice.is_local:
             if self.choice.view is None:

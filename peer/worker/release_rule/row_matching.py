@@ -158,7 +158,9 @@ class RowMatcher:
         counts = np.searchsorted(known.keys, distinct, "right") - starts
         if not counts.any():
             return
-        places = np.arange(counts.sum()) + np.repeat(starts + counts - np.cumsum(counts), counts)
+        # Concatenate the ranges from `start` to `start + count`, which hold the known rows with each key.
+        offsets = np.cumsum(counts) - counts
+        places = np.arange(counts.sum()) + np.repeat(starts - offsets, counts)
         candidates = table.ids[known.order[places]]
         is_free = ~np.isin(candidates, np.concatenate([ids[ids != UNKNOWN], self._reserved]))
         partners = pair_equal_keys(keys, known.keys[places[is_free]])

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from peer.core import events as ev
-from peer.core.release_rule import checked_release, scope_state
+from peer.core.release_rule import checked_release, coordinator, scope_state
 from peer.core.release_rule.coordinator import REFUSED
 from peer.core.release_rule.row_choice import RowChoice
 from peer.core.release_rule.scope_state import ScopeState
@@ -13,6 +13,8 @@ from protocol.release_rule.absence_planner import _AbsencePlanner
 from protocol.release_rule.planner import Missing, ReleasePlanner
 from protocol.release_rule.plans import OFFLINE_GRACE_S, Decision, Plan, Role
 from protocol.release_rule.statements import Version
+from protocol.tasks import Thresholds
+from scenarios.sim import secagg_test_network
 from scenarios.sim.row_isolation import count_isolated_rows
 from scenarios.sim.secagg_test_network import DAY_S, MIN_ROWS, Consortium
 
@@ -128,6 +130,82 @@ def test_check_stops_a_single_row_under_the_per_site_policy(monkeypatch, is_chec
     world.run()
     assert count_isolated_rows(world.exposure.site_totals[0], (), MIN_ROWS) == (0 if is_checked else 1)
     assert ("this site's totals would reveal a small edit" in list_refusals(world)) == is_checked
+
+
+def rewrite_plans(patch, rewrite):
+    """Pass every plan through a function on its way from the planner."""
+    plan_aggregate = coordinator.plan_aggregate
+
+    def plan_wrongly(*arguments):
+        decision = plan_aggregate(*arguments)
+        return decision if decision.plan is None else replace(decision, plan=rewrite(decision.plan))
+
+    patch.setattr(coordinator, "plan_aggregate", plan_wrongly)
+
+
+@pytest.mark.parametrize("is_checked", [True, False])
+def test_version_is_no_way_around_the_per_site_policy(monkeypatch, is_checked):
+    world, task = start(monkeypatch, "batched", is_checked)
+    *others, site = world.devices
+    site.node.ledger.datasets.get(task).record.is_per_site = True
+    site._execute_actions(site.node.ledger.approve_in_advance(task, site.now(), is_eager=True), 0, site.boots)
+    world.run()
+    world.edit(site, add=MIN_ROWS)
+    world.run()
+    assert site.get_status(task)["snapshot"]["policy"] == "per-site"
+
+    world.edit(site, add=1)
+    with monkeypatch.context() as patch:
+        fresh = [device.peer for device in others]
+        patch.setattr(ReleasePlanner, "_list_full_plans", lambda self, bases: [plan_version(self, fresh)])
+        patch.setattr(scope_state, "choose_rows", lambda terms, dataset, record, view, *_: RowChoice(view))
+        for device in others:
+            world.edit(device, add=2 * MIN_ROWS)
+        world.run(1.0)
+    for device in others:
+        world.edit(device, add=2 * MIN_ROWS)
+    world.run(60)
+    assert count_isolated_rows(world.exposure.site_totals[site.number], (), MIN_ROWS) == (0 if is_checked else 1)
+    assert ("this site's totals would reveal a small edit" in list_refusals(world)) == is_checked
+
+
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        ({"quorum": 3}, "the version records too small a quorum"),
+        ({"scope": None}, "the version would be started in the name of another scope"),
+    ],
+)
+def test_check_stops_a_version_that_misstates_its_terms(monkeypatch, changes, reason):
+    world = Consortium(4)
+    first = world.create_task(world.devices)
+    world.run()
+    changes = {key: value or first for key, value in changes.items()}
+    rewrite_plans(monkeypatch, lambda plan: replace(plan, version=replace(plan.version, **changes)))
+    for device in world.devices:
+        device.feed(ev.LeaveTask(first, erase=False))
+        world.edit(device, add=2 * MIN_ROWS)
+    monkeypatch.setattr(secagg_test_network, "Thresholds", lambda *_: Thresholds(MIN_ROWS, 4, colluders=2))
+    task = world.create_task(world.devices)
+    world.run()
+    assert (world.devices[0].node.ledger.get_latest(task)[0], list_refusals(world)) == (0, {reason})
+
+
+def test_check_stops_a_plan_that_hides_a_snapshot_in_the_total(monkeypatch):
+    world, _ = start(monkeypatch, "immediate", is_checked=True)
+    sleeper = world.devices[3]
+
+    def omit_sleeper(plan):
+        total = tuple(snapshot for snapshot in plan.carry.total if snapshot.peer != sleeper.peer)
+        roles = {peer: role for peer, role in plan.roles.items() if peer != sleeper.peer}
+        return replace(plan, roles=roles, carry=replace(plan.carry, total=total, absent=frozenset()))
+
+    sleeper.power_off(is_silent=False)
+    world.run(OFFLINE_GRACE_S)
+    rewrite_plans(monkeypatch, omit_sleeper)
+    world.edit(world.devices[0], add=1)
+    world.run()
+    assert (len(world.exposure.sessions), list_refusals(world)) == (1, {"no member holds the total"})
 
 
 def test_refusal_only_delays_the_model_and_is_shown(monkeypatch):
