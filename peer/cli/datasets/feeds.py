@@ -73,7 +73,7 @@ def add_feed(
     """Test a feed, register its table as a dataset and activate it. `register` adds a file that has rows, given its path and name."""
     if url.lower().startswith(("http:", "https:", "ftp:", "file:", "s3:")):
         raise click.UsageError("A feed reads from a database or an MQTT broker. Download the file, and give its path.")
-    is_mqtt = url.lower().startswith(("mqtt:", "mqtts:"))
+    is_mqtt = url.lower().startswith(("mqtt:", "mqtts:", "wss:"))
     settings = _build_mqtt_settings(out, url, options) if is_mqtt else _build_sql_settings(out, url, options)
     name = name or _derive_name(settings)
     if len(name) > MAX_NAME_CHARS or not NAME_PATTERN.fullmatch(name):
@@ -188,7 +188,7 @@ def _build_mqtt_settings(out: CommandOutput, text: str, options: FeedOptions) ->
     except BadUrl as error:
         raise ControlError(error.why, "write mqtt://USER@HOST, and give the topic with --topic", Exit.USAGE) from None
     if options.ca and not broker.uses_tls:
-        raise click.UsageError("--ca needs an address that begins with mqtts://.")
+        raise click.UsageError("--ca needs an address that begins with mqtts:// or wss://.")
     if options.password_file and not broker.user:
         raise click.UsageError("--password-file needs a user name in the address, as in mqtt://USER@HOST.")
     password = _read_password(out, options.password_file, broker.password, broker.user)
