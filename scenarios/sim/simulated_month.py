@@ -65,6 +65,7 @@ class Month:
         self._is_legacy = seed % LEGACY_EVERY == 0
         self._half_open_until = 0.0
         self._lost: set[Device] = set()
+        self._epochs_when_waiting: dict[tuple[TaskId, Device], int] = {}
         self._consents: dict[str, set[int]] = {"waiver": set(), "correction": set(), "lost-device": set()}
 
     def run(self) -> None:
@@ -293,16 +294,44 @@ class Month:
         return bool(waiting)
 
     def _supply_awaited_rows(self) -> bool:
-        """Add a batch of rows on every device if a status says that an update waits for more. Return True if any did."""
-        statuses = [device.get_status(task) for device in self.world.online for task in self.world.tasks]
-        causes = {(status.get("blocked") or {}).get("cause") for status in statuses}
-        waiting = [status for status in statuses if status.get("state") == "running" and (status["snapshot"] or {}).get("waiting_rows")]
-        if "new-rows" not in causes and not any(status["blocked"] is None for status in waiting):
+        """Add a batch of rows on every device if a status says that an update waits for more. Return True if any did.
+
+        Tasks with different members take turns at batches, so they are never current together. Once every task has had its turn, the
+        owners approve unasked instead.
+        """
+        waiting = [(task, device) for device in self.world.online for task in self.world.tasks if self._waits_for_rows(task, device)]
+        if not waiting:
             return False
         self.counts["blocked by new-rows"] += 1
+        if self.counts["blocked by new-rows"] > MAX_TASKS and self._approve_unasked(waiting):
+            return True
+        for task, device in waiting:
+            self._epochs_when_waiting.setdefault((task, device), device.get_status(task)["epoch"])
         for device in self.world.online:
             self.world.edit(device, add=2 * MIN_ROWS)
         return True
+
+    def _waits_for_rows(self, task: TaskId, device: Device) -> bool:
+        status = device.get_status(task)
+        if status.get("blocked") is not None:
+            return bool(status["blocked"]["cause"] == "new-rows")
+        return status.get("state") == "running" and bool((status["snapshot"] or {}).get("waiting_rows"))
+
+    def _approve_unasked(self, waiting: list[tuple[TaskId, Device]]) -> bool:
+        """Let the owners end the waits for rows, after checking that the rows so far have helped. Return True if any could."""
+        has_approved = False
+        for task, device in waiting:
+            if device.get_status(task)["epoch"] == self._epochs_when_waiting.get((task, device)):
+                raise InvariantViolation(f"liveness: new rows do not update {self.world.tasks[task].name} on {device.config.name}")
+            assert device.node is not None
+            optional = device.node.ledger.find_approval(device.resolve(task))
+            if optional is not None and optional.kind is not None:
+                self._consents[optional.kind].add(device.number)
+                if optional.is_correction:
+                    self._consents["correction"].add(device.number)
+                self._give_approval(device, task)
+                has_approved = True
+        return has_approved
 
     def _end_waits(self, waiting: list[tuple[TaskId, Device]]) -> None:
         """End the waits for absent devices, either with `chinwag task start` or by letting them expire."""

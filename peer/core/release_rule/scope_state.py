@@ -243,7 +243,7 @@ class ScopeState:
             return False
         if self.terms.scope in self.dataset.record.waivers or self.record.approves_correction(self.view):
             return False
-        if self.record.number > 0:
+        if self.record.number > 0 or self.progress is not None:
             return self.is_current or self._logged_rows > 0
         # A newcomer has no history of its own, so it goes by that of the other members.
         numbers = [version.number for version in graph.versions.values() if version.scope == self.terms.scope]

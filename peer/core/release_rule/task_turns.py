@@ -16,7 +16,7 @@ from .ledger_state import LedgerState
 from .scope_state import ScopeState, Turn
 
 HOLD_S: Final = 60.0
-"""Seconds for which fresh rows are held for another task. They outlast its comparisons, and the reservation of a 0.4.0 member."""
+"""Seconds for which fresh rows are held for another task. They outlast its comparisons, and the reservation of an older member."""
 
 LONG_HOLD_S: Final = DEFAULT_WAIT_FOR_ABSENT_S
 """Seconds for which they are held for a task with a higher `min_rows`, which first needs further rows."""
