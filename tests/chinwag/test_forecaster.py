@@ -1,7 +1,5 @@
 """Tests of `GossipForecaster` without a daemon."""
 
-import pickle
-
 import numpy as np
 import pandas as pd
 import pytest
@@ -9,6 +7,7 @@ from sklearn.base import clone
 
 from chinwag import GossipForecaster, Network
 from scenarios.synthetic_readings import generate_load
+from tests.promises.notebook import round_trip
 
 
 def make_log(seed, days=21, **zone):
@@ -27,7 +26,7 @@ def test_every_device_gets_a_forecast_from_one_model(fleet):
     assert list(forecast.columns) == ["meter", "time", "forecast", "low", "high"]
     assert list(forecast[forecast["meter"] == "b"]["time"]) == list(pd.date_range("2026-03-31", periods=6, freq="h"))
     assert list(forecaster.scores_["method"]) == ["model"] * 3
-    newcomer = pickle.loads(pickle.dumps(forecaster)).predict(make_log(9, days=3))  # noqa: S301
+    newcomer = round_trip(forecaster).predict(make_log(9, days=3))
     assert (list(newcomer.columns), len(newcomer)) == (["time", "forecast", "low", "high"], 6)
 
 

@@ -73,6 +73,11 @@ class FoundColumn(ResponseModel, frozen=True):
     histogram: list[int]
     tree_categories: list[str]
     is_used: bool
+    uncovered_parts: list[str]
+    """The date components that are left out of `parts`, because the rows do not cover their cycle."""
+    date_range: str
+    """The first and last date without placeholders, or an empty string for other columns."""
+    has_placeholders: bool
     is_derived: bool | UnsetType = UNSET
     is_leaking: bool | UnsetType = UNSET
     """With definitions, whether the column would give away the target."""

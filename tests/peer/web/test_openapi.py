@@ -91,6 +91,7 @@ def test_every_route_is_documented_and_matches_its_schema(tmp_path: Path, called
                 assert (await post(pi, "/data/target", {"target": "temp"}))["data"]["target"] == "temp"
                 assert (await post(pi, "/data/layout", {}))["data"]["layout"] == {}
                 assert (await get(pi, "/data"))["data"]["card"]
+                assert (await post(pi, "/tasks/define", {"define": ["warm = temp > 25"], "target": "warm"}))["data"]["target"] == "warm"
                 word = (await post(laptop, "/links"))["url"].partition("#t=")[2]
                 await post(laptop, "/session", {"word": word})
                 await tour_forecast_routes(laptop)
