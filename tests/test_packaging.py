@@ -83,6 +83,7 @@ TESTS = ("examples", "units", "test", "torch", "fuzz", "browser", "bench")
 def test_declared_dependencies_match_imports() -> None:
     imported = {"pyarrow", "pyreadstat"}  # peer/tabular/io/structured_file_readers.py imports these by name.
     imported |= {"psycopg", "pymysql"}  # SQLAlchemy imports these drivers.
+    imported |= {"tzdata"}  # zoneinfo imports it on Windows.
     for path in (path for name in SHIPPED for path in (ROOT / name).rglob("*.py")):
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
             if isinstance(node, ast.Import):
@@ -91,17 +92,22 @@ def test_declared_dependencies_match_imports() -> None:
                 imported.add(node.module.partition(".")[0])
     # PyTorch modules are duck-typed, so the package imports neither torch nor the other test-only extras.
     user_extras = [lines for name, lines in METADATA["options.extras_require"].items() if name not in TESTS]
-    lines = " ".join([METADATA["options"]["install_requires"], *user_extras]).split()
-    declared = [re.split(r"[<>=~!\[;]", line)[0] for line in lines]
+    lines = "\n".join([METADATA["options"]["install_requires"], *user_extras]).splitlines()
+    declared = [re.split(r"[<>=~!\[;]", line)[0] for line in lines if line]
     assert {IMPORTED_AS.get(name, name) for name in declared} == imported - set(sys.stdlib_module_names) - {*SHIPPED, "chinwag"}
 
 
 def test_requirements_have_only_lower_bounds() -> None:
     extras = METADATA["options.extras_require"]
-    lines = [*METADATA["options"]["install_requires"].split(), *extras["units"].split(), *extras["test"].split()]
+    required = METADATA["options"]["install_requires"].strip().splitlines()
+    lines = [*required, *extras["units"].split(), *extras["test"].split()]
     # aiomqtt 3 drops MQTT 3.1.1.
     lines = [line for line in lines if line not in ("chinwag[sql]", "chinwag[units]")]
-    assert [line for line in lines if not re.fullmatch(r"[a-z-]+>=[\d.]+", line)] == ["aiomqtt>=2.5.1,<3"]
+    assert [line for line in lines if not re.fullmatch(r"[a-z-]+>=[\d.]+", line)] == [
+        "aiomqtt>=2.5.1,<3",
+        'cryptography<49; sys_platform == "darwin" and platform_machine == "x86_64"',
+        'tzdata>=2025.2; sys_platform == "win32"',
+    ]
 
 
 @pytest.mark.parametrize("command", [["-m", "chinwag"], ["-c", "import sys, chinwag; sys.exit(chinwag.main(['--version']))"]])

@@ -88,8 +88,15 @@ def _make_estimator(model: str, alpha: float, rows: int) -> Any:
     from sklearn.pipeline import make_pipeline
     from sklearn.preprocessing import StandardScaler
 
-    # Chinwag minimizes mean loss + alpha/2 |w|², whereas scikit-learn minimizes C * total loss + |w|²/2.
-    return make_pipeline(StandardScaler(), LogisticRegression(C=1 / (rows * alpha), max_iter=2000))
+    # Chinwag adds the penalty to the mean loss, whereas scikit-learn adds it to the total loss.
+    penalty = rows * alpha
+    classifier = LogisticRegression(max_iter=2000)
+    # scikit-learn 1.10 deprecates C in favour of its inverse, alpha, which 1.9 does not have.
+    if "alpha" in classifier.get_params():
+        classifier.set_params(alpha=penalty)
+    else:
+        classifier.set_params(C=1 / penalty)
+    return make_pipeline(StandardScaler(), classifier)
 
 
 def _main(argv: list[str]) -> None:

@@ -64,7 +64,8 @@ def collect_target(wheel: Path, platform: str, python: str, extras: Sequence[str
     """
     options = ["--only-binary=:all:", f"--python-version={python}", *(f"--platform={tag}" for tag in WHEEL_TAGS[platform])]
     if platform.startswith("win") and sys.platform != "win32":
-        options.append("colorama")  # pip evaluates environment markers for this computer, and would miss this dependency of click.
+        # pip evaluates environment markers for this computer, and would miss the dependencies that only Windows needs.
+        options.extend(["colorama", "tzdata"])
 
     def download(name: str, selected: Sequence[str], *sources: str) -> set[str]:
         requirement = f"{wheel.absolute()}[{','.join(selected)}]".removesuffix("[]")
