@@ -26,6 +26,7 @@ def doctor(context: click.Context) -> None:
     """Diagnose network and system problems.
 
     This checks the interfaces, multicast, port, firewall, clock and disk without changing anything. The exit code is 5 if a check fails.
+    A check that could not be made is marked with a question mark, and does not change the exit code.
     """
     import asyncio
 
@@ -97,13 +98,24 @@ def _format_checks(out: CommandOutput, checks: list[Check]) -> list[str]:
     lines = []
     for check in checks:
         is_warning = check.name == WARNING
-        mark = out.good(good) if check.is_ok else out.bad(bad)
-        lines.append(f"{out.bad('!') if is_warning else mark} {check.name}: {check.says}")
-        if check.next and (is_warning or not check.is_ok):
+        if is_warning:
+            mark = out.bad("!")
+        elif not check.is_ok:
+            mark = out.bad(bad)
+        elif not check.is_verified:
+            mark = out.strong("?")
+        else:
+            mark = out.good(good)
+        lines.append(f"{mark} {check.name}: {check.says}")
+        has_passed = check.is_ok and check.is_verified and not is_warning
+        if check.next and not has_passed:
             lines.append(f"    next: {out.settings.add_home_option(check.next)}")
     failed = sum(not check.is_ok for check in checks)
+    unverified = [check.name for check in checks if not check.is_verified]
     if failed:
         lines.append(f"{failed} of {len(checks)} checks failed.")
+    elif unverified:
+        lines.append(f"No check failed, but these could not be completed: {', '.join(unverified)}.")
     elif any(check.name == WARNING for check in checks):
         lines.append("No check failed, but see the warning above.")
     else:

@@ -15,13 +15,14 @@ import json
 import os
 import re
 import secrets
+import shlex
 import shutil
 import socket
 import sys
 import time
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from importlib import metadata
 from pathlib import Path
@@ -74,12 +75,16 @@ DAY_S = 86_400
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """Result of one diagnostic check. `says` is the message, and `next` is the suggested fix, or None if there is none."""
+    """Result of one diagnostic check. `says` is the message, and `next` is the suggested fix, or None if there is none.
+
+    `is_ok` is False if the check failed. A check that could not be made has not failed, but its `is_verified` is False.
+    """
 
     name: str
     is_ok: bool
     says: str
     next: str | None = None
+    is_verified: bool = True
 
 
 async def run_checks(
@@ -119,6 +124,13 @@ async def run_checks(
     except OSError:
         available = []
     choices = choose_interfaces(available, interfaces)
+    multicast_errors: dict[str, OSError | None] = {}
+    if uses_mdns:
+        addresses = [address for address in list_multicast_sources(choices) if ":" not in address]
+        errors = await asyncio.gather(*(asyncio.to_thread(probe_multicast, address) for address in addresses))
+        multicast_errors = dict(zip(addresses, errors, strict=True))
+    if interfaces == "auto":
+        choices = ignore_unplugged_adapters(choices, multicast_errors)
     names = [choice.interface.name for choice in choices if choice.is_used]
     checks = [
         check_python(sys.version_info[:3]),
@@ -129,15 +141,37 @@ async def run_checks(
         *check_interfaces(choices, find_unknown_interfaces(available, interfaces)),
         check_port(port, try_port(port), daemon),
     ]
-    if uses_mdns:
-        addresses = [address for address in list_multicast_sources(choices) if ":" not in address]
-        errors = await asyncio.gather(*(asyncio.to_thread(probe_multicast, address) for address in addresses))
-        checks += [check_multicast(address, error, port) for address, error in zip(addresses, errors, strict=True)]
-    checks.append(check_firewall(await asyncio.to_thread(firewall.inspect_firewall, port or 8786, names, run)))
+    for address in list_multicast_sources(choices):
+        if address in multicast_errors:
+            checks.append(check_multicast(address, multicast_errors[address], port))
+    verdict = await asyncio.to_thread(firewall.inspect_firewall, port or 8786, names, run)
+    if verdict.next == firewall.ROOT_DOCTOR_COMMAND:
+        # Root has another PATH and home folder. -B keeps root's bytecode files out of the user's environment.
+        command = ["sudo", sys.executable, "-B", "-m", "chinwag", "--home", str(home), "doctor"]
+        verdict = replace(verdict, next=shlex.join(command))
+    checks.append(check_firewall(verdict))
     if uses_mdns and tag is not None and names:
         own = {(host, port) for host in list_advertised_addresses(choices)} if daemon is not None else set()
         checks.append(check_neighbours(*await probe_neighbours(tag, interfaces, own)))
     return checks + await check_brokers(home) + check_updates(home)
+
+
+def ignore_unplugged_adapters(choices: Sequence[InterfaceChoice], multicast_errors: Mapping[str, OSError | None]) -> list[InterfaceChoice]:
+    """Mark adapters as unused if they have only link-local addresses and fail the multicast test that another adapter passes.
+
+    Windows keeps a 169.254 address on a disconnected adapter. A direct cable has such an address too, but passes the test.
+    """
+    if None not in multicast_errors.values():
+        return list(choices)
+    result = []
+    for choice in choices:
+        is_link_local = all(network.is_link_local for network in choice.networks)
+        has_failed = any(multicast_errors.get(str(network.ip)) is not None for network in choice.networks)
+        if is_link_local and has_failed:
+            result.append(InterfaceChoice(choice.interface, (), "ignored, because it appears to be unplugged"))
+        else:
+            result.append(choice)
+    return result
 
 
 def check_updates(home: Path) -> list[Check]:
@@ -206,10 +240,10 @@ def check_libraries(requirements: Iterable[str], installed: Callable[[str], str 
         elif minimum and _parse_version(version) < _parse_version(minimum[1]):
             problems.append(f"{parts[1]} {version} is older than {minimum[1]}")
     if problems:
-        return Check("libraries", False, f"{'; '.join(problems)}.", f"in Chinwag's source folder: {sys.executable} -m pip install .")
-    return Check(
-        "libraries", True, f"All {count} libraries are installed." if count else "Not installed as a package; libraries were not checked."
-    )
+        return Check("libraries", False, f"{'; '.join(problems)}.", "install Chinwag again: see docs/guides/install.md")
+    if count == 0:
+        return Check("libraries", True, "Not installed as a package; libraries were not checked.", is_verified=False)
+    return Check("libraries", True, f"All {count} libraries are installed.")
 
 
 def check_folder(home: Path) -> Check:
@@ -222,6 +256,8 @@ def check_folder(home: Path) -> Check:
         probe.unlink()
     except OSError as error:
         return Check("folder", False, f"{home} cannot be written ({error.strerror}).", f'ls -ld "{home}"')
+    if sys.platform == "win32":
+        return Check("folder", True, f"{home} is writable. Its access control list was not checked.", is_verified=False)
     # A private folder protects its contents regardless of their permissions.
     inside = [home / "config.toml", home / "state.db", home / "identity", *sorted((home / "identity").glob("*"))]
     readable = [path for path in (home, *inside) if _is_readable_by_others(path)] if _is_readable_by_others(home) else []
@@ -343,7 +379,7 @@ def check_multicast(address: str, error: OSError | None, port: int, platform: st
 
 def check_firewall(verdict: firewall.FirewallVerdict) -> Check:
     """Convert the outcome of a firewall inspection to a diagnostic result, which fails only if peers are definitely blocked."""
-    return Check("firewall", verdict.answer != "shut", verdict.says, verdict.next)
+    return Check("firewall", verdict.answer != "shut", verdict.says, verdict.next, is_verified=verdict.answer != "unknown")
 
 
 def check_neighbours(discovered: Sequence[Address], unreachable: Sequence[Address]) -> Check:
@@ -359,6 +395,9 @@ def check_neighbours(discovered: Sequence[Address], unreachable: Sequence[Addres
             "A firewall or Wi-Fi client isolation is blocking them.",
             "chinwag doctor, on that device; and turn off guest or client isolation at the access point",
         )
+    if len(discovered) > MAX_PROBED_NEIGHBOURS:
+        message = f"Peers discovered: {len(discovered)}. The first {MAX_PROBED_NEIGHBOURS} accept connections; the others were not tried."
+        return Check("neighbours", True, message, is_verified=False)
     return Check("neighbours", True, f"Peers discovered: {len(discovered)}. All accept connections.")
 
 

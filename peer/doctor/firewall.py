@@ -27,6 +27,13 @@ RUN_TIMEOUT_S = 5.0
 MDNS_PORT = 5353
 MAC_TOOL = "/usr/libexec/ApplicationFirewall/socketfilterfw"
 UFW_SETTINGS = "/etc/ufw/ufw.conf"
+ROOT_DOCTOR_COMMAND = "sudo chinwag doctor"
+
+SYSTEM_TOOL_FOLDERS = ("/usr/local/sbin", "/usr/sbin", "/sbin")
+"""Folders that hold the firewall tools. Debian leaves them out of an ordinary user's PATH."""
+
+WINDOWS_RULES_KEY = r"HKLM\SYSTEM\CurrentControlSet\Services\SharedAccess\Parameters\FirewallPolicy\FirewallRules"
+"""The registry key of the local firewall rules. Unlike the output of netsh, its values are not localized."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,15 +45,26 @@ class FirewallVerdict:
     next: str | None = None
 
 
+def find_tool(name: str) -> str | None:
+    """Return the path of a system tool, or None if it is not installed."""
+    return shutil.which(name) or shutil.which(name, path=os.pathsep.join(SYSTEM_TOOL_FOLDERS))
+
+
 def run_tool(argv: Sequence[str]) -> str | None:
     """Run a system command and return its standard output, or None on any failure."""
-    try:
-        # The parsers expect English output.
-        environment = os.environ | {"LC_ALL": "C"}
-        result = subprocess.run(argv, capture_output=True, text=True, timeout=RUN_TIMEOUT_S, env=environment, stdin=subprocess.DEVNULL)
-    except (OSError, subprocess.SubprocessError, UnicodeDecodeError):
+    program = find_tool(argv[0])
+    if program is None:
         return None
-    return result.stdout if result.returncode == 0 else None
+    # The parsers expect English output.
+    environment = os.environ | {"LC_ALL": "C"}
+    try:
+        result = subprocess.run([program, *argv[1:]], capture_output=True, timeout=RUN_TIMEOUT_S, env=environment, stdin=subprocess.DEVNULL)
+    except (OSError, subprocess.SubprocessError):
+        return None
+    if result.returncode != 0:
+        return None
+    encoding = "oem" if sys.platform == "win32" else "utf-8"
+    return result.stdout.decode(encoding, errors="replace")
 
 
 def inspect_firewall(port: int, interfaces: Iterable[str], run: CommandRunner = run_tool, platform: str = sys.platform) -> FirewallVerdict:
@@ -75,9 +93,9 @@ def inspect_netfilter(port: int, interfaces: frozenset[str], run: CommandRunner)
     ruleset = run(["nft", "--json", "list", "ruleset"])
     tables = run(["iptables", "-S"])
     if ruleset is None and tables is None:
-        if shutil.which("nft") is None and shutil.which("iptables") is None:
+        if find_tool("nft") is None and find_tool("iptables") is None:
             return FirewallVerdict("open", "No firewall is installed.")
-        return FirewallVerdict("unknown", "Only root can read the firewall's rules.", "sudo chinwag doctor")
+        return FirewallVerdict("unknown", "Only root can read the firewall's rules.", ROOT_DOCTOR_COMMAND)
     blocked, is_unsure, command = [], False, None
     for label, packet in (
         (f"TCP {port}", Packet("tcp", port, interfaces)),
@@ -94,7 +112,7 @@ def inspect_netfilter(port: int, interfaces: frozenset[str], run: CommandRunner)
     if blocked:
         return FirewallVerdict("shut", f"The kernel's firewall drops {' and '.join(blocked)}.", command)
     if is_unsure:
-        return FirewallVerdict("open", "The kernel's firewall allows some devices, but its rules could not be fully evaluated.")
+        return FirewallVerdict("unknown", "The kernel's firewall allows some devices, but its rules could not be fully evaluated.")
     return FirewallVerdict("open", "The kernel's firewall lets peers in.")
 
 
@@ -200,16 +218,37 @@ def _find_blocked_ports(run: CommandRunner, zone: str, port: int) -> list[str]:
     ]
 
 
-def inspect_windows(port: int, run: CommandRunner) -> FirewallVerdict:
-    # The output of netsh is localized, so rely on its exit code only.
-    """Check whether Windows Defender Firewall has a rule for Chinwag."""
-    if run(["netsh", "advfirewall", "firewall", "show", "rule", "name=Chinwag"]) is not None:
+def inspect_windows(port: int, run: CommandRunner, program: str | None = None) -> FirewallVerdict:
+    """Check the local rules of Windows Defender Firewall for `port` and for `program`, which defaults to this interpreter.
+
+    Windows adds block rules for a program when its firewall prompt is cancelled, and they take precedence over allow rules.
+    """
+    if program is None:
+        # The python.exe of a virtual environment is a launcher. The base interpreter opens the sockets.
+        program = getattr(sys, "_base_executable", sys.executable)
+    listing = run(["reg", "query", WINDOWS_RULES_KEY])
+    if listing is None:
+        message = "The rules of Windows Defender Firewall cannot be read. To allow peers, run this as administrator:"
+        return FirewallVerdict("unknown", message, windows_command(port))
+    rules = _parse_windows_rules(listing)
+    blocking = [rule for rule in rules if {"action=block", f"app={program.lower()}"} <= rule]
+    if blocking:
+        # A rule that names profiles applies only while the network has one of them, which is not known here.
+        profiles = [name for name in ("domain", "private", "public") if any(f"profile={name}" in rule for rule in blocking)]
+        scope = f" on {' and '.join(profiles)} networks" if profiles else ""
+        message = f"Windows Defender Firewall has a rule that blocks {program}{scope}. To delete its rules, run this as administrator:"
+        command = f'netsh advfirewall firewall delete rule name=all dir=in program="{program}"'
+        return FirewallVerdict("unknown" if profiles else "shut", message, command)
+    if any({"action=allow", "name=chinwag", f"lport={port}"} <= rule for rule in rules):
         return FirewallVerdict("open", "Windows Defender Firewall has a rule for Chinwag.")
-    return FirewallVerdict(
-        "unknown",
-        "Windows Defender Firewall has no rule for Chinwag. To allow peers, run this as administrator:",
-        windows_command(port),
-    )
+    message = f"Windows Defender Firewall has no rule for Chinwag on port {port}. To allow peers, run this as administrator:"
+    return FirewallVerdict("unknown", message, windows_command(port))
+
+
+def _parse_windows_rules(listing: str) -> list[set[str]]:
+    """Return the lowercase fields of each active inbound rule, from lines such as `… v2.30|Action=Block|Active=TRUE|Dir=In|`."""
+    rules = [set(line.lower().split("|")) for line in listing.splitlines()]
+    return [rule for rule in rules if {"active=true", "dir=in"} <= rule]
 
 
 def inspect_macos(program: str, run: CommandRunner) -> FirewallVerdict:

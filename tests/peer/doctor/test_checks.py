@@ -16,6 +16,8 @@ from pathlib import Path
 import pytest
 
 import peer.doctor.checks as doctor
+from peer.cli.doctor import _format_checks
+from peer.cli.output import CommandOutput, GlobalOptions
 from peer.discovery.interfaces import Interface, choose_interfaces
 from peer.doctor.checks import (
     DAY_S,
@@ -30,6 +32,7 @@ from peer.doctor.checks import (
     check_neighbours,
     check_port,
     check_python,
+    ignore_unplugged_adapters,
     probe_multicast,
     run_checks,
     try_port,
@@ -254,3 +257,26 @@ def test_neighbours_are_probed_over_tcp(monkeypatch: pytest.MonkeyPatch) -> None
 def test_doctor_imports_without_numpy_or_sklearn() -> None:
     code = "import sys; sys.modules['numpy'] = sys.modules['sklearn'] = None; import peer.doctor.checks, peer.discovery.mdns"
     subprocess.run([sys.executable, "-c", code], check=True, cwd=Path(__file__).parents[3])
+
+
+def test_incomplete_checks_are_not_shown_as_passed():
+    checks = [
+        check_firewall(FirewallVerdict("unknown", "Only root can read the rules.", "sudo nft list ruleset")),
+        check_libraries([], lambda name: None),
+        check_neighbours([("10.0.0.1", port) for port in range(17)], []),
+    ]
+    lines = _format_checks(CommandOutput(GlobalOptions(is_plain=True)), checks)
+    assert lines[:2] == ["? firewall: Only root can read the rules.", "    next: sudo nft list ruleset"]
+    assert lines[-1] == "No check failed, but these could not be completed: firewall, libraries, neighbours."
+
+
+@pytest.mark.parametrize(
+    ("lan_error", "link_local_error", "used"),
+    [(None, TimeoutError(), [True, False]), (None, None, [True, True]), (TimeoutError(), TimeoutError(), [True, True])],
+)
+def test_link_local_adapter_is_ignored_only_if_it_alone_fails(lan_error, link_local_error, used):
+    lan = Interface("eth0", "eth0", 1, (ipaddress.ip_interface("192.168.1.2/24"),))
+    link_local = Interface("eth1", "eth1", 2, (ipaddress.ip_interface("169.254.3.4/16"),))
+    errors = {"192.168.1.2": lan_error, "169.254.3.4": link_local_error}
+    choices = ignore_unplugged_adapters(choose_interfaces([lan, link_local], "auto"), errors)
+    assert [choice.is_used for choice in choices] == used

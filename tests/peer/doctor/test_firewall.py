@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from peer.doctor.firewall import MAC_TOOL, inspect_firewall, inspect_linux, inspect_macos, inspect_ufw, inspect_windows
+from peer.doctor.firewall import MAC_TOOL, inspect_firewall, inspect_linux, inspect_macos, inspect_ufw, inspect_windows, run_tool
 from peer.doctor.netfilter import Packet, evaluate_iptables, evaluate_nft
 
 TCP = Packet("tcp", 8786, frozenset({"eth0"}))
@@ -178,11 +178,20 @@ def test_iptables_without_rules_is_open() -> None:
 
 
 def test_unreadable_rules_are_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("peer.doctor.firewall.shutil.which", lambda tool: f"/usr/sbin/{tool}")
+    monkeypatch.setattr("peer.doctor.firewall.find_tool", lambda tool: f"/usr/sbin/{tool}")
     verdict = inspect_linux(8786, frozenset(), make_runner())
     assert (verdict.answer, verdict.next) == ("unknown", "sudo chinwag doctor")
-    monkeypatch.setattr("peer.doctor.firewall.shutil.which", lambda tool: None)
+    monkeypatch.setattr("peer.doctor.firewall.find_tool", lambda tool: None)
     assert inspect_linux(8786, frozenset(), make_runner()).answer == "open"
+
+
+def test_tool_outside_path_is_run_and_undecodable_output_is_kept(tmp_path, monkeypatch):
+    tool = tmp_path / "nft"
+    tool.write_bytes(b"#!/bin/sh\necho 'rules \x81'\n")
+    tool.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path / "empty"))
+    monkeypatch.setattr("peer.doctor.firewall.SYSTEM_TOOL_FOLDERS", (str(tmp_path),))
+    assert run_tool(["nft"]) == "rules \ufffd\n"
 
 
 def test_ufw_is_detected_from_config_without_root(tmp_path_factory: pytest.TempPathFactory) -> None:
@@ -219,8 +228,28 @@ def test_malformed_ruleset_is_unknown(ruleset: str) -> None:
 # Windows and macOS ------------------------------------------------------------------------------------------------------------------------
 
 
+WINDOWS_ALLOW_RULE = "    {1}    REG_SZ    v2.30|Action=Allow|Active=TRUE|Dir=In|Protocol=6|LPort=8786|Name=Chinwag|\r\n"
+
+
+@pytest.mark.parametrize(
+    ("fields", "answer"),
+    [
+        ("Active=TRUE|Dir=In", "shut"),
+        ("Active=TRUE|Dir=In|Profile=Public", "unknown"),
+        ("Active=FALSE|Dir=In", "open"),
+        ("Active=TRUE|Dir=Out", "open"),
+    ],
+)
+def test_windows_block_rule_overrides_allow_rule(fields, answer):
+    block_rule = f"    {{2}}    REG_SZ    v2.10|Action=Block|{fields}|App=C:\\python\\python.exe|Name=Python|\r\n"
+    run = make_runner(reg=WINDOWS_ALLOW_RULE + block_rule)
+    assert inspect_windows(8786, run, "C:\\Python\\python.exe").answer == answer
+    assert inspect_windows(8786, run, "C:\\Other\\python.exe").answer == "open"
+
+
 def test_windows_rule_is_detected_or_suggested() -> None:
-    assert inspect_firewall(8786, [], make_runner(netsh="Rule Name: Chinwag"), "win32").answer == "open"
+    assert inspect_firewall(8786, [], make_runner(reg=WINDOWS_ALLOW_RULE), "win32").answer == "open"
+    assert inspect_firewall(9000, [], make_runner(reg=WINDOWS_ALLOW_RULE), "win32").answer == "unknown"
     verdict = inspect_windows(8786, make_runner())
     assert verdict.answer == "unknown"
     assert verdict.next == (
