@@ -307,7 +307,7 @@ def kill_orphans() -> None:
                 keeper, started = mark.split(":")
                 if not keeper.isdigit() or _read_start_time(int(keeper)) != started:
                     with contextlib.suppress(ProcessLookupError, PermissionError):
-                        os.kill(int(process.name), signal.SIGKILL)
+                        _kill_process(int(process.name))
 
 
 def _read_start_time(pid: int) -> str:
@@ -352,8 +352,16 @@ def _unshare(flags: int) -> None:
         raise OSError(code, f"unshare: {os.strerror(code)}")
 
 
+def _kill_process(pid: int) -> None:
+    if sys.platform != "linux":
+        raise OSError("Network namespaces need Linux.")
+    os.kill(pid, signal.SIGKILL)
+
+
 def _become_root() -> None:
     """Enter a new user namespace that maps the current unprivileged user to root."""
+    if sys.platform != "linux":
+        raise OSError("User namespaces need Linux.")
     user, group = os.geteuid(), os.getegid()
     _unshare(CLONE_NEWUSER)
     Path("/proc/self/setgroups").write_text("deny")
@@ -390,7 +398,7 @@ def _kill_all(namespaces: Sequence[int]) -> None:
             try:
                 is_inside = os.stat(process / "ns/net").st_ino in ours
                 if is_inside and int(process.name) != os.getpid():
-                    os.kill(int(process.name), signal.SIGKILL)
+                    _kill_process(int(process.name))
                     killed_any = True
             except OSError:
                 continue  # The process has exited or belongs to another user.

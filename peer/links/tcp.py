@@ -10,6 +10,7 @@ import asyncio
 import errno
 import os
 import socket
+import sys
 from typing import Any, Final
 
 from ..core.events import Address
@@ -84,11 +85,11 @@ def _bind_listener(family: socket.AddressFamily, name: tuple[Any, ...]) -> socke
     except OSError:
         return None
     try:
-        if os.name == "posix":
+        if sys.platform != "win32":
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         else:
             # On Windows SO_REUSEADDR lets another program take over a port that is in use; this forbids it.
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_EXCLUSIVEADDRUSE, 1)  # type: ignore[attr-defined]
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_EXCLUSIVEADDRUSE, 1)
         if family == socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         sock.bind(name)

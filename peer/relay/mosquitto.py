@@ -95,7 +95,7 @@ def write_settings(folder: Path, settings: BrokerSettings) -> Path:
         "log_dest stderr",
         "log_type error",
     ]
-    if os.name == "posix" and os.getuid() == 0:
+    if sys.platform != "win32" and os.getuid() == 0:
         lines.append("user root")  # Otherwise Mosquitto switches to a user that cannot read this folder.
     write_atomic(folder / "passwords", passwords.encode())
     write_atomic(folder / "mosquitto.conf", "\n".join([*lines, ""]).encode())

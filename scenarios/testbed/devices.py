@@ -10,6 +10,7 @@ import json
 import os
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -120,10 +121,14 @@ class Device:
     def freeze(self) -> None:
         """Suspend the daemon with SIGSTOP to simulate a sleeping laptop. `thaw` resumes it."""
         assert self._daemon is not None
+        if sys.platform == "win32":
+            raise OSError("Windows has no SIGSTOP.")
         os.kill(self._daemon.pid, signal.SIGSTOP)
 
     def thaw(self) -> None:
         assert self._daemon is not None
+        if sys.platform == "win32":
+            raise OSError("Windows has no SIGCONT.")
         os.kill(self._daemon.pid, signal.SIGCONT)
 
     @property
