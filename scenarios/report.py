@@ -482,5 +482,7 @@ def _format_scientific(value: float) -> str:
 def _format_seconds(value: float) -> str:
     if value < 120:
         return f"{value:.3g} s"
+    if value >= 5 * 86_400:
+        return f"{value / 86_400:.0f} days"
     minutes, rest = divmod(round(value), 60)
     return f"{minutes}:{rest:02} min".replace(":00 ", " ") if value < 7200 else f"{math.floor(value / 360) / 10:g} h"

@@ -244,7 +244,7 @@ class UpkeepMonth:
             self._run.run()
         finally:
             for fault in self._run.faults:
-                end = "" if fault.until is None else f" until day {fault.until / DAY_S:.0f}"
+                end = "" if not fault.until or fault.until == fault.at else f" until day {fault.until / DAY_S:.0f}"
                 self.log.append(f"day {fault.at / DAY_S:.0f}: {fault.kind} of {list(fault.peers)}{end}")
         self.counts = self._run.count_events()
         if self._run.violations:

@@ -150,9 +150,9 @@ class UnattendedFleet:
     def _schedule(self, days: int, event: Callable[[], None]) -> None:
         self._agenda[self._day + days].append(event)
 
-    def _record(self, kind: str, loggers: list[Logger], days: int | None = None) -> None:
+    def _record(self, kind: str, loggers: list[Logger], days: int = 0) -> None:
         now = self.fleet.queue.now
-        until = None if days is None else now + days * DAY_S
+        until = now + days * DAY_S
         self.faults.append(Fault(now, kind, tuple(logger.number for logger in loggers), until))
 
     def _choose(self, event: Callable[[], None], candidates: list[Logger]) -> Logger | None:
@@ -231,7 +231,7 @@ class UnattendedFleet:
         candidates = [logger for logger in self._list_healthy() if logger is not founder and logger not in self._reserved]
         logger = self._choose(self._fail, candidates if len(self.fleet.loggers) > QUORUM else [])
         if logger is not None:
-            self._record("failure", [logger])
+            self._record("failure", [logger], REPLACEMENT_DAYS)
             self.fleet.retire(logger)
             self._schedule(REPLACEMENT_DAYS, lambda: self._replace(logger))
 
