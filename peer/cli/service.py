@@ -34,9 +34,10 @@ def service() -> None:
 @system_option
 def install(is_system: bool) -> None:
     """Install and start the service. It replaces a daemon that is already running."""
-    from ..api_client import ControlError, Exit
+    from ..api_client import Control, ControlError, Exit
     from ..home.config import Home, load_config, load_identity
     from ..service import install as installer
+    from ..service.access_check import check_access
 
     out = get_output()
     load_config(Home(out.home))
@@ -63,9 +64,15 @@ def install(is_system: bool) -> None:
         installer.enable_service(plan)
         status = _wait_for_start(out, plan)
     where = ", ".join(status["addresses"]) or "no address"
+    warnings: list[str] = []
+    if sys.platform == "darwin":
+        with out.busy("checking that the service reaches its peers and data …"):
+            warnings = check_access(Control.of(out.home))
+        result["warnings"] = warnings
     out.print_result(
         result | {key: status[key] for key in ("pid", "name", "addresses")},
         f"{out.strong(status['name'])} runs at {where}, and starts with the computer from now on.",
+        *(f"{out.bad('warning')}: {warning}" for warning in warnings),
     )
     out.next("chinwag service show", "chinwag service uninstall undoes it")
 

@@ -150,6 +150,9 @@ async def run_checks(
         command = ["sudo", sys.executable, "-B", "-m", "chinwag", "--home", str(home), "doctor"]
         verdict = replace(verdict, next=shlex.join(command))
     checks.append(check_firewall(verdict))
+    if sys.platform == "darwin" and daemon is not None:
+        message = "These checks use the permissions of this terminal. A service needs its own Local Network permission."
+        checks.append(Check("permissions", True, message, "chinwag peers", is_verified=False))
     if uses_mdns and tag is not None and names:
         own = {(host, port) for host in list_advertised_addresses(choices)} if daemon is not None else set()
         checks.append(check_neighbours(*await probe_neighbours(tag, interfaces, own)))
@@ -368,6 +371,9 @@ def check_multicast(address: str, error: OSError | None, port: int, platform: st
         return Check(
             name, False, f"UDP port {MDNS_PORT} cannot be shared ({reason}).", commands.get(platform, f"sudo ss -ulpn sport = :{MDNS_PORT}")
         )
+    if platform == "darwin" and error.errno == errno.EHOSTUNREACH:
+        message = f"macOS may be denying access to the local network ({reason})."
+        return Check(name, False, message, "allow Python or your terminal under System Settings > Privacy & Security > Local Network")
     # Static addresses can fully replace mDNS, so this advice always works.
     return Check(
         name,

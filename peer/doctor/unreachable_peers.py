@@ -6,6 +6,7 @@ or by the connection.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
@@ -72,6 +73,12 @@ ADVICE: Final[Mapping[str, Advice]] = {
 }
 """Advice keyed by a substring of the last connection error."""
 
+LOCAL_NETWORK_DENIED: Final = Advice(
+    "{name}'s address cannot be reached: it is off or in another network, or macOS denies Chinwag access to the local network.",
+    "If {name} is on, allow Python on this Mac under System Settings > Privacy & Security > Local Network.",
+)
+"""Advice for "no route to host" on macOS, which reports a missing Local Network permission with that error."""
+
 STOPPED_RESPONDING: Final = Advice(
     "{name} suddenly stopped responding. It may have lost power or be out of Wi-Fi range.",
     "Check that {name} is on and connected to this network. It reconnects automatically.",
@@ -91,6 +98,8 @@ def explain_unreachable(peer: Mapping[str, Any], *, awaits_recovery: bool = Fals
         return None
     error = (peer.get("trouble") or "").lower()
     template = next((advice for fragment, advice in ADVICE.items() if fragment in error), None)
+    if sys.platform == "darwin" and "no route to host" in error:
+        template = LOCAL_NETWORK_DENIED
     if awaits_recovery:
         template = AWAITS_RECOVERY
     if template is None and peer["state"] == "quiet" and not error:

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import errno
+import sys
+
+MACOS_FOLDER_SETTINGS = "System Settings > Privacy & Security > Files and Folders"
+
 
 class DataError(Exception):
     """The local data cannot be used. `sentence` states the problem, and `next` optionally suggests a command or step that fixes it."""
@@ -13,5 +18,13 @@ class DataError(Exception):
 
 
 def describe_os_error(error: Exception) -> str:
-    """Return the lowercase description of an OS error, for use inside a sentence."""
-    return (getattr(error, "strerror", None) or str(error)).lower()
+    """Return the lowercase description of an OS error, for use inside a sentence, with its likely cause on macOS and Windows."""
+    description = (getattr(error, "strerror", None) or str(error)).lower()
+    if not isinstance(error, PermissionError):
+        return description
+    # The privacy controls of macOS fail with EPERM, and ordinary file permissions with EACCES.
+    if sys.platform == "darwin" and error.errno == errno.EPERM:
+        return f"{description} (move it out of Documents, Desktop and Downloads, or allow Python under {MACOS_FOLDER_SETTINGS})"
+    if sys.platform == "win32":
+        return f"{description} (another program may have it open)"
+    return description

@@ -8,6 +8,7 @@ import signal
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -174,3 +175,10 @@ def test_uninstall_stops_the_daemon_that_the_windows_scheduler_leaves_running(
     assert take_commands(system) == ["/Query /TN chinwag", "/Delete /F /TN chinwag"]
     assert has_exited(pid)
     assert not plan.file.exists()
+
+
+@pytest.mark.slow
+def test_install_on_macos_checks_access_through_the_daemon(chinwag, peer, system, monkeypatch):
+    (system / "awake").mkdir()
+    monkeypatch.setattr("peer.cli.service.sys", SimpleNamespace(platform="darwin"))
+    assert chinwag("service", "install", "--json").json["warnings"] == []
