@@ -87,7 +87,12 @@ def run(task: str, app: str, run_config: tuple[str, ...], node_config: tuple[str
     except LogReplaced:
         out.print_info("The other devices have repeated a step. Starting the app again to replay their steps.")
         sys.stdout.flush()
-        os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+        command = [sys.executable, *sys.orig_argv[1:]]
+        if sys.platform == "win32":  # There, exec would return to the shell immediately.
+            import subprocess
+
+            raise SystemExit(subprocess.call(command)) from None
+        os.execv(sys.executable, command)
     scores = ", ".join(f"{name} {value:.4g}" for name, value in result["evaluation"].items())
     out.print_result(result, f"Finished. The final model on this device's data: {scores}." if scores else "Finished.")
 

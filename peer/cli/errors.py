@@ -7,6 +7,7 @@ that lack one. Any other exception is a bug and is shown with its traceback.
 from __future__ import annotations
 
 import os
+import sys
 from typing import Final
 
 import click
@@ -42,6 +43,8 @@ def convert_expected_error(error: BaseException) -> ControlError | None:
     for kind in type(error).__mro__:
         if defaults := EXITS.get(kind.__name__):
             exit, remedy = defaults
+            if sys.platform == "win32" and isinstance(error, PermissionError) and error.filename:
+                remedy = "close any program that has the file open, then run the command again"
             return ControlError(_extract_message(error), getattr(error, "next", None) or remedy, getattr(error, "exit", None) or exit)
     return None
 

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from ..formatting import escape_unprintable
+from .windows_quoting import requote_for_windows
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -49,10 +50,12 @@ class GlobalOptions:
         return shlex.join(["chinwag", *self.words, *more])
 
     def add_home_option(self, command: str) -> str:
-        """Insert --home into a suggested command if the user passed that option."""
-        if self.home is None or not command.startswith("chinwag ") or "--home" in command:
-            return command
-        return f"chinwag --home {shlex.quote(str(self.home))} {command.removeprefix('chinwag ')}"
+        """Insert --home into a suggested command if the user passed that option, and quote the command for this platform's shell."""
+        if self.home is not None and command.startswith("chinwag ") and "--home" not in command:
+            command = f"chinwag --home {shlex.quote(str(self.home))} {command.removeprefix('chinwag ')}"
+        if sys.platform == "win32":
+            command = requote_for_windows(command)
+        return command
 
 
 @dataclass(frozen=True, slots=True)

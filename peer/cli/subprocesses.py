@@ -42,7 +42,8 @@ def new_session_options() -> dict[str, Any]:
 def detach_options() -> dict[str, Any]:
     """Return Popen arguments that let a child outlive this process and its terminal."""
     if sys.platform == "win32":
-        return {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP | subprocess.DETACHED_PROCESS}
+        # The child gets a hidden console that its own children share. With DETACHED_PROCESS, each of them would open a window.
+        return {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP | subprocess.CREATE_NO_WINDOW}
     return {"start_new_session": True}
 
 

@@ -10,10 +10,14 @@ import errno
 import os
 import secrets
 import sys
+import time
 from pathlib import Path
 
 TEMPORARY_SUFFIX = ".tmp"
 """Suffix of a file that is still being written. One left by a crash can be deleted."""
+
+REPLACE_RETRY_DELAYS_S = (0.01, 0.04, 0.15, 0.3)
+"""Waits between attempts to replace an open file on Windows. They outlast a brief read, and are short because the caller is blocked."""
 
 
 def make_private_folder(path: Path) -> None:
@@ -41,13 +45,25 @@ def write_atomic(path: Path, data: bytes | list[bytes | memoryview], mode: int =
                 file.write(piece)
             file.flush()
             sync_file(file.fileno())
-        os.replace(temporary, path)
+        _replace_file(temporary, path)
     except BaseException as error:
         temporary.unlink(missing_ok=True)
         if isinstance(error, OSError) and str(error.filename) == str(temporary):
             error.filename = str(path)  # The temporary name would mean nothing to the user.
         raise
     sync_folder(path.parent)
+
+
+def _replace_file(source: Path, target: Path) -> None:
+    """Rename `source` to `target`. Windows refuses this while any program has the target open, so retry briefly there."""
+    if sys.platform == "win32":
+        for delay_s in REPLACE_RETRY_DELAYS_S:
+            try:
+                os.replace(source, target)
+                return
+            except PermissionError:
+                time.sleep(delay_s)
+    os.replace(source, target)
 
 
 def sync_folder(path: Path) -> None:

@@ -96,6 +96,9 @@ def write_table(target: str, header: Sequence[str], rows: Iterable[Sequence[str]
             with temporary.open("w", newline="", encoding=style.encoding) as file:
                 count = _write_csv(file, header, rows, style)
         os.replace(temporary, target)
+    except PermissionError as error:
+        error.filename = target  # The temporary name would mean nothing to the user.
+        raise
     finally:
         temporary.unlink(missing_ok=True)
     return count

@@ -14,7 +14,7 @@ from contextlib import closing, contextmanager, suppress
 from datetime import date, timedelta
 from functools import partial
 from itertools import chain
-from pathlib import Path
+from pathlib import Path, PurePath
 from typing import Any, Final
 
 import numpy as np
@@ -102,12 +102,21 @@ def _flatten(record: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, An
             yield prefix + key, value
 
 
+def build_read_only_uri(path: PurePath) -> str:
+    """Return the URI with which SQLite opens an absolute path for reading."""
+    uri = path.as_uri()
+    if not uri.startswith("file:///"):
+        # The server of a Windows share becomes the URI's authority, which SQLite rejects. It accepts the server as part of the path.
+        uri = "file:////" + uri.removeprefix("file://")
+    return f"{uri}?mode=ro"
+
+
 def read_sqlite(path: Path, part: str | None) -> ConvertedText:
     """Convert the SQLite table or view named `part` to delimited text. The name may be None if the database has only one."""
     import sqlite3
 
     try:
-        with _locate_database(path) as readable, closing(sqlite3.connect(f"{readable.absolute().as_uri()}?mode=ro", uri=True)) as database:
+        with _locate_database(path) as readable, closing(sqlite3.connect(build_read_only_uri(readable.absolute()), uri=True)) as database:
             database.text_factory = lambda text: text.decode(errors="replace")
             database.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, MAX_SQLITE_VALUE_BYTES)
             database.execute("PRAGMA trusted_schema = OFF")
