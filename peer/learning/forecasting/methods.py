@@ -135,7 +135,7 @@ def _choose_naive_method(predictor: Predictor) -> Method:
     targets = predictor.list_targets(len(history) - 2 * HELD_OUT_CYCLES * history.cycle)
     has_origin = ~np.isnan(gather(history.filled, targets - predictor.leads[:, None]))
     has_cycle = has_origin & (targets >= history.cycle)
-    if np.count_nonzero(has_cycle.any(axis=0)) < MIN_SCORED_PERIODS:
+    if not has_cycle.any():
         return "last_value"
     if _average_error(predictor, "previous_cycle", targets, has_cycle) < _average_error(predictor, "last_value", targets, has_origin):
         return "previous_cycle"

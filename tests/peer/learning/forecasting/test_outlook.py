@@ -39,6 +39,12 @@ def test_naive_forecast_is_served_instead_of_a_bad_or_absent_model(coefficients)
         np.testing.assert_array_equal(outlook.forecast, values[-24:])
 
 
+def test_previous_cycle_is_served_as_soon_as_a_reading_has_repeated_it():
+    values = np.tile(np.arange(24.0), 2)
+    assert forecast(values[:24], None).scores.best == "last_value"
+    assert forecast(values[:25], None).scores.best == "previous_cycle"
+
+
 def test_scores_cover_exactly_the_held_out_readings():
     values = make_load(21, 0)
     assert count_training_periods(make_series(values)) == 14 * 24
