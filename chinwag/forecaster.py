@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 from importlib import import_module
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
@@ -21,6 +22,7 @@ from peer.tabular.encoders import DAYS_TO_2000, YEAR_DAYS
 from peer.tabular.forecast_proposal import ForecastChoices, build_columns, choose_settings
 from peer.tabular.readings import Readings, TimedValues, read_readings, resample
 from peer.worker.forecasts import fit_coefficients, forecast_readings
+from peer.worker.remembered_headers import restore_header
 from protocol.forecasts import DAY_S, FORECAST_MODEL
 from protocol.task_drafts import NO_TARGET, draft_task
 from protocol.tasks import Task
@@ -222,14 +224,15 @@ class GossipForecaster(BaseEstimator):
             warn_caller(result.warning)
         return fit_coefficients(self.task_, result.statistics)
 
-    def _load(self, stored: StoredForecastTask) -> GossipForecaster:
+    def _load(self, stored: StoredForecastTask, home: Path) -> GossipForecaster:
         """Take the model from a device's store, and the default readings from its data file. Raises DataError."""
         self.task_ = stored.task
         self.coef_ = fit_coefficients(stored.task, stored.statistics)
         self._layout = FrameLayout(stored.task.columns[0].origin, stored.task.columns[1].name, None)
         self._readings = {}
         if stored.table.source:
-            self._readings = {None: read_readings(stored.task, stored.table.source, stored.table.map)}
+            source = restore_header(home, stored.table.source)
+            self._readings = {None: read_readings(stored.task, source, stored.table.map)}
         if self.coef_ is None:
             warn_caller(f"There is no model of {stored.task.name} on this device yet, so the forecasts are naive.")
         return self

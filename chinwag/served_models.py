@@ -65,7 +65,7 @@ def load_model(task: str, *, home: str | Path | None = None, use: str | None = N
             return _wrap(load_served_model(folder, task, use), network)
         if use not in (None, "shared"):
             raise ValueError("a forecast has only a shared model")
-        return GossipForecaster(network=network)._load(load_forecast_task(folder, task))
+        return GossipForecaster(network=network)._load(load_forecast_task(folder, task), folder)
     except (ControlError, ConfigError, StoreError, DataError) as error:
         raise ValueError(error.sentence + (f" Next: {error.next}" if error.next else "")) from None
 

@@ -89,8 +89,9 @@ def initialize(
         save_config(home, config)
     notes = []
     if profile is not None:
+        assert config.rows.source is not None
         cache_profile(home.path, profile)
-        notes = _register_default_dataset(home, profile.source)
+        notes = _register_default_dataset(home, config.rows.source)
     lines = [
         f"{out.strong(config.peer.name)} {format_short_id(identity.peer)} is {'now' if is_new else 'already'} a peer; its "
         f"home is {home.path}"

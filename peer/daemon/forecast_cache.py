@@ -97,12 +97,18 @@ class ForecastCache:
         return entry.report if entry is not None else None
 
     def add_summaries(self, statuses: list[dict[str, Any]], now: float) -> list[dict[str, Any]]:
-        """Return the task statuses with a `forecast` entry for each forecast task. It is None until there is a forecast."""
+        """Return the task statuses with a `forecast` entry for each forecast task. It is None until there is a forecast.
+
+        If the forecast has failed, `forecast_problem` gives the reason.
+        """
         completed = []
         for status in statuses:
             if status["model"] == FORECAST_MODEL:
-                report = self.peek(TaskId(bytes.fromhex(status["id"])))
+                entry = self._entries.get(TaskId(bytes.fromhex(status["id"]))) or _Entry()
+                report = entry.report
                 status = status | {"forecast": None if report is None else msgspec.to_builtins(report.as_of(now).summary)}
+                if entry.error is not None:
+                    status["forecast_problem"] = entry.error.sentence
             completed.append(status)
         return completed
 

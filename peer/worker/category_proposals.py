@@ -12,13 +12,15 @@ from protocol.tensors import Arrays
 
 from ..tabular.category_proposals import find_proposal
 from ..tabular.preview import preview
+from .remembered_headers import restore_header
 
 
 def run_job(job: str, task_id: bytes, settings: Mapping[str, Any], arrays: Arrays) -> tuple[dict[str, Any], dict[str, Any]]:
     """Find the classes and categories in the local file that a task lacks, optionally with a preview of the rows once they are added."""
     _, task = open_task(settings["card"])
     assert isinstance(task, Task)
-    source, mapping = settings["source"], settings["map"]
+    source = restore_header(settings.get("home"), settings["source"])
+    mapping = settings["map"]
     proposal = find_proposal(task, source, mapping, is_forced=settings["is_forced"])
     extended = extend_task(task, proposal.classes, proposal.categories)
     rows: dict[str, Any] | None = (

@@ -32,6 +32,7 @@ from ..learning.errors import DataError
 from ..tabular.io.file_validation import source_id, source_label
 from ..tabular.io.source_spec import Source
 from ..tabular.io.table import Table, process_table
+from .remembered_headers import restore_header
 from .repeated_rows import RowHashes, hash_rows, load_row_hashes, remember_row_hashes
 
 SKETCH_SIZE: Final = 128
@@ -83,7 +84,7 @@ def register_source(
     registry = DatasetRegistry(home)
     try:
         with_sketch = update_sketch or compare_all_rows or registry.find(source) is None
-        inspection = inspect_file(source, with_sketch=with_sketch, count_rows=compare_all_rows)
+        inspection = inspect_file(home, source, with_sketch=with_sketch, count_rows=compare_all_rows)
         repeated = _find_repeated(home, inspection)
         with registry.edit() as datasets:
             dataset = _find_or_create(datasets, inspection, repeated)
@@ -115,7 +116,7 @@ def predict_budget(home: str | None, source: str) -> str:
     datasets = DatasetRegistry(Path(home)).load()
     dataset = find_by_source(datasets, source)
     if dataset is None:
-        inspection = inspect_file(source)
+        inspection = inspect_file(Path(home), source)
         dataset = _find_or_create(datasets, inspection, _find_repeated(Path(home), inspection))
     return dataset.budget
 
@@ -125,7 +126,7 @@ def load_saved_mapping(home: Path, source: str) -> SavedMapping:
     dataset = DatasetRegistry(home).find(source)
     if dataset is None or not (dataset.mapping.recodes or dataset.mapping.units):
         return SavedMapping()
-    columns = inspect_file(source, with_sketch=False).columns
+    columns = inspect_file(home, source, with_sketch=False).columns
     recodes = {name: meanings for name, meanings in dataset.mapping.recodes.items() if name in columns}
     units = {name: unit for name, unit in dataset.mapping.units.items() if name in columns}
     return SavedMapping(recodes=recodes, units=units)
@@ -148,7 +149,7 @@ def add_dataset(home: Path, source: str, name: str | None, *, replace: bool, map
     if name is not None and (len(name) > MAX_NAME_CHARS or not NAME_PATTERN.fullmatch(name)):
         advice = f"use up to {MAX_NAME_CHARS} letters, digits, spaces, dots, hyphens and parentheses"
         raise DataError(f"{name[:MAX_NAME_CHARS]!r} cannot be the name of a dataset.", advice)
-    inspection = inspect_file(source, count_rows=True)
+    inspection = inspect_file(home, source, count_rows=True, dataset_name=name if replace else None)
     notes: list[str] = []
     try:
         repeated = _find_repeated(home, inspection)
@@ -188,8 +189,13 @@ def describe_shared_budget(datasets: Sequence[Dataset], dataset: Dataset) -> lis
     return []
 
 
-def inspect_file(source: str, *, with_sketch: bool = True, count_rows: bool = False) -> Inspection:
-    """Read the column names of a source and, on request, hash its first rows. `count_rows` hashes all of them. Raises DataError."""
+def inspect_file(
+    home: Path, source: str, *, with_sketch: bool = True, count_rows: bool = False, dataset_name: str | None = None
+) -> Inspection:
+    """Read the column names of a source and, on request, hash its first rows. `count_rows` hashes all of them. Raises DataError.
+
+    A file without a header gets the column names of the source's dataset, or of the dataset `dataset_name`.
+    """
 
     def scan(table: Table) -> Inspection:
         max_rows = None if count_rows else max(MAX_SKETCHED_CELLS // len(table.names), SKETCH_SIZE)
@@ -201,7 +207,7 @@ def inspect_file(source: str, *, with_sketch: bool = True, count_rows: bool = Fa
         hashes = RowHashes.from_values(distinct if 2 * len(distinct) > len(values) else [])
         return Inspection(source, source_id(source), list(table.names), hashes, len(values) if count_rows else None)
 
-    return process_table(source, scan)
+    return process_table(restore_header(home, source, dataset_name), scan)
 
 
 def _find_repeated(home: Path, inspection: Inspection) -> set[str]:
@@ -227,7 +233,7 @@ def _find_repeated(home: Path, inspection: Inspection) -> set[str]:
 def _hash_dataset(home: Path, dataset: Dataset) -> RowHashes | None:
     """Hash all rows of a dataset for the first time, and store the result. Return None if its file cannot be read."""
     try:
-        hashes = inspect_file(dataset.source, count_rows=True).hashes
+        hashes = inspect_file(home, dataset.source, count_rows=True).hashes
     except DataError:
         return None
     with suppress(OSError):  # The file can be read again next time.

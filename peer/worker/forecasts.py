@@ -1,7 +1,7 @@
 """A device's forecast from its log and the fleet's model.
 
     job                  input                                                  output
-    forecasts.compute    card, source, map; statistics/… if there is a model    report, duration_s
+    forecasts.compute    card, source, map, home; statistics/…, if any         report, duration_s
     forecasts.propose    source, choices, home                                  card, notes
 
 The first job reads the file by itself, so it does not wait for the task's rows to be opened, and it also works while sharing is paused.
@@ -36,6 +36,7 @@ from ..tabular.forecast_proposal import ForecastChoices, propose_forecast
 from ..tabular.new_task_request import propose_card
 from ..tabular.readings import Readings, read_readings
 from .dataset_registration import add_saved_recodes
+from .remembered_headers import restore_header
 
 STALE_INTERVALS: Final = 3
 MIN_STALE_S: Final = 900
@@ -57,7 +58,8 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
     _, card = open_task(settings["card"])
     assert isinstance(card, Task)
     statistics = {name.removeprefix("statistics/"): array for name, array in arrays.items()}
-    readings = read_readings(card, settings["source"], settings["map"])
+    source = restore_header(settings.get("home"), settings["source"])
+    readings = read_readings(card, source, settings["map"])
     report = build_report(card, readings, fit_coefficients(card, statistics))
     return {}, {"report": msgspec.to_builtins(report), "duration_s": time.process_time() - began}
 
@@ -65,7 +67,8 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
 def _propose(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return the request for a new forecast task on a source, without its name, and notes on what was chosen."""
     recodes = add_saved_recodes(settings["home"], settings["source"], {"map": {}})["map"]
-    profile = profile_source(settings["source"], overrides=recodes)
+    source = restore_header(settings["home"], settings["source"])
+    profile = profile_source(source, overrides=recodes)
     fields, forecast = propose_forecast(profile, ForecastChoices(**settings["choices"]), recodes)
     return {"card": propose_card(fields) | {"forecast": asdict(forecast)}, "notes": list(fields.notes)}
 

@@ -191,7 +191,7 @@ class JobRunner:
 
         Raises DataError for unusable data, and NothingLearned if the supplied statistics cover no rows.
         """
-        if job in ("open", "newest") and settings["source"]:
+        if job in ("open", "newest", "look", "preview") and settings["source"]:
             settings = {**settings, "source": restore_header(settings.get("home"), settings["source"])}
         if job == "open":
             return self._open(task, settings)

@@ -15,17 +15,19 @@ from ..tabular.io.source_spec import Source
 from ..tabular.io.table import MissingHeader, read_table
 
 
-def restore_header(home: str | None, source: str) -> str:
+def restore_header(home: Path | str | None, source: str, dataset_name: str | None = None) -> str:
     """Return `source` with the column names that its dataset last had, if one of its files has no header. Otherwise return it unchanged.
 
-    The names become an option of the source, so that a snapshot of the files can be read again without the registry.
+    The names become an option of the source, so that a snapshot of the files can be read again without the registry. Pass
+    `dataset_name` if the dataset is about to be pointed at `source`, and therefore does not read it yet.
     """
     parsed = Source.parse(source)
     # The registry holds the columns of a pivoted table, not those of its file.
     if home is None or "header" in parsed.layout or "pivot" in parsed.layout or not _lacks_header(parsed):
         return source
+    registry = DatasetRegistry(Path(home))
     try:
-        dataset = DatasetRegistry(Path(home)).find(source)
+        dataset = registry.find(source) if dataset_name is None else registry.get(dataset_name)
     except ControlError as error:
         raise DataError(error.sentence, error.next) from None
     if dataset is None or not dataset.columns:

@@ -55,7 +55,8 @@ _RUNS: dict[Path, AlgorithmRuns] = {}
 def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) -> JobOutput:
     if job == "studies.columns":
         saved = load_saved_mapping(Path(settings["home"]), settings["source"])
-        columns = infer_columns(settings["source"], settings["columns"], settings["person"], list_recodes(saved), saved.units)
+        source = restore_header(settings["home"], settings["source"])
+        columns = infer_columns(source, settings["columns"], settings["person"], list_recodes(saved), saved.units)
         return {}, {"columns": [column.encode() for column in columns]}
     folder = Path(settings["home"], "studies", settings.get("study", task).hex())
     if job == "studies.step":
@@ -94,8 +95,9 @@ def _check_length(study: bytes, settings: Mapping[str, Any], n_rows: int) -> Non
 
 def _preview(card: StudyCard, settings: Mapping[str, Any]) -> dict[str, Any]:
     """Read a study's file without registering it, and return what its owner must be asked or told before accepting."""
+    source = restore_header(settings.get("home"), settings["source"])
     try:
-        frame, notes = read_frame(card, settings["source"], settings["map"])
+        frame, notes = read_frame(card, source, settings["map"])
     except UnitMismatch as error:
         return {"units": [question.to_dict() for question in error.questions], "error": error.sentence, "next": error.next}
     return {"rows": len(frame), "notes": notes, "unmatched": list_unmatched(card.columns, count_labels(frame), settings["spellings"])}

@@ -35,7 +35,9 @@ def load_profile(
     """Return the column types and statistics of a data file, from the cache if possible. Raise DataError if it cannot be read."""
     from ...tabular.dataset_profile import profile_source
     from ...tabular.io.file_validation import source_label
+    from ...worker.remembered_headers import restore_header
 
+    source = restore_header(out.home, source)
     if not is_large(source):
         return profile_source(source, target, kinds, overrides=value_map, definitions=definitions)
     if not kinds and not value_map and definitions is None and (cached := _read_cache(out.home, source, target)) is not None:

@@ -95,7 +95,8 @@ def _forecast_with_task(home: Path, name: str | None, file: str | None, sheet: s
 
     from ...worker.forecasts import fit_coefficients
 
-    return _compute(stored.task, fit_coefficients(stored.task, stored.statistics), file or str(source), sheet, stored.table.map)
+    coefficients = fit_coefficients(stored.task, stored.statistics)
+    return _compute(stored.task, coefficients, file or str(source), sheet, stored.table.map)
 
 
 def _forecast_with_file(home: Path, exported: Path, file: str, sheet: str | None) -> ForecastReport:
@@ -112,7 +113,9 @@ def _forecast_with_file(home: Path, exported: Path, file: str, sheet: str | None
 def _compute(task: Task, coefficients: Floats | None, file: str, sheet: str | None, mapping: dict[str, str]) -> ForecastReport:
     from ...tabular.readings import read_readings
     from ...worker.forecasts import build_report
+    from ...worker.remembered_headers import restore_header
     from .loader import open_source
 
     with open_source(file, sheet) as source:
-        return build_report(task, read_readings(task, source, mapping), coefficients)
+        readings = read_readings(task, restore_header(get_output().home, source), mapping)
+    return build_report(task, readings, coefficients)

@@ -25,6 +25,7 @@ from ...tabular.column_profile import MAX_INTEGER_CLASSES
 from ...tabular.column_types import CATEGORY, DATE, PARTS
 from ...tabular.dataset_profile import CardFields, DataReport, derive_card_fields
 from ...worker.dataset_registration import load_saved_mapping
+from ...worker.remembered_headers import restore_header
 from ..datasets.profile_cache import load_profile
 from ..output import CommandOutput
 from .evaluation_options import get_evaluation_fields
@@ -62,6 +63,7 @@ def infer_schema(out: CommandOutput, source: str, chosen: Mapping[str, Any], *, 
     """Read the file `source` and infer a task's columns from it. Raises DataError or ControlError if the options do not fit the file."""
     target = _choose_target(out, chosen)
     units = dict(chosen["units"])
+    source = restore_header(out.home, source)
     definitions = infer_definitions(
         source, chosen["define"], chosen["where"], kinds=dict(chosen["kinds"]), recodes=dict(chosen["meanings"]), units=units
     )

@@ -25,6 +25,8 @@ def build_task_block(out: CommandOutput, task: Mapping[str, Any], served: Mappin
         result, score_details = _describe_forecast(out, task["forecast"])
     else:
         result, score_details = _describe_scores(task, served)
+    if task.get("forecast_problem"):
+        details.append(f"{out.bad('warning')}: There is no forecast. {task['forecast_problem']}")
     details += [*score_details, *_list_notices(out, task), _describe_rows(task)]
     if task.get("coverage"):
         details.append(task["coverage"]["summary"])

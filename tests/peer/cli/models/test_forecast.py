@@ -1,5 +1,7 @@
 """Tests of `chinwag forecast` on a stored home folder, without a daemon."""
 
+from pathlib import Path
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -7,12 +9,17 @@ import pytest
 from peer.core.events import TaskId
 from peer.core.persisted_records import Epoch, KeepResult, KeepTask
 from peer.home.config import Home, load_identity
-from peer.home.store import Store
+from peer.home.datasets import DatasetRegistry
+from peer.home.store import Store, read_saved
 from peer.learning.local_statistics import compute_statistics
 from peer.tabular.forecast_proposal import build_columns
+from peer.worker import forecasts, studies
 from peer.worker.dataset_split import load_split
+from peer.worker.jobs import JobRunner
 from protocol.forecasts import HOUR_S, Forecast
 from protocol.signed_envelopes import card_id, sign_card
+from protocol.studies.queries import StudyColumn
+from protocol.studies.study_definition import StudyCard
 from protocol.task_drafts import NO_TARGET, draft_task
 from scenarios.synthetic_readings import generate_load
 
@@ -103,3 +110,37 @@ def test_options_that_do_not_suit_a_forecast_are_refused(chinwag, daemon, tmp_pa
     ran = chinwag("task", "new", "load", "--data", write_log(tmp_path / "log.csv", 48), *options)
     assert ran.code == 2
     assert message in ran.err
+
+
+def truncate_in_place(log, kept_lines=48):
+    """Rotate a log as `copytruncate` does, and write its last lines into the emptied file."""
+    lines = Path(log).read_text().splitlines(keepends=True)
+    Path(f"{log}.1").write_text("".join(lines[:-kept_lines]))
+    Path(log).write_text("".join(lines[-kept_lines:]))
+
+
+def test_log_that_has_lost_its_header_gives_the_same_forecast(chinwag, store_task, home):
+    log = store_task()
+    expected = chinwag("forecast").out
+    truncate_in_place(log)
+    assert table(chinwag("forecast").out)[0]["time"] == "2026-04-01T00:00:00"
+    assert chinwag("data", "check", "--json").json["rows"] == 48
+
+    assert chinwag("data", "add", f"{log}*", "--name", "log", "--replace").code == 0
+    assert chinwag("forecast").out == expected
+    assert chinwag("init", "--data", f"{log}*").code == 0
+    assert [dataset.source for dataset in DatasetRegistry(home).load()] == [f"{log}*"]
+
+
+def test_trainer_forecasts_and_previews_a_log_that_has_lost_its_header(store_task, home):
+    log = store_task()
+    truncate_in_place(log)
+    [stored] = read_saved(home).tasks.values()
+    settings = {"card": stored.card, "source": log, "map": {}, "home": str(home)}
+    report = forecasts.run_job("forecasts.compute", b"", settings, {})[1]["report"]
+    assert report["steps"][0]["time"] == "2026-04-01T00:00:00"
+    assert JobRunner().run("preview", b"", settings, {})[1]["columns"] == ["time", "kwh"]
+    columns = studies.run_job("studies.columns", b"", settings | {"columns": ["kwh"], "person": None}, {})[1]["columns"]
+    study = StudyCard(bytes(32), bytes(32), bytes(16), "s", "", (StudyColumn("kwh", True),), 3, 10, 1, False)
+    assert columns == [column.encode() for column in study.columns]
+    assert studies.run_job("studies.preview", b"", settings | {"card": study.encode(), "spellings": {}}, {})[1]["rows"] == 48
