@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from .duration_option import DurationOption
-from .inviter_consent import allow_inviter, allow_option, check_consent_options, format_grant, trees_option
+from .inviter_consent import allow_inviter, allow_option, check_consent_options, exact_answers_option, format_grant, trees_option
 from .output import CommandOutput, format_time, get_output
 from .root_command import Command
 from .start import ensure_daemon
@@ -24,8 +24,9 @@ KEPT: Final = "its id, datasets, consent, release ledgers, privacy budgets and m
 @click.option("--ttl", type=DurationOption(), help="Time until the recovery link expires (default: 7d).")
 @allow_option
 @trees_option
+@exact_answers_option
 @click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
-def recover(link: tuple[str, ...], ttl: int | None, allow: bool, trees: bool, is_sure: bool) -> None:
+def recover(link: tuple[str, ...], ttl: int | None, allow: bool, trees: bool, exact_answers: bool, is_sure: bool) -> None:
     """Recover a network whose founder is lost, before or after its memberships expire.
 
     Run it without LINK on one device, which becomes the founder and prints a link. Then run it with that link on every other device.
@@ -47,13 +48,13 @@ def recover(link: tuple[str, ...], ttl: int | None, allow: bool, trees: bool, is
         raise click.UsageError("--ttl applies only to the device that creates the link.")
     if allow and not link:
         raise click.UsageError("--allow applies only to the devices that follow a LINK.")
-    check_consent_options(out, allow=allow, trees=trees, will_ask=not is_sure)
+    check_consent_options(out, allow=allow, trees=trees, exact_answers=exact_answers, will_ask=not is_sure)
     if link:
         parse_link(text, "recover")
     load_identity(home)  # This raises the usual error if the folder holds no peer.
     control = ensure_daemon(out, home)
     if link:
-        _follow_link(out, control, text, allow=allow, trees=trees, is_sure=is_sure)
+        _follow_link(out, control, text, allow=allow, trees=trees, exact_answers=exact_answers, is_sure=is_sure)
     else:
         _create_link(out, control, ttl, is_sure)
 
@@ -86,7 +87,7 @@ def _create_link(out: CommandOutput, control: Control, ttl: int | None, is_sure:
     out.next("chinwag revoke DEVICE", "to remove the lost device; any member can then run: chinwag task take-over TASK")
 
 
-def _follow_link(out: CommandOutput, control: Control, link: str, *, allow: bool, trees: bool, is_sure: bool) -> None:
+def _follow_link(out: CommandOutput, control: Control, link: str, *, allow: bool, trees: bool, exact_answers: bool, is_sure: bool) -> None:
     from protocol.identity import format_short_id
 
     from ..api_client import JOIN_TIMEOUT_S
@@ -99,7 +100,7 @@ def _follow_link(out: CommandOutput, control: Control, link: str, *, allow: bool
     message = f"The network's founder is {founder} now. This device has kept {KEPT}."
     if allow and answer["founder"] != answer["peer"]:
         out.print_info(message)
-        answer["grant"] = allow_inviter(out, control, answer["founder"], trees=trees, is_sure=is_sure)
+        answer["grant"] = allow_inviter(out, control, answer["founder"], trees=trees, exact_answers=exact_answers, is_sure=is_sure)
         message = format_grant(answer["grant"])
     out.print_result(answer, message)
     out.next("chinwag status")

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import shlex
+import time
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from .datasets.options import select_sheet, sheet_option
+from .datasets.options import is_empty_feed, is_feed_table, select_sheet, sheet_option
 from .duration_option import DurationOption
 from .init import data_option, initialize, name_option, target_option, updates_option
-from .inviter_consent import allow_inviter, allow_option, check_consent_options, format_grant, trees_option
+from .inviter_consent import allow_inviter, allow_option, check_consent_options, exact_answers_option, format_grant, trees_option
 from .invites import describe_invite
 from .membership import format_membership, format_verification_words, save_static_addresses
 from .output import CommandOutput, get_output
@@ -26,6 +27,9 @@ if TYPE_CHECKING:
 DEFAULT_TTL_S: Final = 86_400
 """Default lifetime of the invite in seconds, which leaves a day to visit the devices."""
 
+FIRST_READING_TIMEOUT_S: Final = 600.0
+"""Seconds to wait for a new feed's first reading. This is twice the default reporting period of a Tasmota sensor."""
+
 
 @click.command(cls=Command, short_help="Initialize, start and join in one step.")
 @click.argument("link", nargs=-1)
@@ -36,6 +40,7 @@ DEFAULT_TTL_S: Final = 86_400
 @updates_option
 @allow_option
 @trees_option
+@exact_answers_option
 @click.option("--service", "is_service", is_flag=True, help="Also start the daemon at every boot, like `chinwag service install`.")
 @click.option("--devices", type=click.IntRange(1), help="Without LINK: invite this many devices, and print their command.")
 @click.option("--ttl", type=DurationOption(), help="With --devices: time until the invite expires (default: 1d).")
@@ -51,6 +56,7 @@ def setup(
     updates: str | None,
     allow: bool,
     trees: bool,
+    exact_answers: bool,
     is_service: bool,
     devices: int | None,
     ttl: int | None,
@@ -58,8 +64,8 @@ def setup(
 ) -> None:
     """Initialize this device, start its daemon and join the network of an invite LINK.
 
-    Without LINK, the device founds a network, and --allow and --trees only enter the command that --devices prints for the others. The
-    command can be repeated: steps that are done already are skipped.
+    Without LINK, the device founds a network, and the consent options only enter the command that --devices prints for the others. If
+    --data names a new feed, the command waits for its first reading. It can be repeated: steps that are done already are skipped.
 
     \b
     Example:
@@ -67,6 +73,7 @@ def setup(
       others$  chinwag setup chinwag:… --data log.csv --updates immediate --allow
     """
     from ..home.config import Home
+    from ..home.datasets import DatasetRegistry
     from ..links.join_client import parse_link
 
     out = get_output()
@@ -76,10 +83,16 @@ def setup(
         raise click.UsageError("--ttl needs --devices.")
     if allow and not link and devices is None:
         raise click.UsageError("--allow needs LINK, or --devices.")
-    check_consent_options(out, allow=allow, trees=trees, will_ask=bool(link) and not is_sure)
+    check_consent_options(out, allow=allow, trees=trees, exact_answers=exact_answers, will_ask=bool(link) and not is_sure)
     text = "".join(link)  # A terminal or mail client may have wrapped the link.
     invite = parse_link(text, "join") if link else None
+    if allow and link and source is None:
+        _require_default_dataset(out)
 
+    if source is not None and is_empty_feed(out.home, DatasetRegistry(out.home).resolve(source)):
+        initialize(out, None, None, name, updates)
+        ensure_daemon(out, Home(out.home))
+        _wait_for_first_reading(out, source)
     source = select_sheet(out, source, sheet)
     result, lines, remedy = initialize(out, source, target, name, updates)
     out.print_info(*(lines if invite is None else lines[1:]))  # The first line names an id that joining replaces.
@@ -91,19 +104,46 @@ def setup(
         lines.append(format_membership(result) if result["has_joined"] else "This device is a member of that network already.")
         lines += format_verification_words(result.get("words"))
     if allow and invite is not None and invite.inviter.hex() != result["peer"]:
-        result["grant"] = allow_inviter(out, control, invite.inviter.hex(), trees=trees, is_sure=is_sure)
+        result["grant"] = allow_inviter(out, control, invite.inviter.hex(), trees=trees, exact_answers=exact_answers, is_sure=is_sure)
         lines.append(format_grant(result["grant"]))
     if is_service:
         context.invoke(install, is_system=False)
         control = ensure_daemon(out, Home(out.home))
     if devices is not None:
         response = control.post("/invites", {"ttl_s": DEFAULT_TTL_S if ttl is None else ttl, "devices": devices})
-        flags = {"--allow": allow, "--trees": trees, "--service": is_service, "--yes": is_sure and allow}
+        flags = {"--allow": allow, "--trees": trees, "--exact-answers": exact_answers, "--service": is_service, "--yes": is_sure and allow}
         command = _format_command(out, response["link"], [flag for flag, is_set in flags.items() if is_set])
         result |= {"invite": response, "command": command}
         lines += ["On each of the other devices run:", "", f"  {command}", "", *describe_invite(response, devices)]
     out.print_result(result, *lines)
     out.next(remedy or "chinwag status")
+
+
+def _require_default_dataset(out: CommandOutput) -> None:
+    """Refuse standing consent without data before joining, because the others' tasks would wait for a member that cannot accept them."""
+    from ..home.config import Home, NoPeerHere, load_config
+
+    try:
+        source = load_config(Home(out.home)).rows.source
+    except NoPeerHere:
+        source = None
+    if source is None:
+        raise click.UsageError("--allow needs --data, the file or dataset that the consent covers.")
+
+
+def _wait_for_first_reading(out: CommandOutput, name: str) -> None:
+    """Wait until the running daemon has recorded a row of the feed `name`, whose columns are unknown until then."""
+    from ..api_client import ControlError, Exit
+    from ..home.datasets import DatasetRegistry
+
+    table = DatasetRegistry(out.home).resolve(name)
+    deadline = time.monotonic() + FIRST_READING_TIMEOUT_S
+    with out.busy(f"waiting for the first reading of {name} …"):
+        while is_empty_feed(out.home, table):
+            if time.monotonic() > deadline:
+                problem = f"The feed of {name} has recorded no reading yet, so the setup is incomplete."
+                raise ControlError(problem, "chinwag status   shows the feed's state; then repeat this command", Exit.TIMEOUT)
+            time.sleep(0.2)
 
 
 def _join_once(out: CommandOutput, control: Control, link: str, invite: Invite) -> dict[str, Any]:
@@ -128,10 +168,17 @@ def _join_once(out: CommandOutput, control: Control, link: str, invite: Invite) 
 def _format_command(out: CommandOutput, link: str, flags: list[str]) -> str:
     """Return the command that sets up another device like this one."""
     from ..home.config import Home, load_config
+    from ..home.datasets import DatasetRegistry
 
     config = load_config(Home(out.home))
+    source = config.rows.source
+    if source is not None and is_feed_table(out.home, source):
+        # The path of a feed's table depends on the home folder, whereas its name can be the same on all devices.
+        dataset = DatasetRegistry(out.home).find(source)
+        if dataset is not None:
+            source = dataset.name
     words = ["chinwag", "setup", link]
-    options = {"--data": config.rows.source, "--target": config.rows.target, "--updates": config.peer.default_updates}
+    options = {"--data": source, "--target": config.rows.target, "--updates": config.peer.default_updates}
     for option, value in options.items():
         if value is not None:
             words += [option, value]

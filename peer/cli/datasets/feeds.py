@@ -22,6 +22,7 @@ from ...api_client import Control, ControlError, Exit
 from ...feeds.mqtt_payloads import check_topic_filter
 from ...feeds.sql_feed import UpdateFailed, normalize_query, split_database_url, update_table
 from ...feeds.storage import Feed, FeedState, MqttSettings, Settings, SqlSettings, choose_folder, describe_feed, find_feed
+from ...home.config import Home
 from ...home.datasets import Dataset, DatasetRegistry, find_by_source
 from ...home.mqtt_settings import BadUrl, parse_broker_url
 from ...tabular.io.file_validation import source_id
@@ -98,7 +99,9 @@ def add_feed(
             feed.delete_folder()
     is_running = reload_daemon(out.home)
     out.print_result({"feed": describe_feed(feed, name, settings, state)}, *_summarize(out, name, settings, state))
-    if not is_running:
+    if not Home(out.home).config.exists():
+        out.next(shlex.join(["chinwag", "setup", "--data", name]), "sets up this device, whose daemon runs the feed")
+    elif not is_running:
         out.next("chinwag start", "the feed runs only while the daemon does")
     out.next(shlex.join(["chinwag", "data", "check", name]), "once readings have arrived" if is_mqtt else "to see how it is read")
 

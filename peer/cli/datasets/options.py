@@ -234,7 +234,7 @@ def resolve_dataset_name(reference: str) -> str:
     """
     from ...api_client import ControlError, Exit
     from ...home.config import Home
-    from ...home.datasets import FEEDS_FOLDER, DatasetRegistry
+    from ...home.datasets import DatasetRegistry
 
     if FEED_URL.match(reference):  # The message must not repeat the address, which may hold a password.
         problem = "This needs a file or a dataset's name, not an address."
@@ -244,14 +244,24 @@ def resolve_dataset_name(reference: str) -> str:
     context = click.get_current_context(silent=True)
     home = Home.find().path if context is None else get_output().home
     source = DatasetRegistry(home).resolve(reference)
-    if Path(source).parent.parent == home / FEEDS_FOLDER and _has_no_rows(Path(source)):
+    if is_empty_feed(home, source):
         raise ControlError(f"The feed of {reference} has recorded no reading yet.", "chinwag status   to see its state", Exit.USAGE)
     return source
 
 
-def _has_no_rows(path: Path) -> bool:
+def is_feed_table(home: Path, source: str) -> bool:
+    """Return True if `source` is the file that a feed writes."""
+    from ...home.datasets import FEEDS_FOLDER
+
+    return Path(source).parent.parent == home / FEEDS_FOLDER
+
+
+def is_empty_feed(home: Path, source: str) -> bool:
+    """Return True if `source` is the file of a feed that has recorded no reading yet."""
+    if not is_feed_table(home, source):
+        return False
     try:
-        with path.open("rb") as file:
+        with Path(source).open("rb") as file:
             file.readline()
             return not file.read(1)
     except OSError:  # The reader of the table explains this.

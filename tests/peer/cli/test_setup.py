@@ -21,6 +21,8 @@ RECOVERY_LINK = invite_link(Invite(ADDRESSES, b"i" * 32, b"t" * 16, 2_000_000_00
         (("recover", LINK), "not a recovery link"),
         (("setup", LINK, "--allow"), "--yes"),
         (("setup", LINK, "--trees"), "needs --allow"),
+        (("setup", LINK, "--exact-answers"), "needs --allow"),
+        (("setup", LINK, "--allow", "--yes"), "needs --data"),
         (("setup", LINK, "--devices", "3"), "only to the first device"),
         (("setup", "--allow"), "needs LINK"),
         (("invite", "--list", "--devices", "3"), "no other options"),
