@@ -1,6 +1,7 @@
 # make demo         Install Chinwag and watch three peers train a model.
 # make test         Run the linters and the quick tests. LONG=1 runs every suite below at full size.
 # make gate         Run the most valuable part of every other suite. CI runs it after `make test`.
+# make typing       Check the types for Windows and macOS.
 # make slow         Run the tests that are marked slow.
 # make versions     Run the unit tests on the other installed Python versions.
 # make lan          Test real daemons in network namespaces.
@@ -51,7 +52,7 @@ UNITS := tests/protocol $(if $(GATE),tests/peer/learning tests/peer/tabular test
 CONFORMANCE := tests/conformance/test_daemon.py tests/interop
 WITHOUT_SUITES := $(addprefix --ignore=,tests/lan tests/page $(CONFORMANCE))
 
-.PHONY: help demo examples test gate check quick slow lan page picture versions same-bytes soak scenarios conformance mutants fuzz bench clean
+.PHONY: help demo examples test gate check typing quick slow lan page picture versions same-bytes soak scenarios conformance mutants fuzz bench clean
 .PHONY: $(VERSIONS:%=unit-%)
 
 help:
@@ -61,7 +62,7 @@ help:
 demo: .venv/installed
 	@.venv/bin/chinwag demo $(ARGS)
 
-OTHER_SUITES := slow soak scenarios versions lan page conformance mutants examples
+OTHER_SUITES := typing slow soak scenarios versions lan page conformance mutants examples
 
 ifdef LONG
 test: .venv/fuzz
@@ -81,6 +82,9 @@ check: .venv/tools
 	@.venv/bin/ruff check --quiet .
 	@.venv/bin/mypy
 	@.venv/bin/lint-imports
+
+typing: .venv/tools
+	@printf '%s\n' win32 darwin | xargs -P 2 -I SYSTEM .venv/bin/mypy --platform SYSTEM --cache-dir .mypy_cache/SYSTEM
 
 # Some tests wait for a daemon, so each worker needs a core of its own.
 JOBS ?= 2
