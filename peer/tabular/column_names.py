@@ -49,8 +49,13 @@ def resolve_mapping(names: Collection[str], local_names: Collection[str], mappin
     return resolved
 
 
-def match_ignoring_case(names: Collection[str], local_names: Collection[str], mapping: Mapping[str, str]) -> dict[str, str]:
-    """Return {card name: local name} for the columns that the file lacks, but of which it has exactly one in another case."""
+def match_ignoring_case(
+    names: Collection[str], local_names: Collection[str], mapping: Mapping[str, str], *, includes_letters: bool = False
+) -> dict[str, str]:
+    """Return {card name: local name} for the columns that the file lacks, but of which it has exactly one in another case.
+
+    Names of one letter match only if `includes_letters` is true, because their case has a meaning: T is a temperature and t a time.
+    """
     wanted = {name: mapping.get(name) or name for name in names}
     taken = set(wanted.values())
     unused: dict[str, list[str]] = {}
@@ -62,6 +67,8 @@ def match_ignoring_case(names: Collection[str], local_names: Collection[str], ma
     for name, local in wanted.items():
         is_declared_absent = mapping.get(name) == ABSENT
         if local in present or is_declared_absent:
+            continue
+        if len(local) == 1 and not includes_letters:
             continue
         candidates = unused.pop(local.casefold(), [])
         if len(candidates) == 1:

@@ -19,6 +19,7 @@ from ..learning.encoded_dataset import WEIGHT_KEY, Rows
 from ..learning.errors import DataError
 from .clipping import clip_to_range
 from .column_mapping import adapt_to_encoded_table, check_distinct_columns, resolve_task_mapping
+from .column_names import match_ignoring_case
 from .column_request import MapCommand, request_task_columns
 from .dates import DateFormatDetector
 from .derived_table import derive_table
@@ -129,6 +130,10 @@ def prepare_table(
         if mapping.get(name):
             problem = f"The task {task.name} computes {name}, so it cannot be mapped. Map the columns in its definition instead."
             raise DataError(problem, MapCommand.for_task(task.name).format({name: ""}))
+    if purpose != "training":
+        # Nothing that is read for a local score or prediction reaches the shared model, so the owner need not confirm a letter.
+        names = request_task_columns(task, needs_target=task.has_target).names
+        mapping = {**mapping, **match_ignoring_case(names, table.names, mapping, includes_letters=True)}
     mapping = resolve_task_mapping(task, table, mapping)
     task = adapt_to_encoded_table(task, table, mapping)
     is_prediction = purpose == "prediction"

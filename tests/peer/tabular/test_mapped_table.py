@@ -161,3 +161,14 @@ def test_column_named_after_a_period_is_not_filled_with_another_period(tmp_path)
 def test_study_refuses_a_unit_that_it_cannot_apply(tmp_path, key, message):
     with pytest.raises(DataError, match=message):
         read_frame(STUDY, write_clinic(tmp_path, [*UNITS, "sex"]), {key: "cm"})
+
+
+def test_single_letter_in_another_case_is_confirmed_for_training_but_not_for_prediction(tmp_path):
+    task = draft_task((Column("t", False), Column("load", False)), NO_TARGET, "standard-scaling", name="pumps")
+    source = tmp_path / "pump.csv"
+    source.write_text("T,LOAD\n20,1\n21,2\n")
+    with pytest.raises(ColumnMismatch) as refusal:
+        read_rows(task, str(source), {})
+    assert refusal.value.suggested == {"t": "T"}
+    assert read_rows(task, str(source), {"t": "T"}).X.tolist() == [[20, 1], [21, 2]]
+    assert read_rows(task, str(source), {}, allow_missing=True).X.tolist() == [[20, 1], [21, 2]]
