@@ -20,9 +20,8 @@ from peer.learning.models.forecast import fit_pooled, get_settings, to_rows
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.encoders import DAYS_TO_2000, YEAR_DAYS
 from peer.tabular.forecast_proposal import ForecastChoices, build_columns, choose_settings
-from peer.tabular.readings import Readings, TimedValues, read_readings, resample
-from peer.worker.forecasts import fit_coefficients, forecast_readings
-from peer.worker.remembered_headers import restore_header
+from peer.tabular.readings import Readings, TimedValues, resample
+from peer.worker.forecasts import fit_coefficients, forecast_readings, read_live_log
 from protocol.forecasts import DAY_S, FORECAST_MODEL
 from protocol.task_drafts import NO_TARGET, draft_task
 from protocol.tasks import Task
@@ -231,8 +230,7 @@ class GossipForecaster(BaseEstimator):
         self._layout = FrameLayout(stored.task.columns[0].origin, stored.task.columns[1].name, None)
         self._readings = {}
         if stored.table.source:
-            source = restore_header(home, stored.table.source)
-            self._readings = {None: read_readings(stored.task, source, stored.table.map)}
+            self._readings = {None: read_live_log(stored.task, home, stored.table.source, stored.table.map)}
         if self.coef_ is None:
             warn_caller(f"There is no model of {stored.task.name} on this device yet, so the forecasts are naive.")
         return self

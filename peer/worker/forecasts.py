@@ -11,8 +11,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from datetime import datetime
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -33,6 +34,9 @@ from ..learning.stats.pooled_moments import NothingLearned
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.dataset_profile import profile_source
 from ..tabular.forecast_proposal import ForecastChoices, propose_forecast
+from ..tabular.io.growing_file_reader import has_unterminated_line
+from ..tabular.io.non_data_row_filter import INCOMPLETE
+from ..tabular.io.source_spec import Source
 from ..tabular.new_task_request import propose_card
 from ..tabular.readings import Readings, read_readings
 from .dataset_registration import add_saved_recodes
@@ -58,8 +62,7 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
     _, card = open_task(settings["card"])
     assert isinstance(card, Task)
     statistics = {name.removeprefix("statistics/"): array for name, array in arrays.items()}
-    source = restore_header(settings.get("home"), settings["source"])
-    readings = read_readings(card, source, settings["map"])
+    readings = read_live_log(card, settings.get("home"), settings["source"], settings["map"])
     report = build_report(card, readings, fit_coefficients(card, statistics))
     return {}, {"report": msgspec.to_builtins(report), "duration_s": time.process_time() - began}
 
@@ -71,6 +74,21 @@ def _propose(settings: Mapping[str, Any]) -> dict[str, Any]:
     profile = profile_source(source, overrides=recodes)
     fields, forecast = propose_forecast(profile, ForecastChoices(**settings["choices"]), recodes)
     return {"card": propose_card(fields) | {"forecast": asdict(forecast)}, "notes": list(fields.notes)}
+
+
+def read_live_log(task: Task, home: Path | str | None, source: str, mapping: Mapping[str, str]) -> Readings:
+    """Read the log of a task on this device, which a logger may be writing or may have truncated. Raises DataError.
+
+    A last line without a newline is skipped even if it looks complete. A logger that buffers its output can stop within a number for
+    hours, and the whole forecast starts from the last reading.
+    """
+    parsed = Source.parse(source)
+    is_growing = has_unterminated_line(parsed)
+    readings = read_readings(task, restore_header(home, source), mapping, is_growing=is_growing)
+    if not is_growing:
+        return readings
+    note = INCOMPLETE.format(file=parsed.label)
+    return replace(readings, notes=(*readings.notes, note))
 
 
 def fit_coefficients(task: Task, statistics: Arrays | None) -> Floats | None:

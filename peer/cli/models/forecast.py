@@ -93,10 +93,13 @@ def _forecast_with_task(home: Path, name: str | None, file: str | None, sheet: s
         if report is not None:
             return report
 
-    from ...worker.forecasts import fit_coefficients
+    from ...worker.forecasts import build_report, fit_coefficients, read_live_log
 
     coefficients = fit_coefficients(stored.task, stored.statistics)
-    return _compute(stored.task, coefficients, file or str(source), sheet, stored.table.map)
+    if file is not None:
+        return _compute(stored.task, coefficients, file, sheet, stored.table.map)
+    readings = read_live_log(stored.task, home, str(source), stored.table.map)
+    return build_report(stored.task, readings, coefficients)
 
 
 def _forecast_with_file(home: Path, exported: Path, file: str, sheet: str | None) -> ForecastReport:

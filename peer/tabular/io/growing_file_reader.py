@@ -9,11 +9,13 @@ from __future__ import annotations
 import codecs
 import io
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
 from .conversion_to_csv import ConvertedText
 from .file_formats import load_converted
+from .file_listing import list_entries
 from .source_spec import Source
 
 CHUNK_BYTES: Final = 1024 * 1024
@@ -85,8 +87,18 @@ def last_line_end(path: Path, size: int) -> int:
 
 
 def has_unterminated_line(source: Source) -> bool:
-    """Return True if data follows the file's last newline, for example because a row is still being written."""
+    """Return True if data follows the file's last newline, for example because a row is still being written.
+
+    Of a folder or pattern, only the newest file that is not empty is checked.
+    """
     try:
+        listing = list_entries(source.path)
+        if listing is not None:
+            written = [file for file in listing.files if file.stat().st_size]
+            if not written:
+                return False
+            newest = max(written, key=lambda file: file.stat().st_mtime_ns)
+            source = replace(source, location=str(newest))
         path = source.path
         size = path.stat().st_size
         return load_converted(source) is None and last_line_end(path, size) < size

@@ -1,5 +1,6 @@
 """Tests of `chinwag forecast` on a stored home folder, without a daemon."""
 
+import os
 from pathlib import Path
 
 import numpy as np
@@ -116,6 +117,7 @@ def truncate_in_place(log, kept_lines=48):
     """Rotate a log as `copytruncate` does, and write its last lines into the emptied file."""
     lines = Path(log).read_text().splitlines(keepends=True)
     Path(f"{log}.1").write_text("".join(lines[:-kept_lines]))
+    os.utime(f"{log}.1", (0, 0))
     Path(log).write_text("".join(lines[-kept_lines:]))
 
 
@@ -144,3 +146,28 @@ def test_trainer_forecasts_and_previews_a_log_that_has_lost_its_header(store_tas
     study = StudyCard(bytes(32), bytes(32), bytes(16), "s", "", (StudyColumn("kwh", True),), 3, 10, 1, False)
     assert columns == [column.encode() for column in study.columns]
     assert studies.run_job("studies.preview", b"", settings | {"card": study.encode(), "spellings": {}}, {})[1]["rows"] == 48
+
+
+@pytest.mark.parametrize("is_rotated", [False, True])
+def test_half_written_number_is_not_taken_for_the_latest_reading(chinwag, store_task, home, is_rotated):
+    log = store_task()
+    source = log
+    if is_rotated:
+        truncate_in_place(log)
+        source = f"{log}*"
+        assert chinwag("data", "add", source, "--name", "log", "--replace").code == 0
+    expected = chinwag("forecast").out
+    with Path(log).open("a") as file:
+        file.write("2026-04-01 00:00:00,1")
+    ran = chinwag("forecast")
+    assert ran.out == expected
+    assert "is incomplete and was skipped" in ran.err
+
+    [stored] = read_saved(home).tasks.values()
+    settings = {"card": stored.card, "source": source, "map": {}, "home": str(home)}
+    report = forecasts.run_job("forecasts.compute", b"", settings, {})[1]["report"]
+    assert report["summary"]["last_reading"] == "2026-03-31T23:00:00"
+
+    with Path(log).open("a") as file:
+        file.write("2.5\n")
+    assert chinwag("forecast", "--json").json["summary"]["last_reading"] == "2026-04-01T00:00:00"
