@@ -11,6 +11,7 @@ from peer.learning.errors import DataError
 from peer.tabular.dates import DateFormatDetector
 from peer.tabular.forecast_proposal import build_columns
 from peer.tabular.readings import TimedValues, read_timed_values
+from peer.tabular.split_timestamps import holds_time_of_day
 from peer.tabular.time_zones import add_time_zones
 from protocol.forecasts import DAY_S, FORECAST_MODEL, Forecast
 from protocol.task_drafts import NO_TARGET, draft_task
@@ -71,16 +72,30 @@ def _read_log(frame: Any, layout: FrameLayout, label: str) -> TimedValues:
     """Read one device's rows with the loader for files, so that text is understood in the same way."""
     times = frame.index if layout.time is None else frame[layout.time]
     log = import_module("pandas").DataFrame({"time": times.array, "value": frame[layout.column].array})
+    for name in _list_clock_columns(frame, layout):
+        # The names "time" and "value" are taken.
+        free_name = f"{name} of day" if str(name).casefold() in ("time", "value") else str(name)
+        log[free_name] = frame[name].astype(str).array
     probe = draft_task(build_columns("time", "value"), NO_TARGET, FORECAST_MODEL, forecast=Forecast(DAY_S, 1))
     zone = find_time_zone(log["time"])
     mapping = add_time_zones({}, {"time": zone} if zone else {})
     try:
-        timed = read_timed_values(probe, build_memory_source(log, ("time", "value"), label), mapping)
+        timed = read_timed_values(probe, build_memory_source(log, tuple(log.columns), label), mapping)
     except DataError as error:
         raise ValueError(error.sentence) from None
     for note in timed.notes:
         warn_caller(note.partition(" If it ")[0], UserWarning)  # The commands that the notes suggest apply only to files.
     return replace(timed, notes=())
+
+
+def _list_clock_columns(frame: Any, layout: FrameLayout) -> list[Any]:
+    """Return the labels of the other columns that hold a time of day, which may complete a column of dates."""
+    labels = []
+    for label, column in frame.head(SAMPLE_CELLS).items():
+        cells = [str(cell) for cell in column.dropna()]
+        if label not in (layout.time, layout.column, layout.device) and holds_time_of_day(str(label), cells):
+            labels.append(label)
+    return labels
 
 
 def _to_frame(X: Any) -> Any:

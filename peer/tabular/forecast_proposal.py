@@ -17,7 +17,9 @@ from .column_types import DATE, make_date_columns
 from .dataset_profile import CardFields, DataReport
 from .dates import TIME_NAME
 from .io.file_validation import source_label
-from .readings import TimedValues, read_timed_values
+from .io.table import read_table
+from .readings import TimedValues, describe_combination, read_timed_values
+from .split_timestamps import list_clock_columns
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +43,9 @@ def propose_forecast(profile: DataReport, choices: ForecastChoices, mapping: Map
     settings = choose_settings(timed, choices)
 
     notes = [f"The times are in the column {time_name}."]
-    if rivals:
+    if timed.combined_columns:
+        notes = [describe_combination(*timed.combined_columns)]
+    elif rivals:
         notes = [f"The times are in the column {time_name}, not in {', '.join(rivals)} (change this with --time)."]
     notes.append(_describe_step(timed, settings))
     if settings.is_counter:
@@ -101,7 +105,7 @@ def _check_value_column(profile: DataReport, name: str) -> None:
 
 
 def _read_with_first_usable(source: str, time_names: list[str], value_name: str, mapping: Mapping[str, str]) -> tuple[str, TimedValues]:
-    """Read the log with the first of `time_names` that has dates, and not only times of day. Return that name and the readings."""
+    """Read the log with the first of `time_names` that gives usable times. Return that name and the readings."""
     errors = []
     for name in time_names:
         probe = draft_task(build_columns(name, value_name), NO_TARGET, FORECAST_MODEL, name="NAME", forecast=Forecast(DAY_S, 1))
@@ -124,6 +128,9 @@ def _list_time_columns(profile: DataReport, choices: ForecastChoices) -> list[st
         problem = f"{source_label(profile.source)} has no column of times, which a forecast needs."
         raise DataError(problem, "add times such as 2026-03-01 14:05, or name a column of Unix timestamps with --time")
     dated.sort(key=lambda column: ("hour" not in column.parts, column.missing, TIME_NAME.search(column.name) is None))
+    # A time of day belongs to the readings only if their dates repeat, which reading the column of dates shows.
+    clocks = list_clock_columns(read_table(profile.source))
+    dated.sort(key=lambda column: column.name in clocks)
     return [column.name for column in dated]
 
 

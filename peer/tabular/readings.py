@@ -27,6 +27,7 @@ from .io.growing_file_reader import ProgressCallback
 from .io.source_spec import SourceLike
 from .io.table import Table
 from .loader import read_rows_and_table
+from .split_timestamps import find_clock_column, find_date_column, lacks_time_of_day, read_times_of_day
 from .time_zones import load_zone, parse_offsets
 
 EPOCH: Final = datetime(1970, 1, 1)
@@ -45,12 +46,16 @@ TIME_RANGE_S: Final = (-300 * 365 * DAY_S, 500 * 365 * DAY_S)
 
 @dataclass(frozen=True, slots=True, eq=False)
 class TimedValues:
-    """The readings of a log in ascending order of their wall-clock times. `zone` is None if the log states none."""
+    """The readings of a log in ascending order of their wall-clock times. `zone` is None if the log states none.
+
+    `combined_columns` names the columns of the date and the time of day, if they are separate.
+    """
 
     times_s: Integers
     values: Floats
     zone: tzinfo | None
     notes: tuple[str, ...] = ()
+    combined_columns: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -99,7 +104,22 @@ def read_timed_values(
     time_name, value_name = (column.origin for column in task.columns)
     # One bad cell must not stop an unattended device, so invalid cells count as missing, with a note.
     rows, table, _ = read_rows_and_table(task, source, mapping, is_growing=is_growing, allow_missing=True, on_progress=on_progress)
+    time_column = mapping.get(time_name, time_name)
+    clock_column = None
+    date_column = find_date_column(table, time_column)
+    if date_column is not None:
+        clock_column = time_column
+        time_column = date_column
+        rows, table, _ = read_rows_and_table(task, source, {**mapping, time_name: date_column}, is_growing=is_growing, allow_missing=True)
     times_s = years_to_seconds(rows.X[:, 0])
+    notes = list(rows.notes)
+    if clock_column is None and lacks_time_of_day(times_s):
+        clock_column = find_clock_column(table, [time_column, mapping.get(value_name, value_name)])
+    combined_columns: tuple[str, ...] = ()
+    if clock_column is not None:
+        times_s += read_times_of_day(table, clock_column, len(times_s))
+        combined_columns = (time_column, clock_column)
+        notes.append(describe_combination(time_column, clock_column))
     has_time = (times_s > TIME_RANGE_S[0]) & (times_s < TIME_RANGE_S[1])
     if not has_time.any():
         problem = f"{source_label(source)} has no usable times: {time_name} must hold dates, with or without the time of day."
@@ -109,14 +129,18 @@ def read_timed_values(
         raise DataError(f"{source_label(source)} has no row with both a time and a number in {value_name}.", "chinwag data check")
 
     kept = kept[np.argsort(times_s[kept], kind="stable")]
-    notes = list(rows.notes)
     is_stray = _find_strays(times_s[kept])
     if is_stray.any():
         notes.append(f"{time_name}: ignored {np.count_nonzero(is_stray):,} of the times, which lie more than a year from all the others.")
         kept = kept[~is_stray]
     zones = rows.conventions.time_zones if rows.conventions is not None else {}
-    zone = _find_zone(zones.get(time_name, ""), table, mapping.get(time_name, time_name), int(kept[-1]))
-    return TimedValues(times_s[kept].astype(np.int64), rows.X[kept, 1], zone, tuple(notes))
+    zone = _find_zone(zones.get(time_name, ""), table, time_column, int(kept[-1]))
+    return TimedValues(times_s[kept].astype(np.int64), rows.X[kept, 1], zone, tuple(notes), combined_columns)
+
+
+def describe_combination(date_column: str, clock_column: str) -> str:
+    """Return the note for a log with separate columns for the date and the time of day."""
+    return f"The times combine the date in the column {date_column} with the time of day in the column {clock_column}."
 
 
 def resample(timed: TimedValues, settings: Forecast, name: str) -> Readings:

@@ -84,3 +84,11 @@ def test_unusual_readings_are_listed_by_device(fleet):
 def test_unusable_input_is_explained(parameters, change, message):
     with pytest.raises(ValueError, match=message):
         GossipForecaster(**parameters).fit(change(make_log(0, days=2)))
+
+
+def test_separate_date_and_time_columns_are_combined():
+    log = make_log(0)
+    split = pd.DataFrame({"date": log["time"].dt.date, "time": log["time"].dt.time, "kwh": log["kwh"]})
+    with pytest.warns(UserWarning, match="combine the date"):
+        forecast = GossipForecaster().fit(split).predict()
+    pd.testing.assert_frame_equal(forecast, GossipForecaster().fit(log).predict())

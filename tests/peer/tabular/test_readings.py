@@ -159,3 +159,32 @@ def test_proposal_finds_unix_times_and_a_counter(write_log):
 def test_unusable_logs_and_choices_are_explained(write_log, rows, choices, message):
     with pytest.raises(DataError, match=message):
         propose(write_log(rows), **choices)
+
+
+@pytest.mark.parametrize("time_column", [None, "Date", "Hour"])
+@pytest.mark.parametrize("pattern", ["%Y-%m-%d,%H:%M", "%d/%m/%Y,%H:%M:%S", "%m/%d/%Y,%I:%M %p", "%Y-%m-%d,%H"])
+def test_proposal_combines_separate_date_and_time_columns(write_log, pattern, time_column):
+    rows = [(time.strftime(pattern), value) for time, value in list_rows([1, 5, 3] * 120)]
+    fields, settings = propose(write_log(rows, "Date,Hour,kwh"), time_column=time_column)
+    assert settings == Forecast(HOUR_S, 24)
+    assert fields.notes[0] == "The times combine the date in the column Date with the time of day in the column Hour."
+
+
+@pytest.mark.parametrize("header", ["date,time,sunrise,kwh", "time,clock,sunrise,kwh"])
+def test_separate_date_and_time_give_the_same_series_as_timestamps(write_log, header):
+    rows = list_rows([1, 5, 3, 4, 2] * 20)
+    expected = read_readings(make_task(), write_log(rows), {}).series
+    split_rows = [(time.date(), time.time(), "06:41", value) for time, value in rows]
+    split_rows[24] = (START.date(), "24:00", "06:41", rows[24][1])
+    split_rows.append((START.date(), "", "06:41", 99))
+    readings = read_readings(make_task(), write_log(split_rows, header), {})
+    np.testing.assert_array_equal(readings.series.periods, expected.periods)
+    np.testing.assert_array_equal(readings.series.values, expected.values)
+    assert "combine the date" in readings.notes[-1]
+
+
+def test_time_of_day_in_a_daily_log_is_not_the_time_of_the_reading(write_log):
+    rows = [(time.date(), f"06:{time.day:02}", value) for time, value in list_rows([1, 5, 3] * 20, DAY_S)]
+    fields, settings = propose(write_log(rows, "date,sunrise,kwh"))
+    assert settings == Forecast(DAY_S, 7)
+    assert fields.notes[0].startswith("The times are in the column date")
