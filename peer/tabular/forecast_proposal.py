@@ -12,7 +12,7 @@ from protocol.task_drafts import NO_TARGET, draft_task
 from protocol.tasks import Column
 
 from ..learning.errors import DataError
-from ..learning.forecasting.series import choose_step, detect_counter, measure_interval
+from ..learning.forecasting.series import choose_step, measure_interval
 from .column_types import DATE, make_date_columns
 from .dataset_profile import CardFields, DataReport
 from .dates import TIME_NAME
@@ -73,7 +73,7 @@ def choose_settings(timed: TimedValues, choices: ForecastChoices) -> Forecast:
         problem = f"The horizon can be at most {format_span(MAX_HORIZON_S)} and at most {MAX_HORIZON_STEPS:,} steps."
         raise DataError(problem, "choose a shorter horizon or a longer step")
     is_counter = choices.is_counter
-    if is_counter is None and detect_counter(timed.times_s, timed.values):
+    if is_counter is None and timed.detect_counter():
         is_counter = True
     return Forecast(step_s, horizon_s // step_s, is_counter)
 

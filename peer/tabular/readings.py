@@ -18,9 +18,10 @@ from protocol.forecasts import DAY_S, HOUR_S, Forecast, format_span
 from protocol.tasks import Task
 
 from ..learning.errors import DataError
-from ..learning.forecasting.series import Integers, Series, average_readings, detect_counter, difference_counter, measure_interval
+from ..learning.forecasting.series import Integers, Series, average_readings, detect_counter, measure_interval
 from ..learning.models.forecast import get_settings
 from ..learning.stats.sufficient_statistics import Floats
+from .clock_changes import count_clock_changes, difference_across_changes
 from .encoders import DAYS_TO_2000, YEAR_DAYS
 from .io.file_validation import source_label
 from .io.growing_file_reader import ProgressCallback
@@ -48,14 +49,22 @@ TIME_RANGE_S: Final = (-300 * 365 * DAY_S, 500 * 365 * DAY_S)
 class TimedValues:
     """The readings of a log in ascending order of their wall-clock times. `zone` is None if the log states none.
 
+    `n_clock_changes` tells how often the clock was set back before each reading, provided that the readings are running totals.
     `combined_columns` names the columns of the date and the time of day, if they are separate.
     """
 
     times_s: Integers
     values: Floats
+    n_clock_changes: Integers
     zone: tzinfo | None
     notes: tuple[str, ...] = ()
     combined_columns: tuple[str, ...] = ()
+
+    def detect_counter(self) -> bool | None:
+        """Return True if the readings are running totals, False if they clearly are not, or None if they are too few to tell."""
+        # In the order of the wall clock, the two passes of a repeated hour alternate, and a counter seems to fall.
+        order = np.argsort(self.n_clock_changes, kind="stable")
+        return detect_counter(self.times_s[order], self.values[order])
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -128,6 +137,8 @@ def read_timed_values(
     if not len(kept):
         raise DataError(f"{source_label(source)} has no row with both a time and a number in {value_name}.", "chinwag data check")
 
+    n_clock_changes = np.zeros(len(times_s), np.int64)
+    n_clock_changes[kept] = count_clock_changes(times_s[kept].astype(np.int64), rows.X[kept, 1])
     kept = kept[np.argsort(times_s[kept], kind="stable")]
     is_stray = _find_strays(times_s[kept])
     if is_stray.any():
@@ -135,7 +146,7 @@ def read_timed_values(
         kept = kept[~is_stray]
     zones = rows.conventions.time_zones if rows.conventions is not None else {}
     zone = _find_zone(zones.get(time_name, ""), table, time_column, int(kept[-1]))
-    return TimedValues(times_s[kept].astype(np.int64), rows.X[kept, 1], zone, tuple(notes), combined_columns)
+    return TimedValues(times_s[kept].astype(np.int64), rows.X[kept, 1], n_clock_changes[kept], zone, tuple(notes), combined_columns)
 
 
 def describe_combination(date_column: str, clock_column: str) -> str:
@@ -147,7 +158,7 @@ def resample(timed: TimedValues, settings: Forecast, name: str) -> Readings:
     """Convert the readings of the column `name`, of which there must be at least one, to complete periods."""
     is_counter, notes = _decide_counter(timed, settings, name)
     if is_counter:
-        series = difference_counter(timed.times_s, timed.values, settings.step)
+        series = difference_across_changes(timed.times_s, timed.values, timed.n_clock_changes, settings.step)
     else:
         series = average_readings(timed.times_s, timed.values, settings.step)
     interval_s = measure_interval(timed.times_s[-1000:]) or settings.step
@@ -170,7 +181,7 @@ def _decide_counter(timed: TimedValues, settings: Forecast, name: str) -> tuple[
     """
     if settings.is_counter is False:
         return False, []
-    detected = detect_counter(timed.times_s, timed.values)
+    detected = timed.detect_counter()
     if settings.is_counter and detected is False:
         return False, [f"The task expects a counter, but {name} often falls here, so it is forecast as it is."]
     if not settings.is_counter and detected:

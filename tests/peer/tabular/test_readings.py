@@ -188,3 +188,30 @@ def test_time_of_day_in_a_daily_log_is_not_the_time_of_the_reading(write_log):
     fields, settings = propose(write_log(rows, "date,sunrise,kwh"))
     assert settings == Forecast(DAY_S, 7)
     assert fields.notes[0].startswith("The times are in the column date")
+
+
+@pytest.mark.parametrize("style", ["naive", "descending", "offset", "zone"])
+@pytest.mark.parametrize(("interval_s", "step_s"), [(60, 60), (900, 900), (900, HOUR_S), (HOUR_S, HOUR_S)])
+def test_repeated_hour_does_not_double_the_increase_of_a_counter(write_log, interval_s, step_s, style):
+    start = datetime(2026, 10, 24, tzinfo=UTC)
+    rows = []
+    for elapsed_s in range(0, 30 * HOUR_S + 1, interval_s):
+        time = start + timedelta(seconds=elapsed_s)
+        if style != "zone":
+            time = time.astimezone(BERLIN)
+        if style in ("naive", "descending"):
+            time = time.replace(tzinfo=None)
+        rows.append((time.isoformat(), 5000 + elapsed_s // 60))
+    if style == "descending":
+        rows.reverse()
+    mapping = {"time: zone": "Europe/Berlin"} if style == "zone" else {}
+    readings = read_readings(make_task(step_s), write_log(rows), mapping)
+    assert readings.is_counter
+    assert list(readings.series.values) == [step_s / 60] * (29 * HOUR_S // step_s)
+
+
+def test_misplaced_and_duplicate_rows_of_a_counter_are_not_a_change_of_the_clock(write_log):
+    rows = list_rows(range(100, 300), 1800)
+    rows[3], rows[4] = rows[4], rows[3]
+    rows.insert(51, rows[50])
+    assert list(read_readings(make_task(1800), write_log(rows), {}).series.values) == [1.0] * 199
