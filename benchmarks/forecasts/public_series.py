@@ -55,7 +55,7 @@ def load_series(folder: Path) -> list[PublicSeries]:
         PublicSeries("room temperature, 10 minutes", rooms[["T1", "T2", "T3", "T4", "T5", "T7"]], Forecast(600, 144)),
         PublicSeries("city temperature, daily", cities, DAILY),
         PublicSeries("transformer load, hourly", loads, HOURLY, is_held_out=True),
-        PublicSeries("train station entries, daily", riders, DAILY, is_held_out=True),
+        PublicSeries("train station entries, daily", riders, DAILY),
     ]
 
 

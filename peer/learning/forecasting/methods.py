@@ -58,6 +58,7 @@ class Predictor:
     def __init__(self, history: History, settings: Forecast, coefficients: Floats | None, floor: float | None = None) -> None:
         self.history = history
         self.leads = np.array(settings.leads)
+        self.is_daily = settings.step == DAY_S
         self.floor = floor
         self._coefficients = coefficients
 
@@ -136,7 +137,8 @@ def _choose_naive_method(predictor: Predictor) -> Method:
     has_origin = ~np.isnan(gather(history.filled, targets - predictor.leads[:, None]))
     has_cycle = has_origin & (targets >= history.cycle)
     if not has_cycle.any():
-        return "last_value"
+        # A first week cannot show whether weekdays matter. The previous week loses little if they do not, and gains much if they do.
+        return "previous_cycle" if predictor.is_daily else "last_value"
     if _average_error(predictor, "previous_cycle", targets, has_cycle) < _average_error(predictor, "last_value", targets, has_origin):
         return "previous_cycle"
     return "last_value"

@@ -6,6 +6,8 @@ import pytest
 from peer.learning.forecasting.methods import count_training_periods
 from peer.learning.forecasting.outlook import compute_outlook
 from peer.learning.forecasting.regression import solve_coefficients, sum_products
+from peer.learning.forecasting.series import Series
+from protocol.forecasts import DAY_S, Forecast
 from scenarios.synthetic_readings import generate_load
 from tests.peer.learning.forecasting.test_regression import HOURLY, make_series
 
@@ -43,6 +45,13 @@ def test_previous_cycle_is_served_as_soon_as_a_reading_has_repeated_it():
     values = np.tile(np.arange(24.0), 2)
     assert forecast(values[:24], None).scores.best == "last_value"
     assert forecast(values[:25], None).scores.best == "previous_cycle"
+
+
+def test_first_week_of_daily_readings_repeats_the_weekdays_that_it_has():
+    series = Series(DAY_S, np.arange(3), np.array([9.0, 2.0, 3.0]))
+    outlook = compute_outlook(series, Forecast(DAY_S, 7), None, np.arange(1, 8))
+    assert outlook.scores.best == "previous_cycle"
+    assert list(outlook.forecast) == [3.0, 3.0, 3.0, 3.0, 9.0, 2.0, 3.0]
 
 
 def test_scores_cover_exactly_the_held_out_readings():
