@@ -160,7 +160,9 @@ class Api:
 
     async def status(self, request: Request) -> Mapping[str, Any]:
         """Return the status of this device and its tasks."""
-        return self._daemon.status()
+        status = self._daemon.status()
+        tasks = [self.standing_acceptor.add_reason(task) for task in status["tasks"]]
+        return {**status, "tasks": tasks}
 
     async def tasks(self, request: Request) -> Mapping[str, Any]:
         """List all known tasks with their definitions."""

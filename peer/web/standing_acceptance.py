@@ -123,6 +123,13 @@ class StandingAcceptor:
                 requests.append(OwnerRequest(study_id, "study", member.log.card, member.log.analyst.hex(), record.decision))
         return requests
 
+    def add_reason(self, status: dict[str, Any]) -> dict[str, Any]:
+        """Return a task's status, which also says why standing consent has not accepted the task if its author has such consent."""
+        reason = self.reasons.get(bytes.fromhex(status["id"]))
+        if reason is None or status["state"] != "offered":
+            return status
+        return status | {"why": f"{status['why']}. Your standing consent does not cover this task. {reason}"}
+
     def get_mapping(self, request: OwnerRequest, source: str | None) -> dict[str, str]:
         """Return the column mapping with which a request reads, or would read, the file `source`."""
         if isinstance(request.card, Task):

@@ -73,7 +73,7 @@ class Stub:
     def status(self) -> dict[str, Any]:
         if self.fault is not None:
             raise self.fault
-        return {"name": "pi", "loss": float("nan")} | ({"paused_since": self.paused_since} if self.paused_since else {})
+        return {"name": "pi", "loss": float("nan"), "tasks": []} | ({"paused_since": self.paused_since} if self.paused_since else {})
 
     def peers(self) -> list[dict[str, Any]]:
         return [
@@ -162,7 +162,7 @@ def test_control_file_is_private_valid_and_removed_on_stop(tmp_path: Path) -> No
         if sys.platform != "win32":
             assert {stat.S_IMODE(file.stat().st_mode) for file in (path, tmp_path / "token")} == {0o600}
         assert control.pid == os.getpid()
-        assert control.get("/status") == {"name": "pi", "loss": None}
+        assert control.get("/status") == {"name": "pi", "loss": None, "tasks": []}
 
     run_with_stub(tmp_path, act)
     assert not any((tmp_path / name).exists() for name in ("control.json", "token"))

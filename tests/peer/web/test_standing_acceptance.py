@@ -55,6 +55,8 @@ def test_study_and_three_models_need_one_action_per_owner(capsys):
         # A request beyond the limits asks, also if it revises an accepted task.
         run(0, "task", "revise", "lda", "--updates", "immediate", "--yes")
         _wait_until(lambda: list_waiting(1) == {"lda": "It discloses each change to the rows (immediate updates)."})
+        [offer] = [task for task in controls[1].get("/status")["tasks"] if task["state"] == "offered"]
+        assert offer["why"].endswith("does not cover this task. It discloses each change to the rows (immediate updates).")
 
         run(1, "disallow", analyst, "--leave")
         assert "shares nothing" in run(1, "grants")
