@@ -144,7 +144,7 @@ def build_task_form(task: Task, record: DisclosureRecord, withdrawal: str) -> Sh
 
 def _describe_task_purpose(task: Task, record: DisclosureRecord) -> str:
     if task.forecast is not None:
-        return f"To forecast each device's own {task.columns[1].name}."
+        return f"To forecast each device's own {task.columns[1].name}, using its date and time columns."
     # The record lists only the targets that are read, and not those that are derived.
     targets = [target.name for target in (task.target, *(task.extra_targets or ())) if target.name]
     if not targets:

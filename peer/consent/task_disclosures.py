@@ -75,7 +75,8 @@ def _list_statistics(task: Task) -> list[Disclosure]:
     if task.forecast is not None:
         detail += (
             ": products of scaled changes between its readings, and their number. They show how regular the readings are, but contain "
-            "no times or levels. Forecasts and unusual readings stay on this device unless you publish them"
+            "no times or levels. If the date and the time of day are in separate columns, both are read. Forecasts and unusual readings "
+            "stay on this device unless you publish them"
         )
     if any(column.texts is not None for column in task.columns):
         which = "each pair" if has_pairwise_products(task) else "each"

@@ -262,6 +262,8 @@ def test_forecast_names_both_columns_and_its_sums():
     form = REQUESTS["forecast, batched"][0]["form"]
     assert form["columns"] == ["time", "kwh"]
     assert "changes between its readings" in " ".join(form["details"])
+    assert "date and time columns" in form["purpose"]
+    assert "separate columns, both are read" in " ".join(form["details"])
 
 
 def test_definitions_do_not_displace_the_warning_about_centres():
