@@ -83,7 +83,9 @@ class Stub:
         ]
 
     def tasks(self) -> list[dict[str, Any]]:
-        return [{"original_id": task["id"], "former_ids": [], "author": "", "is_closed": False} | task for task in self.known]
+        return [
+            {"original_id": task["id"], "former_ids": [], "author": "", "maintainer": "", "is_closed": False} | task for task in self.known
+        ]
 
     def addresses(self) -> list[str]:
         return self.reachable
@@ -102,7 +104,9 @@ class Stub:
             self.known.append({"id": card_id(event.card).hex(), "name": "pumps", "decision": "offered"})
         return self.answer
 
-    def table_for(self, task: TaskId, name: str, source: str | None, mapping: dict[str, str] | None, *_: object) -> TaskTable:
+    def table_for(
+        self, task: TaskId, name: str, source: str | None, mapping: dict[str, str] | None, *_: object, is_split_chosen: bool = False
+    ) -> TaskTable:
         return TaskTable(source=source or self.source, map=mapping or {})
 
     async def try_rows(self, task: TaskId, table: TaskTable) -> Mapping[str, Any]:
