@@ -193,7 +193,7 @@ def test_task_switches_to_new_upload_if_columns_fit(tmp_path: Path) -> None:
         assert (seen["source"], seen["rows"], seen["error"], seen["map"]) == ("meter.csv", 60, None, {})
         assert seen["columns"] == ["taken", "temp", "place", "fault", "note"]
         assert seen["used"] == ["taken", "temp", "place", "fault"]
-        assert seen["three"][0] == ["Wednesday 4 March 08:00", "49", "hall", "yes", "note 59"]
+        assert seen["three"][0] == ["Wednesday 08:00", "49", "hall", "yes", "note 59"]  # The log is too short for a season.
         assert control.post(f"/tasks/{task}/accept", {}, 60.0)["report"]["rows"] == 60
 
         # With the same columns, the new file replaces the old one.
