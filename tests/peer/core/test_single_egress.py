@@ -42,8 +42,11 @@ NETWORK_ALLOWLIST = {
     "peer/cli/": "starts daemons and waits for them",
     "peer/software_updates/sd_notify_proxy.py": "the local notification socket of the service manager",
     "peer/demo/": "serves the demo page and drives its daemons, on loopback",
+    "peer/feeds/mqtt_feed.py": "subscribes to the owner's broker, and publishes nothing",
+    "peer/feeds/sql_feed.py": "waits for the process that queries the owner's database",
+    "peer/feeds/supervisor.py": "starts and stops the feeds",
 }
-"""Paths that may import networking packages, with the reason. None of them reads datasets."""
+"""Paths that may import networking packages, with the reason. Only the feeds handle rows, which they receive and store."""
 
 SERIALIZERS = {"encode", "tobytes", "tofile", "dumps", "packb", "pack", "save", "savez", "save_file"}
 """Names of functions that can serialize arrays."""
