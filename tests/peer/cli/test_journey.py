@@ -106,8 +106,9 @@ def test_two_devices_join_train_and_leave(chinwag: Run, homes: tuple[Path, Path]
     assert "the card doesn't know" not in accepted.out
 
     for run in (pi, laptop):
+        # Stored statistics can complete the model before the first exchange.
+        wait_for_status(run, lambda s: s["tasks"][0]["exchanges"] > 0)
         status = wait_for_status(run, lambda s: s["tasks"][0]["rows_total"] == 144 and s["tasks"][0]["is_settled"])
-        assert status["tasks"][0]["exchanges"] > 0
         assert status["tasks"][0]["notice"] is None
         assert "site: west" in [column["name"] for column in run("task", "show", "pump-faults", "--json").json["columns"]]
     assert [peer["name"] for peer in pi("peers", "--json").json["peers"]] == ["laptop"]
