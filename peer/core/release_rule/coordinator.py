@@ -128,7 +128,9 @@ class LedgerCoordinator(LedgerState):
             return None
         state.running = permit
         state.withdraw_permits()
-        return self._refresh(self._now)
+        # A member that never returns cannot send its statements again, and without them its snapshot could not be carried.
+        saved = self.save_statements(self._now)
+        return [*saved, *self._refresh(self._now)]
 
     def get_refusal(self, scope: bytes) -> str | None:
         """Return the reason why the check refused a scope's last permit, or None if it did not."""

@@ -219,6 +219,10 @@ class StatementGossip(Extension):
         """Return a database write of other members' buffered announcements and last contact times, or [] if no write is due yet."""
         if now < self._save_at:
             return []
+        return self.save_statements(now)
+
+    def save_statements(self, now: Seconds) -> list[Action]:
+        """Return a database write of other members' buffered announcements and last contact times."""
         self._contacts |= {peer: now for peer in self._statements if peer in self.graph.online}
         records = [StoreValue(CARDS_NAMESPACE, key, card) for key, card in self._unsaved.items()]
         records += [StoreValue(CONTACTS_NAMESPACE, peer.hex(), b"%d" % at) for peer, at in self._contacts.items()]

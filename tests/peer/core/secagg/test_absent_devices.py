@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 from peer.core import events as ev
+from peer.core.release_rule.replication import SAVE_DELAY_S
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import fit
 from peer.worker.jobs import fit_local_model, select_prefixed
@@ -345,3 +346,17 @@ def test_statements_with_attendance_are_withheld_from_older_peers():
     object.__setattr__(link.hello, "capabilities", ("ledger",))
     sent = b"".join(send.data for send in ledger._send_cards([link], cards))
     assert [card in sent for card in cards] == [card != offer for card in cards]
+
+
+@pytest.mark.parametrize("updates", POLICIES)
+def test_device_is_carried_after_a_power_cut_that_follows_the_first_total(updates):
+    world = Consortium(4)
+    task = world.create_task(world.devices, updates, wait_for_absent=WAIT_S)
+    lost, *others = world.devices
+    while any(device.get_status(task)["peers"] != 4 for device in world.devices):
+        assert world.queue.now < SAVE_DELAY_S
+        world.run(0.1)
+    switch_off(world, *world.devices)
+    wake(world, *others)
+    append(world, *others)
+    assert_pooled(world, others[0], task, [lost.rows, *(device.rows for device in others)])
