@@ -61,6 +61,16 @@ def make_target_home(folder: Path, path: Path, **peer: Any) -> Home:
     return home
 
 
+def label_rows(table: str, task: str) -> str:
+    """Add a column with the task's name to a CSV table.
+
+    The cases reuse the same rows for unrelated tasks. The daemon would recognize them as one dataset, and no longer call them fresh.
+    """
+    header, *rows = table.splitlines()
+    lines = [f"{header},case", *(f"{row},{task}" for row in rows)]
+    return "\n".join(lines) + "\n"
+
+
 class Daemon:
     """Context manager that runs the daemon in a subprocess, optionally from the source `tree` given."""
 
@@ -105,7 +115,8 @@ class Daemon:
         if action == "accept":
             # Each case brings a new dataset. The stored split of an earlier one would hold out only roughly the requested share.
             (self.home.path / "splits.json").unlink(missing_ok=True)
-            task, path, share = write_accept_args(str(self.home.path), *arguments)
+            task, rows, share = arguments
+            task, path, share = write_accept_args(str(self.home.path), task, label_rows(rows, task), share)
             argv = ["task", "accept", task, "--data", path, "--holdout", share, "--yes"]
         else:
             argv = ["leave", *arguments, *(["--erase"] if action == "erase" else [])]
