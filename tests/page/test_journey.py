@@ -148,6 +148,14 @@ def test_headline_names_the_served_model(people: list[Person]) -> None:
 
 def test_dropped_file_is_downloaded_with_predictions(people: list[Person]) -> None:
     first, _ = people
+
+    def has_final_model() -> bool:
+        tasks = [person.device.status()["tasks"][0] for person in people]
+        rows = sum(task["rows"] for task in tasks)
+        return all(task["is_settled"] and task["rows_total"] == rows for task in tasks)
+
+    # The fixed test set has freed the held-out rows. The model must not change between the two downloads.
+    until(has_final_model, first.device.status)
     first.goes_to("Learning")
     first.reads("Cross-validation on your training rows chose")
     first.page.get_by_label("This device answers with").select_option("shared")
