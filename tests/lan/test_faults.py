@@ -54,6 +54,8 @@ def test_late_device_joins_the_current_epoch(group_of_four: Group) -> None:
     wait_until_offered(late)
     group_of_four.change_rows(late)
     group_of_four.agree([*early, late])
+    # Stored statistics can complete the late device's model before its first exchange.
+    until(lambda: epoch(late).number > 0, late.status)
     assert {epoch(device) for device in [*early, late]} == {before}
 
 
