@@ -56,7 +56,7 @@ LIBRARY_FUNCTIONS: Final[dict[str, list[tuple[str, int, str, str | None]]]] = {
     "pyarrow.parquet.core": [("ParquetWriter.__init__", 1, "where", "w")],
     "sqlite3.dbapi2": [("connect", 0, "database", "a")],
 }
-"""By module, the functions that open files in compiled code: their name, the position and name of the path, and the mode of `open`.
+"""Compiled functions that open files, keyed by module: their name, the position and name of the path, and the mode of `open`.
 
 Without a mode, the function takes it as its next argument.
 """

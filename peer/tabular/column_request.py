@@ -1,4 +1,4 @@
-"""What a task or study asks of a table, in the one form that the loader understands."""
+"""The columns that a task or study requests from a table, in the form that the loader uses for both."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ class ReleaseRefused(Exception):
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """What a device knows without the planner: its ledger, its rows, its owner's approvals and the members' signed statements."""
+    """The inputs of the check: a device's ledger, its rows, its owner's approvals and the members' signed statements."""
 
     stage: Stage
     has_local_rule: bool  # The per-site policy protects the dataset.

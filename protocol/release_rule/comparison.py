@@ -23,7 +23,7 @@ class LocalRuleOutcome:
     waiting_rows: int = 0
     """The number of added rows that the earlier view lacks, if the rows differ from it in no other way."""
     change: ChangeCounts | None = None
-    """What the owner must approve before the current view may be released, if it is held back."""
+    """The change that the owner must approve before the current view may be released, if it is held back."""
     needs_all: bool = False
     """True if the task should train on its test rows too, because they are too few to be left out."""
 
@@ -43,7 +43,7 @@ class Comparison:
     appended: dict[bytes, int] = field(default_factory=dict)
     """The number of rows added since each of those copies, if the rows differ from it in no other way."""
     correctable: dict[bytes, ChangeCounts] = field(default_factory=dict)
-    """What would be exposed, for each version in which the current rows could replace the earlier ones as a correction."""
+    """The exposure for each version in which the current rows could replace the earlier ones as a correction."""
     site: LocalRuleOutcome | None = None
     """The outcome under the per-site policy, if that protects the dataset."""
 

@@ -14,7 +14,7 @@ from ..request_schemas import QuestionRequest
 
 
 class Allowance(NamedTuple):
-    """What a study has left: its number of questions and the fraction of its privacy budget. A repeated question costs neither."""
+    """The remaining number of questions and fraction of the privacy budget of a study. A repeated question costs neither."""
 
     questions: int
     share: float

@@ -15,7 +15,7 @@ from protocol.release_rule.waivers import WaiverGraph
 
 
 class ApprovalKind(StrEnum):
-    """What an approval exposes."""
+    """The data that an approval exposes."""
 
     WAIVER = "waiver"  # The totals of a local dataset, for good.
     LOST_DEVICE = "lost-device"  # The earlier totals of a long-absent device.
