@@ -66,7 +66,7 @@ class GossipForecaster(BaseEstimator):
     ----------
     task_
         The task card, whose `forecast` holds the step in seconds and the horizon in steps.
-    coef_ : ndarray of shape (2, n_leads, n_features), or None
+    coef_ : ndarray of shape (n_memories, n_leads, n_features), or None
         The shared coefficients for short and for long logs, or None if the task has no model yet.
     scores_ : pandas.DataFrame
         For each device, the served `method` and the mean absolute errors of the `model`, the `last_value` and the `previous_cycle` on

@@ -40,11 +40,6 @@ COVERAGE_DAYS = 14
 FLEET_DAYS = {DAY_S: 180, HOUR_S: 90, 600: 50}
 
 
-def to_series(values: np.ndarray, settings: Forecast) -> Series:
-    periods = np.flatnonzero(~np.isnan(values))
-    return Series(settings.step, periods, values[periods])
-
-
 class Contribution(NamedTuple):
     """One device's sum of products, and its number of training periods."""
 
@@ -52,16 +47,15 @@ class Contribution(NamedTuple):
     n_periods: int
 
 
-def contribute(values: np.ndarray, settings: Forecast) -> Contribution:
-    series = to_series(values, settings)
+def contribute(series: Series, settings: Forecast) -> Contribution:
     training = series.head(count_training_periods(series))
     return Contribution(sum_products(training, settings), len(training))
 
 
-def list_established_peers(table: np.ndarray, settings: Forecast) -> list[list[Contribution]]:
-    """Return for each device the contributions of the others' long logs. `table` has a row per device."""
-    end = FLEET_DAYS[settings.step] * DAY_S // settings.step
-    fleet = [contribute(values[:end], settings) for values in table]
+def list_established_peers(public: PublicSeries) -> list[list[Contribution]]:
+    """Return for each device the contributions of the others' long logs."""
+    length = FLEET_DAYS[public.settings.step] * public.day
+    fleet = [contribute(public.cut_log(k, length, length), public.settings) for k in range(len(public.values))]
     return [fleet[:k] + fleet[k + 1 :] for k in range(len(fleet))]
 
 
@@ -71,9 +65,8 @@ def fit(contributions: list[Contribution], settings: Forecast) -> FleetModel:
     return solve_model(products, settings, KINDS[FORECAST_MODEL].alpha, float(mean_periods))
 
 
-def serve(values: np.ndarray, settings: Forecast, model: FleetModel) -> dict[str, np.ndarray]:
+def serve(series: Series, settings: Forecast, model: FleetModel) -> dict[str, np.ndarray]:
     """Return the forecast of each method, and under "served" that of the one which the scores select."""
-    series = to_series(values, settings)
     predictor = build_predictor(series, settings, model)
     leads = np.arange(1, settings.horizon + 1)
     origins = np.full(len(leads), len(predictor.history) - 1)
@@ -82,8 +75,9 @@ def serve(values: np.ndarray, settings: Forecast, model: FleetModel) -> dict[str
     return forecasts | {"served": forecasts[best]}
 
 
-def draw_origins(table: np.ndarray, settings: Forecast) -> tuple[np.ndarray, list[np.ndarray]]:
-    """Return the periods before which the logs end, and for each the devices that forecast. `table` has a row per device."""
+def draw_origins(public: PublicSeries) -> tuple[np.ndarray, list[np.ndarray]]:
+    """Return the periods before which the logs end, and for each the devices that forecast."""
+    table, settings = public.values, public.settings
     earliest = (FLEET_DAYS[settings.step] + max(AGES_DAYS)) * DAY_S // settings.step
     ends = np.random.default_rng(0).integers(earliest, table.shape[1] - settings.horizon, N_ORIGINS)
     turns = np.arange(N_ORIGINS * DEVICES_PER_ORIGIN).reshape(N_ORIGINS, -1) % len(table)
@@ -92,22 +86,22 @@ def draw_origins(table: np.ndarray, settings: Forecast) -> tuple[np.ndarray, lis
 
 def measure(public: PublicSeries) -> dict[str, float]:
     settings = public.settings
-    table = public.table.to_numpy(float).T
-    peers = list_established_peers(table, settings)
+    peers = list_established_peers(public)
     results = {}
     for age_days in AGES_DAYS:
-        results |= measure_age(table, settings, peers, age_days)
+        results |= measure_age(public, peers, age_days)
     models = [fit(contributions, settings) for contributions in peers]
-    results["next 14 d"] = measure_first_weeks(table, settings, models)
-    results["coverage"] = measure_coverage(table, settings, models)
+    results["next 14 d"] = measure_first_weeks(public, models)
+    results["coverage"] = measure_coverage(public, models)
     return results
 
 
-def measure_age(table: np.ndarray, settings: Forecast, peers: list[list[Contribution]], age_days: int) -> dict[str, float]:
+def measure_age(public: PublicSeries, peers: list[list[Contribution]], age_days: int) -> dict[str, float]:
     """Return the relative errors of devices with `age_days` of readings that join their `peers`, are alone or form a new fleet."""
+    table, settings = public.values, public.settings
     errors: dict[str, np.ndarray] = defaultdict(lambda: np.zeros(len(table)))
-    for end, devices in zip(*draw_origins(table, settings), strict=True):
-        logs = table[:, end - age_days * DAY_S // settings.step : end]
+    for end, devices in zip(*draw_origins(public), strict=True):
+        logs = [public.cut_log(k, end, age_days * public.day) for k in range(len(table))]
         own = [contribute(log, settings) for log in logs]
         new_fleet_model = fit(own, settings)
         for k in devices:
@@ -121,26 +115,28 @@ def measure_age(table: np.ndarray, settings: Forecast, peers: list[list[Contribu
     return {f"{age_days} d {name}": geometric_mean(error / naive) for name, error in errors.items()}
 
 
-def measure_first_weeks(table: np.ndarray, settings: Forecast, models: list[FleetModel]) -> float:
+def measure_first_weeks(public: PublicSeries, models: list[FleetModel]) -> float:
     """Return the relative error of devices that have between 3 and 17 days of readings."""
-    day = DAY_S // settings.step
+    table, settings = public.values, public.settings
+    day = public.day
     lengths = np.random.default_rng(0).integers(AGES_DAYS[0] * day, (AGES_DAYS[0] + COVERAGE_DAYS) * day, N_ORIGINS)
     totals = np.zeros((len(table), 3))
-    for end, devices, length in zip(*draw_origins(table, settings), lengths, strict=True):
+    for end, devices, length in zip(*draw_origins(public), lengths, strict=True):
         for k in devices:
-            forecasts = serve(table[k, end - length : end], settings, models[k])
+            forecasts = serve(public.cut_log(k, end, length), settings, models[k])
             compared = np.array([forecasts[method] for method in ("served", "last_value", "previous_cycle")])
             totals[k] += np.nansum(np.abs(compared - table[k, end : end + settings.horizon]), axis=1)
     return geometric_mean(totals[:, 0] / totals[:, 1:].min(axis=1))
 
 
-def measure_coverage(table: np.ndarray, settings: Forecast, models: list[FleetModel]) -> float:
+def measure_coverage(public: PublicSeries, models: list[FleetModel]) -> float:
+    table, settings = public.values, public.settings
     leads = np.arange(1, settings.horizon + 1)
     is_inside = []
-    for end, devices in zip(*draw_origins(table, settings), strict=True):
+    for end, devices in zip(*draw_origins(public), strict=True):
         for k in devices:
-            log = table[k, end - COVERAGE_DAYS * DAY_S // settings.step : end]
-            outlook = compute_outlook(to_series(log, settings), settings, models[k], leads)
+            log = public.cut_log(k, end, COVERAGE_DAYS * public.day)
+            outlook = compute_outlook(log, settings, models[k], leads)
             truth = table[k, end : end + settings.horizon]
             is_covered = (outlook.low <= truth) & (truth <= outlook.high)
             is_inside += list(is_covered[~np.isnan(truth)])

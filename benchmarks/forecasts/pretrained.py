@@ -16,7 +16,7 @@ from chronos import BaseChronosPipeline
 from peer.learning.forecasting.outlook import build_predictor
 from protocol.forecasts import DAY_S
 
-from .accuracy import AGES_DAYS, draw_origins, geometric_mean, to_series
+from .accuracy import AGES_DAYS, draw_origins, geometric_mean
 from .public_series import PublicSeries, load_series
 
 MAX_STEPS = 64
@@ -25,15 +25,15 @@ MAX_STEPS = 64
 def measure(pipeline: BaseChronosPipeline, public: PublicSeries, age_days: int) -> float:
     """Return the geometric mean over devices of the error relative to the better naive forecast."""
     settings = public.settings
-    table = public.table.to_numpy(float).T
-    cases = [(end, device) for end, devices in zip(*draw_origins(table, settings), strict=True) for device in devices]
+    table = public.values
+    cases = [(end, device) for end, devices in zip(*draw_origins(public), strict=True) for device in devices]
     logs = np.array([table[device, end - age_days * DAY_S // settings.step : end] for end, device in cases])
     quantiles, _ = pipeline.predict_quantiles(torch.tensor(logs, dtype=torch.float32), settings.horizon, quantile_levels=[0.5])
 
     leads = np.arange(1, settings.horizon + 1)
     errors = np.zeros((len(table), 3))
     for (end, device), log, median in zip(cases, logs, quantiles[:, :, 0].numpy(), strict=True):
-        predictor = build_predictor(to_series(log, settings), settings, None)
+        predictor = build_predictor(public.to_series(log, end - len(log)), settings, None)
         origins = np.full(len(leads), len(predictor.history) - 1)
         forecasts = [median, *(predictor.predict(method, origins, leads) for method in predictor.methods)]
         errors[device] += np.nansum(np.abs(np.array(forecasts) - table[device, end : end + settings.horizon]), axis=1)

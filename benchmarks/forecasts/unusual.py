@@ -16,9 +16,9 @@ from peer.learning.forecasting.history import count_cycle_periods
 from peer.learning.forecasting.outlook import build_predictor, score_series
 from peer.learning.forecasting.regression import FleetModel
 from peer.learning.forecasting.unusual import CHECKED_CYCLES, find_unusual_readings
-from protocol.forecasts import DAY_S, Forecast
+from protocol.forecasts import DAY_S
 
-from .accuracy import FLEET_DAYS, fit, list_established_peers, to_series
+from .accuracy import FLEET_DAYS, fit, list_established_peers
 from .public_series import PublicSeries, load_series
 
 N_LOGS = 15
@@ -26,21 +26,24 @@ LOG_CYCLES = 21
 SPIKE_DEVIATIONS = 5.0
 
 
-def flag(values: np.ndarray, settings: Forecast, model: FleetModel) -> np.ndarray:
-    series = to_series(values, settings)
-    predictor = build_predictor(series, settings, model)
-    return np.array([each.period for each in find_unusual_readings(predictor, score_series(series, predictor).best)], dtype=int)
+def flag(public: PublicSeries, values: np.ndarray, end: int, model: FleetModel) -> np.ndarray:
+    """Return the indices of the unusual `values`, which end before the row `end`."""
+    series = public.to_series(values, end - len(values))
+    predictor = build_predictor(series, public.settings, model)
+    unusual = find_unusual_readings(predictor, score_series(series, predictor).best)
+    indices = np.flatnonzero(~np.isnan(values))
+    return indices[np.isin(series.periods, [each.period for each in unusual])]
 
 
 def measure(public: PublicSeries) -> tuple[float, float, float]:
     """Return the fractions of spikes and of stuck values that are detected, and the false alarms per device and week."""
     settings = public.settings
-    table = public.table.to_numpy(float).T
+    table = public.values
     cycle = count_cycle_periods(settings.step)
     fleet_end = FLEET_DAYS[settings.step] * DAY_S // settings.step
     rng = np.random.default_rng(0)
     outcomes = []
-    for values, peers in zip(table, list_established_peers(table, settings), strict=True):
+    for values, peers in zip(table, list_established_peers(public), strict=True):
         model = fit(peers, settings)
         for end in rng.integers(fleet_end + LOG_CYCLES * cycle, len(values), N_LOGS):
             log = values[end - LOG_CYCLES * cycle : end]
@@ -52,10 +55,10 @@ def measure(public: PublicSeries) -> tuple[float, float, float]:
             spiked[at] += SPIKE_DEVIATIONS * np.nanstd(log)
             stuck = log.copy()
             stuck[at : at + cycle] = log[at]
-            n_alarms = np.count_nonzero(np.diff(flag(log, settings, model), prepend=-2) > 1)
-            is_stuck_found = np.isin(flag(stuck, settings, model), np.arange(at + 1, at + cycle)).any()
+            n_alarms = np.count_nonzero(np.diff(flag(public, log, end, model), prepend=-2) > 1)
+            is_stuck_found = np.isin(flag(public, stuck, end, model), np.arange(at + 1, at + cycle)).any()
             n_weeks = CHECKED_CYCLES * cycle * settings.step / (7 * DAY_S)
-            outcomes.append((at in flag(spiked, settings, model), is_stuck_found, n_alarms / n_weeks))
+            outcomes.append((at in flag(public, spiked, end, model), is_stuck_found, n_alarms / n_weeks))
     spikes, stuck_values, alarms = np.mean(outcomes, axis=0)
     return spikes, stuck_values, alarms
 

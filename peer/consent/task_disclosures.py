@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from protocol.forecasts import DAY_S
 from protocol.model_registry import KINDS
 from protocol.secagg.cohort import min_group_size
 from protocol.site_validation import MIN_CLASS_ROWS
@@ -73,10 +74,11 @@ def _list_statistics(task: Task) -> list[Disclosure]:
     if task.has_submodels:
         detail = "Sums over its rows for each of the task's models"
     if task.forecast is not None:
+        pattern = " and how they differ by weekday" if task.forecast.step == DAY_S else ""
         detail += (
-            ": products of scaled changes between its readings, and their number. They show how regular the readings are, but contain "
-            "no times or levels. If the date and the time of day are in separate columns, both are read. Forecasts and unusual readings "
-            "stay on this device unless you publish them"
+            f": products of scaled changes between its readings, and their number. They show how regular the readings are{pattern}, "
+            "but contain no times or levels. If the date and the time of day are in separate columns, both are read. Forecasts and "
+            "unusual readings stay on this device unless you publish them"
         )
     if any(column.texts is not None for column in task.columns):
         which = "each pair" if has_pairwise_products(task) else "each"

@@ -151,6 +151,8 @@ def explain_method(scores: Scores, step_s: int, *, has_model: bool) -> str:
         return f"{naive}, because there is no model yet."
     if not scores.errors:
         return f"{naive}, until it has enough readings to score the model."
+    if scores.errors["model"] < scores.errors[scores.best]:
+        return f"{naive}, until the model beats it clearly. All devices are new, so a small lead may be chance."
     return f"{naive}, until the model beats it on the latest readings."
 
 

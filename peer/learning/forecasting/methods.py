@@ -15,9 +15,10 @@ from numpy.typing import NDArray
 from protocol.forecasts import DAY_S, Forecast
 
 from ..stats.sufficient_statistics import Floats
-from .features import LONG_MEMORY, MEMORIES, Features, Memory, has_long_memory
-from .history import History, count_cycle_periods
-from .regression import FleetModel, interpolate_leads
+from .features import LONG_MEMORY, MEMORIES, PREVIOUS_TARGET, SHORT_MEMORY, Features, has_long_memory
+from .first_week import FIRST_WEEK, FirstWeekFeatures, is_first_week
+from .history import History, count_cycle_periods, round_up
+from .regression import FleetModel, interpolate_leads, prepare_features
 from .series import Integers, Series
 from .windows import gather
 
@@ -31,6 +32,19 @@ COMPARED_CYCLES: Final = 14
 
 MIN_SCORED_PERIODS: Final = 5
 """Fewer held-out periods cannot show that one method is better than another."""
+
+MIN_SCORED_DAYS: Final = 2
+"""Daily readings are scored from this many on, although that is weak evidence. Five would delay the model by two weeks."""
+
+FIRST_DAYS: Final = 5
+"""In a log of up to this many days, one weekend can decide any comparison, unless an established fleet supplies a good model."""
+
+FIRST_DAYS_ERROR_RATIO: Final = 0.8
+"""In such a log, the model of a new fleet is served only if its error is below this fraction of the naive forecast's."""
+
+MONDAY: Final = 4
+SATURDAY: Final = 2
+"""Weekdays are counted from Thursday, 1 January 1970."""
 
 MAX_SCORED_PERIODS: Final = 700
 """More targets than this are thinned out evenly, because close ones have nearly the same errors."""
@@ -64,6 +78,15 @@ def _list_scored_leads(horizon: int) -> Integers:
     return np.ceil(middles).astype(np.int64)
 
 
+def _select_memories(history: History) -> Integers:
+    """Return for each position the index of the memory that a forecast from there uses."""
+    memories = np.full(len(history), MEMORIES.index(SHORT_MEMORY))
+    if history.is_daily:
+        memories[is_first_week(history)] = FIRST_WEEK
+    memories[has_long_memory(history)] = MEMORIES.index(LONG_MEMORY)
+    return memories
+
+
 class Predictor:
     """Forecasts of one device's history by any method. `model` is None while the fleet has none.
 
@@ -76,8 +99,8 @@ class Predictor:
         self.scored_leads = _list_scored_leads(settings.horizon)
         self.floor = floor
         self.model = model
-        self._has_long_memory = has_long_memory(history)
-        self._features: dict[Memory, Features] = {}
+        self._memories = _select_memories(history)
+        self._features: dict[int, Features | FirstWeekFeatures] = {}
 
     @property
     def methods(self) -> list[Method]:
@@ -85,6 +108,13 @@ class Predictor:
         if self.model is None:
             return ["last_value", "previous_cycle"]
         return ["last_value", "previous_cycle", "model"]
+
+    @property
+    def is_in_first_days(self) -> bool:
+        """Whether both the log and the fleet are too new to tell a weekend from a usual day."""
+        if self.history.is_daily or len(self.history) > FIRST_DAYS * self.history.cycle:
+            return False
+        return self.model is None or not self.model.is_established
 
     def predict(self, method: Method, origins: Integers, leads: Integers) -> Floats:
         """Forecast `leads` periods after the positions `origins`. `leads` must be broadcastable to their shape."""
@@ -101,18 +131,28 @@ class Predictor:
     def _predict_changes(self, origins: Integers, leads: Integers) -> Floats:
         """Apply at each origin the regression of the memory that suits its history."""
         assert self.model is not None
-        is_long = self._has_long_memory[np.maximum(origins, 0)]
+        memories = self._memories[np.maximum(origins, 0)]
         changes = np.zeros(origins.shape)
-        for memory, coefficients in zip(MEMORIES, self.model.coefficients, strict=True):
-            is_selected = is_long if memory is LONG_MEMORY else ~is_long
+        for memory, coefficients in enumerate(self.model.coefficients):
+            is_selected = memories == memory
             if not is_selected.any():
                 continue
             if memory not in self._features:
-                self._features[memory] = Features(self.history, memory)
+                self._features[memory] = prepare_features(self.history, memory)
             X = self._features[memory].build(origins, leads)
             terms = X * interpolate_leads(coefficients, self.leads, leads)
-            changes[is_selected] = terms.sum(axis=-1)[is_selected]
+            predicted = terms.sum(axis=-1)
+            if memory == FIRST_WEEK and self.model.naive_error_ratio < 1.0:
+                # Where weekdays matter, a first week cannot show whether anything beats the device's own value for a weekday.
+                previous = X[..., PREVIOUS_TARGET]
+                predicted = np.where(self._has_seen_weekday(origins, leads), previous, predicted)
+            changes[is_selected] = predicted[is_selected]
         return changes
+
+    def _has_seen_weekday(self, origins: Integers, leads: Integers) -> NDArray[np.bool_]:
+        """Return whether the week before each origin has a reading for the target's weekday."""
+        positions = origins + leads - round_up(leads, self.history.cycle)
+        return ~np.isnan(gather(self.history.filled, positions))
 
     def compute_errors(self, method: Method, targets: Integers, leads: Integers) -> Floats:
         """Return reading minus forecast (len(leads), len(targets)) at the positions `targets`, or NaN where there was no origin."""
@@ -149,16 +189,27 @@ def score_methods(predictor: Predictor, first_held_out: int) -> Scores:
     naive = _choose_naive_method(predictor)
     targets = predictor.list_targets(first_held_out)
     n_periods = int(np.count_nonzero(~np.isnan(history.observed[max(first_held_out, 0) :])))
-    # A forecast from the first cycle of a log lacks the seasonal features, so it says little about the later ones.
-    origins = targets - predictor.scored_leads[:, None]
-    is_scored = (origins >= history.cycle) & ~np.isnan(gather(history.filled, origins))
-    if np.count_nonzero(is_scored.any(axis=0)) < MIN_SCORED_PERIODS:
+    is_scored = _select_scored_forecasts(history, targets - predictor.scored_leads[:, None])
+    if is_scored is None:
         return Scores(naive, {}, n_periods)
 
     errors = {method: _average_error(predictor, method, targets, is_scored) for method in predictor.methods}
-    if errors.get("model", np.inf) < errors[naive]:
+    required_ratio = FIRST_DAYS_ERROR_RATIO if predictor.is_in_first_days else 1.0
+    if errors.get("model", np.inf) < required_ratio * errors[naive]:
         return Scores("model", errors, n_periods)
     return Scores(naive, errors, n_periods)
+
+
+def _select_scored_forecasts(history: History, origins: Integers) -> NDArray[np.bool_] | None:
+    """Return which of the forecasts from `origins` (leads, targets) are scored, or None if there are too few."""
+    has_origin = ~np.isnan(gather(history.filled, origins))
+    # A forecast from the first cycle of a log lacks the seasonal features, so it says little about the later ones.
+    is_seasonal = has_origin & (origins >= history.cycle)
+    if np.count_nonzero(is_seasonal.any(axis=0)) >= MIN_SCORED_PERIODS:
+        return is_seasonal
+    if history.is_daily and np.count_nonzero(has_origin.any(axis=0)) >= MIN_SCORED_DAYS:
+        return has_origin
+    return None
 
 
 def _choose_naive_method(predictor: Predictor) -> Method:
@@ -186,6 +237,12 @@ def _weigh_own_errors(predictor: Predictor) -> float:
     targets = predictor.list_targets(start)
     has_origin = ~np.isnan(gather(history.filled, targets - predictor.scored_leads[:, None]))
     has_cycle = has_origin & (targets >= history.cycle)
+    if predictor.is_in_first_days:
+        # A building repeats the previous day on five days of the week. A few days that include one of the other two would hide that.
+        weekdays = (history.first + targets) // history.cycle % 7
+        has_similar_cycle = has_cycle & ~np.isin(weekdays, (SATURDAY, MONDAY))
+        if has_similar_cycle.any():
+            has_cycle = has_similar_cycle
     if not has_cycle.any():
         return 0.0
     cycle_error = _average_error(predictor, "previous_cycle", targets, has_cycle)

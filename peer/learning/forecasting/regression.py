@@ -17,6 +17,7 @@ from protocol.forecasts import DAY_S, Forecast
 
 from ..stats.sufficient_statistics import Floats
 from .features import MEMORIES, N_FEATURES, PREVIOUS_TARGET, USUAL_ORIGIN, USUAL_TARGET, WEEKDAY_TARGET, Features, count_lookback_periods
+from .first_week import FIRST_WEEK, FirstWeekFeatures
 from .history import RESOLUTION, History, count_cycle_periods
 from .series import Integers, Series
 from .windows import divide, gather
@@ -33,6 +34,9 @@ BATCH_TARGETS: Final = 256
 
 ROBUST_ERROR: Final = 0.1
 """The error, relative to a row's largest feature, beyond which the row's weight falls as in Huber's loss."""
+
+FIRST_WEEK_PENALTY: Final = 0.2
+"""The fraction of the penalty that applies to the first week. Each of its weekday features is zero in most rows."""
 
 MIN_ESTABLISHED_CYCLES: Final = 7
 """A fleet with shorter logs knows no better than each device which naive forecast to prefer. Its devices have seen the same few days."""
@@ -53,8 +57,27 @@ class FleetModel:
     coefficients: Floats
     naive_error_ratio: float
 
+    @property
+    def is_established(self) -> bool:
+        """Whether the fleet's logs are long enough to judge the naive forecasts."""
+        return self.naive_error_ratio != 1.0
 
-def build_training_rows(features: Features, targets: Integers, leads: Integers) -> Floats:
+
+def count_memories(settings: Forecast) -> int:
+    """Return the number of regressions per lead. Daily readings have one for the first week, after those of `MEMORIES`."""
+    if settings.step == DAY_S:
+        return len(MEMORIES) + 1
+    return len(MEMORIES)
+
+
+def prepare_features(history: History, memory: int, *, is_training: bool = False) -> Features | FirstWeekFeatures:
+    """Return the features of the memory with the given index."""
+    if memory == FIRST_WEEK:
+        return FirstWeekFeatures(history, is_training=is_training)
+    return Features(history, MEMORIES[memory])
+
+
+def build_training_rows(features: Features | FirstWeekFeatures, targets: Integers, leads: Integers) -> Floats:
     """Return the weighted rows (h, n, N_FEATURES + 1) that predict the positions `targets` (n,) from `leads` (h,) periods before.
 
     The last column is the change to predict. All values lie in [-1, 1], so a glitch cannot dominate, and the units of the devices do
@@ -93,13 +116,13 @@ def _list_simple_forecasts(X: Floats) -> Floats:
 def sum_products(series: Series, settings: Forecast) -> Floats:
     """Return the sum of the outer products of the training rows, with shape (memories, leads, N_FEATURES + 1, N_FEATURES + 1)."""
     leads = np.array(settings.leads)
-    products = np.zeros((len(MEMORIES), len(leads), N_FEATURES + 1, N_FEATURES + 1))
+    products = np.zeros((count_memories(settings), len(leads), N_FEATURES + 1, N_FEATURES + 1))
     for history, targets in _split_into_chunks(series, settings):
-        for index, memory in enumerate(MEMORIES):
-            features = Features(history, memory)
+        for memory in range(len(products)):
+            features = prepare_features(history, memory, is_training=True)
             for start in range(0, len(targets), BATCH_TARGETS):
                 rows = build_training_rows(features, targets[start : start + BATCH_TARGETS], leads)
-                products[index] += rows.transpose(0, 2, 1) @ rows
+                products[memory] += rows.transpose(0, 2, 1) @ rows
     return products
 
 
@@ -124,13 +147,15 @@ def _split_into_chunks(series: Series, settings: Forecast) -> Iterator[tuple[His
 def solve_model(products: Floats, settings: Forecast, alpha: float, mean_periods: float) -> FleetModel:
     """Fit the model to the result of `sum_products`, summed over devices that have `mean_periods` training periods on average."""
     coefficients = _solve_coefficients(products, alpha)
+    if settings.step == DAY_S:
+        coefficients[FIRST_WEEK] = _solve_coefficients(products[FIRST_WEEK], FIRST_WEEK_PENALTY * alpha)
     if mean_periods < MIN_ESTABLISHED_CYCLES * count_cycle_periods(settings.step):
         return FleetModel(coefficients, 1.0)
     return FleetModel(coefficients, _compare_naive_forecasts(products[0], settings))
 
 
 def _solve_coefficients(products: Floats, alpha: float) -> Floats:
-    """Return the coefficients (memories, leads, N_FEATURES) that minimize the summed squared error + alpha |w - prior|².
+    """Return the coefficients (..., leads, N_FEATURES) that minimize the summed squared error + alpha |w - prior|².
 
     The prior is the best mixture of the two naive forecasts, which takes far fewer rows to estimate. The penalty does not grow with the
     rows, so it holds a young fleet's model near the prior and fades as readings accumulate.

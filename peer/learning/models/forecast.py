@@ -1,6 +1,6 @@
 """The model family of forecasts, which connects `peer/learning/forecasting/` to aggregation (SPEC 22.3).
 
-    forecast    products (2 * leads, (f + 1)(f + 2) / 2)    per memory and lead, the sum of the products of f features and the target
+    forecast    products (memories * leads, (f + 1)(f + 2) / 2)    the sums of the products of f features and the target
 
 The rows of such a task are the device's periods, with a time and a value each. The training rows are derived from them here, so the
 release rule counts an edited reading as one changed row, although it enters the features of many.
@@ -22,9 +22,9 @@ from protocol.tensors import Arrays
 from ..encoded_dataset import Rows
 from ..errors import DataError
 from ..fitted_models import Model
-from ..forecasting.features import MEMORIES, N_FEATURES
+from ..forecasting.features import N_FEATURES
 from ..forecasting.outlook import build_predictor, score_series
-from ..forecasting.regression import FleetModel, solve_model, sum_products
+from ..forecasting.regression import FleetModel, count_memories, solve_model, sum_products
 from ..forecasting.series import Series
 from ..stats.pooled_moments import mean_row_count
 from ..stats.sufficient_statistics import Floats, pack_triangle, unpack_triangle
@@ -41,7 +41,8 @@ class ForecastModel(Model):
     naive_error_ratio: Floats
 
     def __post_init__(self) -> None:
-        if self.coef.shape != (len(MEMORIES), len(get_settings(self.task).leads), N_FEATURES):
+        settings = get_settings(self.task)
+        if self.coef.shape != (count_memories(settings), len(settings.leads), N_FEATURES):
             raise ValueError("the coefficients do not fit the horizon")
         if self.naive_error_ratio.shape != (1,) or not 0.0 < self.naive_error_ratio[0] < np.inf:
             raise ValueError("the ratio of the naive errors must be one positive number")
@@ -74,7 +75,8 @@ class Forecasting(Kind):
     """Forecasts of readings (`forecast`)."""
 
     def shapes(self, task: Task) -> Shapes:
-        return {"products": (len(MEMORIES) * len(get_settings(task).leads), N_PRODUCTS)}
+        settings = get_settings(task)
+        return {"products": (count_memories(settings) * len(settings.leads), N_PRODUCTS)}
 
     def bounds(self, task: Task, value: float) -> dict[str, float]:
         return {"products": 1.0}
@@ -92,7 +94,7 @@ class Forecasting(Kind):
         # The statistics are means over the devices, but the penalty applies to their sum.
         n_devices = about["peers"] or 1.0
         squares = np.array([unpack_triangle(triangle) for triangle in statistics["products"]])
-        products = n_devices * squares.reshape(len(MEMORIES), -1, N_FEATURES + 1, N_FEATURES + 1)
+        products = n_devices * squares.reshape(count_memories(get_settings(task)), -1, N_FEATURES + 1, N_FEATURES + 1)
         about = {**about, "predicts": "the latest reading + coef @ features, for each memory and lead (SPEC 22)"}
         return _solve(task, products, mean_periods, about)
 

@@ -6,15 +6,25 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.learning.forecasting import regression
-from peer.learning.forecasting.features import MEMORIES, N_FEATURES, Features, has_long_memory
+from peer.learning.forecasting.features import N_FEATURES, has_long_memory
 from peer.learning.forecasting.history import History
 from peer.learning.forecasting.methods import Predictor, count_training_periods
-from peer.learning.forecasting.regression import FleetModel, build_training_rows, select_targets, solve_model, sum_products
+from peer.learning.forecasting.outlook import compute_outlook
+from peer.learning.forecasting.regression import (
+    FleetModel,
+    build_training_rows,
+    count_memories,
+    prepare_features,
+    select_targets,
+    solve_model,
+    sum_products,
+)
 from peer.learning.forecasting.series import Series, average_readings, difference_counter
 from protocol.forecasts import DAY_S, HOUR_S, Forecast
 from scenarios.synthetic_readings import generate_load
 
 HOURLY = Forecast(HOUR_S, 24)
+DAILY = Forecast(DAY_S, 7)
 
 
 @st.composite
@@ -36,11 +46,12 @@ def logs(draw):
 def list_training_rows(series, settings):
     training = series.head(count_training_periods(series))
     if not len(training):
-        return np.empty((len(MEMORIES) * len(settings.leads), 0, N_FEATURES + 1))
+        return np.empty((count_memories(settings) * len(settings.leads), 0, N_FEATURES + 1))
     history = History(training)
     targets = select_targets(training) - history.first
     leads = np.array(settings.leads)
-    return np.concatenate([build_training_rows(Features(history, memory), targets, leads) for memory in MEMORIES])
+    features = [prepare_features(history, memory, is_training=True) for memory in range(count_memories(settings))]
+    return np.concatenate([build_training_rows(each, targets, leads) for each in features])
 
 
 def make_series(values, step_s=HOUR_S):
@@ -69,7 +80,7 @@ def test_forecast_uses_no_later_reading(log):
     known = series.head(min(cut // 2, len(series) - 1))
     if len(series) < 2:
         return
-    coefficients = np.random.default_rng(0).normal(size=(len(MEMORIES), len(settings.leads), N_FEATURES))
+    coefficients = np.random.default_rng(0).normal(size=(count_memories(settings), len(settings.leads), N_FEATURES))
     model = FleetModel(coefficients, 1.0)
     at_the_time = Predictor(History(known), settings, model)
     in_hindsight = Predictor(History(series), settings, model)
@@ -81,13 +92,15 @@ def test_forecast_uses_no_later_reading(log):
         np.testing.assert_array_equal(in_hindsight.predict(method, origins, leads), forecast)
 
 
-def test_products_do_not_depend_on_the_unit():
+@pytest.mark.parametrize("settings", [HOURLY, DAILY])
+def test_products_do_not_depend_on_the_unit(settings):
     celsius = generate_load(500, np.random.default_rng(0))
-    products = sum_products(make_series(celsius), HOURLY)
-    np.testing.assert_allclose(sum_products(make_series(1.8 * celsius + 32.0), HOURLY), products, atol=1e-9)
+    fahrenheit = 1.8 * celsius + 32.0
+    products = sum_products(make_series(celsius, settings.step), settings)
+    np.testing.assert_allclose(sum_products(make_series(fahrenheit, settings.step), settings), products, atol=1e-9)
 
 
-@pytest.mark.parametrize("settings", [HOURLY, Forecast(6 * HOUR_S, 112)])
+@pytest.mark.parametrize("settings", [HOURLY, DAILY, Forecast(6 * HOUR_S, 112)])
 def test_chunks_give_the_products_of_the_whole_series(monkeypatch, settings):
     series = make_series(generate_load(2000, np.random.default_rng(0)), settings.step)
     whole = sum_products(series, settings)
@@ -119,6 +132,57 @@ def test_young_fleet_of_regular_devices_stays_near_the_previous_cycle():
     predictor = Predictor(History(make_series(sun[:48])), HOURLY, model)
     forecast = predictor.predict("model", np.full(24, 47), np.arange(1, 25))
     assert np.abs(forecast - sun[48:]).mean() < 0.2 * sun.mean()
+
+
+def generate_working_weeks(n_days, rng):
+    """Return daily readings that fall to a fifth on the last two days of every seven."""
+    usual = np.where(np.arange(n_days) % 7 < 5, 1.0, 0.2)
+    return rng.uniform(10.0, 1000.0) * (usual + rng.normal(scale=0.02, size=n_days))
+
+
+def test_three_daily_readings_get_the_weekdays_of_the_fleet():
+    rng = np.random.default_rng(0)
+    model = fit_fleet([generate_working_weeks(200, rng) for _ in range(5)], DAILY)
+    values = generate_working_weeks(15, rng)
+    whole = make_series(values, DAY_S)
+    friday_to_sunday = whole.between(whole.periods[4], whole.periods[6])
+    predictor = Predictor(History(friday_to_sunday), DAILY, model)
+    forecast = predictor.predict("model", np.full(7, 2), np.arange(1, 8))
+    # The naive forecasts would repeat Sunday, which is 80 % too low.
+    np.testing.assert_allclose(forecast[:4], values[7:11], rtol=0.25)
+    # The device has seen the last three weekdays itself.
+    np.testing.assert_allclose(forecast[4:], values[4:7])
+
+
+@pytest.mark.parametrize(("readings", "is_served"), [([9.0, 2.0], False), ([2.0, 9.0, 2.0], True), ([2.0, 9.0, 9.0], False)])
+def test_first_week_serves_the_model_only_if_it_wins_on_the_device(readings, is_served):
+    noise = np.random.default_rng(0).normal(size=(5, 200))
+    model = FleetModel(fit_fleet(noise, DAILY).coefficients, 1.0)
+    outlook = compute_outlook(make_series(readings, DAY_S), DAILY, model, np.arange(1, 8))
+    assert (outlook.scores.best == "model") == is_served
+    assert bool(outlook.scores.errors) == (len(readings) == 3)
+
+
+def test_one_weekend_does_not_discredit_the_previous_day():
+    hours = np.arange(72)
+    values = np.where(hours < 24, 10.0, 1.0) + 0.1 * np.sin(hours * np.pi / 12)
+
+    def choose(first_day):
+        first_period = np.datetime64(first_day, "h").astype(np.int64)
+        return compute_outlook(Series(HOUR_S, first_period + hours, values), HOURLY, None, np.arange(1, 25)).scores.best
+
+    assert choose(first_day="2026-01-02") == "previous_cycle"  # The fall is from Friday to Saturday.
+    assert choose(first_day="2026-01-06") == "last_value"  # The same fall is from Tuesday to Wednesday.
+
+
+@pytest.mark.parametrize(("naive_error_ratio", "is_served"), [(1.0, False), (1.5, True)])
+def test_small_lead_suffices_only_in_an_established_fleet(naive_error_ratio, is_served):
+    coefficients = np.zeros((2, len(HOURLY.leads), N_FEATURES))
+    coefficients[..., 0] = -0.5
+    rising = make_series(np.arange(72))
+    scores = compute_outlook(rising, HOURLY, FleetModel(coefficients, naive_error_ratio), np.arange(1, 25)).scores
+    assert 0.9 < scores.errors["model"] / scores.errors["last_value"] < 1.0
+    assert (scores.best == "model") == is_served
 
 
 def test_only_an_established_fleet_compares_the_naive_forecasts():
