@@ -72,6 +72,9 @@ def validate(task: str, *, timeout: float = DEFAULT_TIMEOUT_S, home: str | Path 
     All members see each site's scores. The author's first call therefore revises the task, gives this owner's consent and prints its
     terms to standard error. The other owners must then accept the task again.
 
+    Each site scores all of its rows, so it holds out none for testing unless its owner chose a split. The function prints to standard
+    error whether any of this device's rows went unscored.
+
     Parameters
     ----------
     task : str
@@ -103,7 +106,12 @@ def validate(task: str, *, timeout: float = DEFAULT_TIMEOUT_S, home: str | Path 
         raise TimeoutError(f"The validation has been requested but has no result yet. {status['why']}")
     if status["state"] != "done":
         raise ValueError(append_next_step(status["why"], status["next"]))
-    return SiteValidation(msgspec.convert(status["result"], ValidationReport))
+    report = msgspec.convert(status["result"], ValidationReport)
+    # The daemon appends sentences on this device's unscored rows to the report's own footnotes.
+    n_report_footnotes = len(list_footnotes(report))
+    for sentence in status["footnotes"][n_report_footnotes:]:
+        out.note(sentence)
+    return SiteValidation(report)
 
 
 def validate_by_site(estimator: Any, X: Any, y: Any, sites: Any) -> SiteValidation:

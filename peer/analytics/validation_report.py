@@ -237,7 +237,8 @@ def list_footnotes(report: ValidationReport, *, is_for_journal: bool = False) ->
     delimiters = "Parentheses" if is_for_journal else "Brackets"
     sentences = [
         "Each site scored a model that was trained on the other sites.",
-        f"It scored all rows that it contributes to the task, but none that it holds out for testing. The event is {report.event}.",
+        "The table counts the scored rows. It omits any that a site holds out for testing or has not yet contributed.",
+        f"The event is {report.event}.",
         f"{delimiters} hold 95 % confidence intervals. Perfect calibration has slope 1 and intercept 0.",
     ]
     if report.pooled is not None:

@@ -161,7 +161,7 @@ def _describe_task_purpose(task: Task, record: DisclosureRecord) -> str:
     if len(targets) > 1:
         return f"To predict {len(targets)} targets."
     if Kind.SITE_SCORES in record.kinds:
-        return f"To predict {targets[0]}, and share each named site's accuracy."
+        return f"To predict {targets[0]}, using held-out rows too, and share named sites' accuracy."
     return f"To train a model that predicts {targets[0]}."
 
 

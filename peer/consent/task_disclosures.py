@@ -146,6 +146,12 @@ def _list_scores(task: Task) -> list[Disclosure]:
             f"AUC, Brier score and calibration. They are withheld if a class has fewer than {MIN_CLASS_ROWS} rows here."
         )
         disclosures.append(Disclosure(Kind.SITE_SCORES, detail))
+        detail = (
+            "Validation uses all rows. On joining it, this device also contributes the rows that it would hold out for testing, and then "
+            "has no held-out score of its own. A split that its owner has chosen (--holdout, --test, --split-by or --split-time) is kept. "
+            f"Fewer than {task.thresholds.min_rows} rows that are added to shared ones wait for more, or for the owner's approval."
+        )
+        disclosures.append(Disclosure(Kind.SITE_SCORES, detail))
     return disclosures
 
 

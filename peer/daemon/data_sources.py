@@ -18,7 +18,7 @@ from protocol.identity import PeerId
 
 from ..api_client import ControlError, Exit
 from ..core.events import TaskId
-from ..home.config import Config, ConfigError, Home, PeerTable, RowsTable, TaskTable, load_config, save_config
+from ..home.config import DEFAULT_HOLDOUT, Config, ConfigError, Home, PeerTable, RowsTable, TaskTable, load_config, save_config
 from ..tabular.io.source_spec import Source, stat_source
 
 POLL_S: Final = 5.0
@@ -77,6 +77,9 @@ class DataSources:
     ) -> TaskTable:
         """Return a copy of a task's data settings (`table`) in which each argument that is not None replaces the corresponding field."""
         overrides = {"source": source, "map": dict(mapping) if mapping is not None else None, "test": test, "holdout": holdout}
+        if holdout is not None:
+            # config.toml omits default values, so the choice of the default fraction needs a record of its own.
+            table = msgspec.structs.replace(table, keeps_holdout=holdout == DEFAULT_HOLDOUT)
         return msgspec.structs.replace(table, **{key: value for key, value in overrides.items() if value is not None})
 
     def add_serving(self, statuses: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -189,6 +192,13 @@ class DataSources:
         """Write the `changed` sections to config.toml and apply them in memory. The other sections are written as they are in `config`."""
         save_config(self._home, msgspec.structs.replace(config, **changed))
         self.config = msgspec.structs.replace(self.config, **changed)
+
+
+def has_chosen_split(table: TaskTable) -> bool:
+    """Return True if the owner has chosen a task's test rows, rather than left them to the default."""
+    if table.test or table.split_by or table.split_time:
+        return True
+    return table.keeps_holdout or table.holdout != DEFAULT_HOLDOUT
 
 
 def reads_file(table: TaskTable, source: str) -> bool:

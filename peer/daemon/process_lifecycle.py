@@ -20,6 +20,8 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+import msgspec
+
 from protocol.identity import Identity, PeerId, format_short_id
 from protocol.joining import Invite, read_link
 from protocol.peer_records import parse_address
@@ -42,7 +44,7 @@ from ..links.join_client import join, parse_link, rejoin
 from ..relay.inviter_connection import connect_to_inviter
 from ..tabular.io.source_spec import Source
 from .core_event_loop import MonotonicWallClock
-from .data_sources import DataSources, short_id
+from .data_sources import DataSources, has_chosen_split, short_id
 from .dataset_catalog import DatasetCatalog
 from .default_dataset import DataFile
 from .desktop_notifications import build_notification, show_notification
@@ -216,24 +218,36 @@ class Daemon:
         test: str | None,
         holdout: float | None,
         *,
-        is_split_chosen: bool = False,
+        may_end_holdout: bool = False,
     ) -> TaskTable:
         """Return a task's configured data file, column mapping and test split, overridden by the given arguments. Nothing is saved.
 
-        A new task that is validated by site holds out no rows, unless the owner gives `holdout` or `is_split_chosen`. Validation can score
-        only rows that the site contributes, because the release rule covers no others.
+        With `may_end_holdout`, a device that joins a task with validation by site holds out no rows, unless its owner has chosen a split.
+        Validation can score only rows that the site contributes, because the release rule covers no others. Pass it only together with
+        the owner's consent: earlier revisions of the task share these settings.
         """
         source = source and self.datasets.registry.resolve(source)
         test = test and self.datasets.registry.resolve(test)
         table = self._sources.apply_overrides(self._sources.table(task, name), source, mapping, test, holdout)
-        for known in self.tasks():
-            if known["id"] == task.hex() and known["decision"] == "offered":
-                has_choice = holdout is not None or is_split_chosen or self._sources.has_table(task, name)
-                card = self.node.built_in_tasks.get(task)
-                if not has_choice and card is not None and card.is_validated:
-                    table = self._sources.apply_overrides(table, None, None, None, 0.0)
-                return self._sources.adopt_dataset_split(self.datasets.complete_table(table, known))
+        known = next((each for each in self.tasks() if each["id"] == task.hex()), None)
+        if known is None or known["decision"] == "accepted":
+            return table
+        card = self.node.built_in_tasks.get(task)
+        is_validated = card is not None and card.is_validated
+        if may_end_holdout and is_validated and not has_chosen_split(table):
+            table = msgspec.structs.replace(table, holdout=0.0)
+        if known["decision"] == "offered":
+            table = self._sources.adopt_dataset_split(self.datasets.complete_table(table, known))
         return table
+
+    def has_joined_validation(self, task: TaskId, name: str) -> bool:
+        """Return True if a task would inherit this device's data settings from an earlier one that was validated by site.
+
+        Tasks are matched by name, because a revision can arrive before the notice that links it to its predecessor.
+        """
+        if not self._sources.has_table(task, name):
+            return False
+        return any(card.name == name and card.is_validated for other, card in self.node.built_in_tasks.items() if other != task)
 
     async def try_rows(self, task: TaskId, table: TaskTable) -> Mapping[str, Any]:
         """Test whether a task can load the data file and column mapping configured in `table`, and return a summary of the loaded data.

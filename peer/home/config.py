@@ -85,6 +85,10 @@ class RowsTable(toml.Table, frozen=True):
     target: Annotated[str | None, Meta(description="the column that is predicted")] = None
 
 
+DEFAULT_HOLDOUT: Final = 0.2
+"""The fraction of a task's rows that a device holds out for scoring, unless its owner chooses another."""
+
+
 class TaskTable(toml.Table, frozen=True):
     """A [task."name"] section of `config.toml`: this device's data file, test split and prediction settings for one task.
 
@@ -99,7 +103,8 @@ class TaskTable(toml.Table, frozen=True):
         ),
     ] = msgspec.field(default_factory=dict)
     test: Annotated[str | None, Meta(description="file of rows to score on, never trained on")] = None
-    holdout: Annotated[float, Meta(ge=0, lt=1, description="fraction of rows held out for scoring")] = 0.2
+    holdout: Annotated[float, Meta(ge=0, lt=1, description="fraction of rows held out for scoring")] = DEFAULT_HOLDOUT
+    keeps_holdout: Annotated[bool, Meta(description="whether the default holdout also applies if the task is validated by site")] = False
     split: Annotated[Literal["task", "dataset"], Meta(description="whether test rows are drawn per task or per dataset")] = "task"
     split_by: Annotated[str | None, Meta(description="column whose equal values stay on one side of the split")] = None
     split_time: Annotated[str | None, Meta(description="column by which the latest rows are held out")] = None

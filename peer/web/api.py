@@ -231,7 +231,8 @@ class Api:
         if "forecast" in summary and params.sample_weight:
             raise ControlError("A forecast does not support sample weights.", None, Exit.USAGE)
         overrides = params.source, params.map, params.test, params.holdout
-        table = self._daemon.table_for(task, summary["name"], *overrides, is_split_chosen=bool(params.split_by or params.split_time))
+        is_split_chosen = bool(params.split_by or params.split_time)
+        table = self._daemon.table_for(task, summary["name"], *overrides, may_end_holdout=not is_split_chosen)
         table = params.apply(table, summary)
         if not table.source:
             message = f"This device has no rows for the task {summary['name']!r} yet."

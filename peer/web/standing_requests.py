@@ -92,7 +92,9 @@ class TaskRequest(OwnerRequest):
     async def accept(self, standing: StandingGrant, source: str, confirm: Confirm) -> None:
         daemon = self.daemon
         task_id = TaskId(self.id)
-        table = daemon.table_for(task_id, self.card.name, source, None, None, None)
+        # Release 0.4.0 held out rows from validated tasks. Only the owner, who reads the form, ends that in a later revision.
+        may_end_holdout = not daemon.has_joined_validation(task_id, self.card.name)
+        table = daemon.table_for(task_id, self.card.name, source, None, None, None, may_end_holdout=may_end_holdout)
         if table.test or table.sample_weight:
             raise refuse("this device has a test file or row weights for a task of this name")
 

@@ -45,8 +45,8 @@ DEFAULT_TIMEOUT_S: Final = 60.0
 def validate(name: str, outputs: tuple[Path, ...], timeout_s: float, is_sure: bool) -> None:
     """Run leave-one-site-out validation of TASK, and show the AUC, Brier score and calibration by site and pooled.
 
-    Each site scores a model that was trained on the other sites, on all rows that it contributes to TASK. This needs a target with two
-    classes and per-site updates.
+    Each site scores a model that was trained on the other sites, on all of its rows. It therefore holds out no test rows from TASK, unless
+    its owner chose a split with --holdout, --test, --split-by or --split-time. This needs a target with two classes and per-site updates.
 
     All members see each site's scores, so the author's first call revises TASK, and the other owners must accept it again. A task
     created with --validate needs no revision. Afterwards any member can show the result, which follows every update of the model.

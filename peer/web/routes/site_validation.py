@@ -20,6 +20,8 @@ from ...analytics.validation_report import ValidationReport, build_forest_plot, 
 from ...api_client import check_task_supported
 from ...core.events import TaskId
 from ...core.tasks.consent_text import join_names
+from ...daemon.data_sources import has_chosen_split
+from ...home.config import TaskTable
 from ..responses import ResponseModel
 from ..routing import json_route, resolve_task
 from ..static import HEADERS
@@ -88,8 +90,10 @@ def describe_validation(daemon: Daemon, task_id: TaskId, summary: Mapping[str, A
     report = read_report(task, statistics, names)
     if report is not None:
         footnotes = list_footnotes(report)
-        if report.sites:
-            footnotes.append(_explain_held_out_rows(task, progress))
+        for site in report.sites:
+            if site.name == device["name"] and summary["decision"] == "accepted":
+                table = daemon.table_for(task_id, task.name, None, None, None, None)
+                footnotes += _describe_own_rows(task, table, progress, site.rows)
         return msgspec.structs.replace(status, state="done", result=report, table=format_table(report), footnotes=footnotes)
     if summary["is_closed"]:
         return msgspec.structs.replace(status, why=f"{task.name} was closed before its validation finished.")
@@ -102,13 +106,32 @@ def describe_validation(daemon: Daemon, task_id: TaskId, summary: Mapping[str, A
     return msgspec.structs.replace(status, state="waiting", why=f"{why[:1].upper()}{why[1:].rstrip('.')}.", next=progress.get("next"))
 
 
-def _explain_held_out_rows(task: Task, progress: Mapping[str, Any]) -> str:
-    """Say how many of this device's rows were not scored, and how to include them. The other sites' splits are not known here."""
-    command = shlex.join(["chinwag", "task", "accept", task.name, "--holdout", "0"])
-    n_held_out = progress.get("test_rows")
-    if n_held_out:
-        return f"This device holds out {n_held_out:,} rows, which were not scored. To score all rows, run on every site: {command}"
-    return f"This device holds out no rows. A site that does can include them with: {command}"
+def _describe_own_rows(task: Task, table: TaskTable, progress: Mapping[str, Any], n_scored: int) -> list[str]:
+    """Say whether all of this device's rows were scored, and how to include the rest. The other sites' files are not known here."""
+    if progress.get("rows") is None:
+        return []
+    name = shlex.quote(task.name)
+    sentences = []
+    n_held_out = progress["test_rows"]
+    if n_held_out and table.test:
+        sentences.append("This device did not score the rows of its test file.")
+    elif n_held_out:
+        reason = "by its owner's choice" if has_chosen_split(table) else "as it did before"
+        sentences.append(f"This device holds out {n_held_out:,} of its rows {reason}, and did not score them.")
+        sentences.append(f"To include them, run: chinwag task accept {name} --holdout 0")
+
+    snapshot = progress["snapshot"] or {}
+    n_waiting = snapshot.get("waiting_rows")
+    if n_waiting:
+        minimum = task.thresholds.min_rows
+        sentences.append(f"This device did not score {n_waiting:,} of its rows, because adding fewer than {minimum} could reveal them.")
+        sentences.append(f"They wait for more rows. To accept that risk and include them now, run: chinwag approve {name}")
+    elif n_scored != progress["rows"] or not progress["is_current"]:
+        sentences.append("These scores are not yet of this device's current rows. For the reason, run: chinwag status")
+    if not sentences:
+        sentences.append(f"This device scored all of its {n_scored:,} rows.")
+    sentences.append(f"To see whether another site left rows out, run there: chinwag validate {name}")
+    return sentences
 
 
 def _find_obstacle(

@@ -105,7 +105,7 @@ class Stub:
         return self.answer
 
     def table_for(
-        self, task: TaskId, name: str, source: str | None, mapping: dict[str, str] | None, *_: object, is_split_chosen: bool = False
+        self, task: TaskId, name: str, source: str | None, mapping: dict[str, str] | None, *_: object, may_end_holdout: bool = False
     ) -> TaskTable:
         return TaskTable(source=source or self.source, map=mapping or {})
 

@@ -33,7 +33,7 @@ async function load(section, card) {
 function renderStatus({ state, why, table, footnotes, result }, card, route) {
 	if (state === "available") return renderRequest(card);
 	if (state !== "done") return h("p", { role: "status" }, why);
-	const notes = h("p", { class: "soft" }, footnotes.join(" "));
+	const notes = h("p", { class: "soft", style: { "white-space": "pre-line" } }, footnotes.join("\n"));
 	if (!result.sites.length) return notes;
 	const url = `${buildUrl(`${route}/plot`)}&at=${Date.now()}`;
 	const [header, ...rows] = table.map((row) => row.map((cell) => cell.replace(", ", ",\u00a0"))); // An interval stays on one line.
