@@ -23,6 +23,10 @@ MAX_CURVE_ROWS: Final = 10
 MAX_LISTED_LEVELS: Final = 8
 """The number of rows displayed for each survival curve, and of categories for each column. Exports hold all of them."""
 
+MISSING_COUNT_WARNING: Final = (
+    "The counts and percentages in this table reveal a number of missing values that it shows as small. Round the report to publish it."
+)
+
 
 def format_cell(cell: Cell) -> str:
     """Format a table cell for display. Floats get four significant digits, except that those from 1e4 to 1e12 are shown as integers."""
@@ -162,6 +166,24 @@ def list_missing_counts(answer: Answer) -> dict[str, dict[str, Cell]]:
     return {name: own for name, own in counts.items() if name in answer.missing and any(own.values())}
 
 
+def reveals_small_missing_count(answer: Answer) -> bool:
+    """Return True if the frequencies of a Table 1 determine a number of missing values that it shows as small.
+
+    That number is the column's size minus the denominator of its percentages. The counts of the levels add up to the same denominator,
+    so only hiding or rounding them would protect it.
+    """
+    if not is_table_one(answer):
+        return False
+    missing = list_missing_counts(answer)
+    for row in answer.table:
+        percent = row[answer.keys + 1]
+        group = ", ".join(map(format_cell, row[2 : answer.keys]))
+        count = missing.get(format_cell(row[0]), {}).get(group)
+        if percent is not None and isinstance(count, str) and count.startswith("<"):
+            return True
+    return False
+
+
 def _format_summary(row: list[Cell], heading: str) -> Iterator[tuple[str, str, str]]:
     variable, level, n, percent, mean, sd, q1, median, q3 = map(format_cell, row)
     if level:
@@ -212,7 +234,10 @@ def list_footnotes(answer: Answer, share: float | None) -> list[str]:
         if is_abridged
         else []
     )
-    return [f"{answer.method}.", *([f"{'; '.join(facts)}."] if facts else []), *answer.notes, *abridged]
+    footnotes = [f"{answer.method}.", *([f"{'; '.join(facts)}."] if facts else []), *answer.notes, *abridged]
+    if reveals_small_missing_count(answer):
+        footnotes.append(MISSING_COUNT_WARNING)
+    return footnotes
 
 
 def format_csv(answer: Answer) -> str:

@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from .display import format_display, list_footnotes
+from .display import MISSING_COUNT_WARNING, format_display, list_footnotes
 from .query_results import Answer, Cell, Plot, Section
 
 COUNT_BASE: Final = 5
@@ -41,6 +41,7 @@ def round_entry(entry: Mapping[str, Any]) -> dict[str, Any]:
     exact = msgspec.convert(entry["answer"], Answer)
     rounded = round_answer(exact)
     display = format_display(rounded, entry["share"])
+    display["footnotes"] = [note for note in display["footnotes"] if note != MISSING_COUNT_WARNING]
     # The daemon appends footnotes about sites and snapshots to those of the answer itself.
     n_own_footnotes = len(list_footnotes(exact, entry["share"]))
     display["footnotes"] += entry["display"]["footnotes"][n_own_footnotes:]

@@ -9,6 +9,7 @@ import pandas as pd
 import pytest
 
 from chinwag import Study, StudyError
+from peer.analytics.display import MISSING_COUNT_WARNING
 from peer.analytics.labels import Factor, split_term
 from peer.analytics.plans.journal_figures import choose_ticks
 from peer.analytics.plans.log_export import write_plan
@@ -161,6 +162,41 @@ def test_table_one_has_an_overall_column_and_missing_counts():
     assert missing["bmi", "Overall"] == 30
     assert "<5" in (missing["ecog", "female"], missing["ecog", "male"])
     assert missing["ecog", "Overall"] == "hidden"
+
+
+TABLE_ONE = '[study]\nname = "codes"\n[[question]]\ntitle = "Table 1"\nkind = "describe"\ncolumns = ["code"]\nby = "arm"\n'
+
+
+def make_codes(n_missing):
+    """Return two arms of 101 rows, of which the first lacks the code of `n_missing` rows."""
+    codes = [None] * n_missing + ["K"] * (42 - n_missing) + ["L"] * 59 + ["K"] * 50 + ["L"] * 51
+    rows = pd.DataFrame({"arm": ["drug"] * 101 + ["placebo"] * 101, "code": codes})
+    return Study.local([rows[k::3] for k in range(3)])
+
+
+@pytest.mark.parametrize(("n_missing", "is_revealed"), [(0, False), (2, True), (10, False)])
+def test_table_one_warns_if_its_frequencies_reveal_a_small_missing_count(run, tmp_path, n_missing, is_revealed):
+    study = make_codes(n_missing)
+    results = run(study, TABLE_ONE)
+    assert (MISSING_COUNT_WARNING in str(results["Table 1"])) == is_revealed
+    assert (MISSING_COUNT_WARNING in str(study.describe("code"))) == is_revealed
+    for report in (results.report, study.report):
+        for rounded in (False, True):
+            report(tmp_path / "report.html", rounded=rounded)
+            text = (tmp_path / "report.html").read_text(encoding="utf-8")
+            assert (MISSING_COUNT_WARNING in text) == (is_revealed and not rounded)
+
+
+def test_rounded_table_one_is_the_same_for_different_small_missing_counts(run, tmp_path):
+    tables = set()
+    for n_missing in (1, 2, 3):
+        folder = tmp_path / str(n_missing)
+        run(make_codes(n_missing), TABLE_ONE).save_items(folder, rounded=True)
+        (path,) = folder.glob("*.csv")
+        tables.add(path.read_text(encoding="utf-8-sig"))
+    (table,) = tables
+    assert "40 (40.0)" in table
+    assert "<5" in table
 
 
 def test_overall_column_does_not_reveal_a_suppressed_cell():

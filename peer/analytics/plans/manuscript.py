@@ -19,7 +19,7 @@ import msgspec
 from ... import __version__
 from ...tabular.io.output_format import OutputFormat
 from .. import report_rounding, validation_report
-from ..display import is_table_one, list_footnotes
+from ..display import MISSING_COUNT_WARNING, is_table_one, list_footnotes, reveals_small_missing_count
 from ..labels import Labels
 from ..query_results import MISSING_VALUES, OVERALL, Answer
 from ..report import embed_image, format_time, render_disclosure_control, render_page, render_table, tag
@@ -78,8 +78,7 @@ def list_items(run: PlanRun, *, is_rounded: bool = False) -> list[Item]:
         if outcome.item.task is not None:
             item = _lay_out_validation(title, outcome.entry["result"], is_rounded)
         else:
-            entry = report_rounding.round_entry(outcome.entry) if is_rounded else outcome.entry
-            item = _lay_out_answer(title, entry, run.plan.labels)
+            item = _lay_out_answer(title, outcome.entry, run.plan.labels, is_rounded)
         if outcome.item.kind == "flow":
             _label_criteria(item.table, outcome.item, run.plan.labels)
         _select_parts(item, outcome.item.show)
@@ -88,8 +87,12 @@ def list_items(run: PlanRun, *, is_rounded: bool = False) -> list[Item]:
     return items
 
 
-def _lay_out_answer(title: str, entry: Any, labels: Labels) -> Item:
+def _lay_out_answer(title: str, entry: Any, labels: Labels, is_rounded: bool) -> Item:
     answer = msgspec.convert(entry["answer"], Answer)
+    n_own_footnotes = len(list_footnotes(answer, entry["share"]))
+    site_footnotes = entry["display"]["footnotes"][n_own_footnotes:]
+    if is_rounded:
+        answer = report_rounding.round_answer(answer)
     item = Item(title, format_journal_table(answer, labels), format_journal_statistics(answer, labels))
     for section in answer.sections:
         if section.title not in (OVERALL, MISSING_VALUES):
@@ -99,8 +102,10 @@ def _lay_out_answer(title: str, entry: Any, labels: Labels) -> Item:
     if is_table_one(answer) and answer.keys == 3:
         item.grouping = labels.name_variable(answer.columns[2])
     item.notes = list_answer_notes(answer, labels)
+    if not is_rounded and reveals_small_missing_count(answer):
+        item.notes.append(MISSING_COUNT_WARNING)
     if entry.get("absent") or entry.get("outdated"):
-        item.notes += entry["display"]["footnotes"][len(list_footnotes(answer, entry["share"])) :]
+        item.notes += site_footnotes
     return item
 
 
