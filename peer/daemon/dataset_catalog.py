@@ -148,6 +148,13 @@ class DatasetCatalog:
             return dict(given)
         return complete_mapping(dataset.mapping, dataset.columns, wanted, given)
 
+    def find_former_dataset(self, task: TaskId, name: str) -> Dataset | None:
+        """Return the dataset with which this device has accepted a task or an earlier revision of it."""
+        if not self._sources.has_table(task, name):
+            return None
+        source = self._sources.table(task, name).source
+        return self.registry.find(source) if source else None
+
     def complete_table(self, table: TaskTable, task: Mapping[str, Any]) -> TaskTable:
         """Return the data settings of an offered task, completed with its dataset's mapping and split options."""
         dataset = self.registry.find(table.source) if table.source else None

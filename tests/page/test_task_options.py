@@ -192,6 +192,24 @@ def test_owners_declare_a_cluster_and_the_author_revises_the_task(clinics):
     clinics.wait(1, "/tasks", decision="accepted", columns=[column for column in card["columns"] if column["name"] != "pulse"])
 
 
+def test_revision_preselects_the_dataset_that_the_task_reads(clinics):
+    clinics.draft("cough")
+    card = clinics.send()
+    control = clinics.controls[1]
+    own = clinics.write(1)
+    control.post(f"/tasks/{card['id']}/accept", {"source": str(own)}, TIMEOUT_S)
+    other = clinics.write(2)
+    added = control.post("/datasets", {"source": str(other)}, TIMEOUT_S)
+    control.post(f"/datasets/{added['dataset']['id']}/select")
+    clinics.controls[0].post(f"/tasks/{card['id']}/revise", {"updates": "per-site", "is_validated": True}, TIMEOUT_S)
+    clinics.wait(1, "/tasks", decision="offered")
+
+    page = clinics.open(1, "/sharing")
+    clinics.window.wait_for_text("Your newest three rows")
+    assert page.get_by_label("Dataset", exact=True).locator("option:checked").inner_text() == own.stem
+    control.post(f"/tasks/{clinics.target}/decline")
+
+
 def test_private_task_publishes_only_confirmed_values_and_shows_its_cost(clinics):
     page, window = clinics.draft("stroke", "Differential privacy"), clinics.window
     page.get_by_label("Add noise").check()

@@ -38,6 +38,8 @@ class ColumnMapping(ResponseModel, frozen=True):
     """The entries by which a task's columns and values are read from a local file, as in `chinwag data map`."""
 
     map: dict[str, str]
+    former_dataset: str | None
+    """The id of the dataset with which this device has accepted the task or an earlier revision."""
 
 
 class Aim(RequestModel, frozen=True):
@@ -325,7 +327,8 @@ def _create_preview_routes(daemon: Daemon) -> list[Route]:
         params = await read_json_body(request, Acceptance)
         task, summary = resolve_task(daemon, request)
         table = daemon.table_for(task, summary["name"], params.source, params.map, params.test, params.holdout)
-        return {"map": table.map}
+        dataset = daemon.datasets.find_former_dataset(task, summary["name"])
+        return {"map": table.map, "former_dataset": dataset.id if dataset else None}
 
     async def build_preview(request: Request, params: Acceptance) -> Mapping[str, Any]:
         task, summary = resolve_task(daemon, request)

@@ -12,7 +12,7 @@ import { renderWeightChoice, takesWeights } from "./boosted-trees.js";
 import { h } from "./dom.js";
 import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { offerStandingConsent, renderStandingExcess } from "./standing-consent.js";
-import { state } from "./state.js";
+import { refresh, state } from "./state.js";
 import { formatAgo, formatList, formatDate, pluralize } from "./format.js";
 import { removeCommands } from "./next-steps.js";
 
@@ -20,12 +20,25 @@ import { removeCommands } from "./next-steps.js";
 const previewCache = new Map();
 const acceptanceFields = new Map(); // The owner's choices by task, preserved across renders.
 const chosenDatasets = new Map(); // The id of the dataset that the owner chose, by task.
+const pendingLookups = new Set(); // The tasks whose earlier dataset has been requested.
 
 const getDataset = (card) =>
 	state.datasets.find(({ id }) => id === chosenDatasets.get(card.original_id)) ?? findBestDataset([...card.form.targets, ...card.form.columns]);
 
+/** Preselect the dataset that the earlier revisions of a task read. Another one may fit as well, but would disclose other rows. */
+async function selectFormerDataset(card) {
+	const found = await post(`/tasks/${card.id}/mapping`, {}).catch(() => null);
+	chosenDatasets.set(card.original_id, found?.former_dataset);
+	await refresh();
+}
+
 export function renderOffer(card) {
 	if (card.custom) return renderCustomOffer(card);
+	if (card.former_ids.length && !chosenDatasets.has(card.original_id)) {
+		if (!pendingLookups.has(card.original_id)) selectFormerDataset(card);
+		pendingLookups.add(card.original_id);
+		return h("p", { role: "status" }, "Looking at your rows …");
+	}
 	const sources = state.datasets.map(({ source }) => source),
 		key = JSON.stringify([card.id, getDataset(card)?.id, sources, state.data?.rows, state.treeLimits, card.epsilon && state.budgets]),
 		cached = previewCache.get(key);
