@@ -98,7 +98,10 @@ class DateRange(NamedTuple):
     def parse(cls, text: str) -> DateRange:
         """Read a range as `str` writes it, or one of whole months such as "2026-03 to 2026-05". Raises ValueError."""
         first, last = text.split(" to ")
-        day_after = (np.datetime64(last) + 1).astype("datetime64[D]")
+        last_period = np.datetime64(last)
+        unit, _ = np.datetime_data(last_period.dtype)
+        one_period = np.array(1, dtype=f"timedelta64[{unit}]")
+        day_after = (last_period + one_period).astype("datetime64[D]")
         return cls(parse_day(first), int(day_after.astype(np.int64)) - 1)
 
     def measure_distance(self, days: Ints) -> Ints:

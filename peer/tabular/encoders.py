@@ -243,7 +243,7 @@ class DateEncoder:
                 self._example = cells[k], str(timestamps[k])[:10], str(swapped[k])[:10]
         if form.has_date:
             days = timestamps.astype("datetime64[D]").astype(np.int64)
-            timestamps[np.isin(days, self._missing_days)] = np.datetime64("NaT")
+            timestamps[np.isin(days, self._missing_days)] = np.datetime64("NaT", "s")
             self.day_counts.add(days[~np.isnat(timestamps)])
         if form.has_date and form.has_clock:
             timestamps = self._convert_to_zone(cells, timestamps)

@@ -20,7 +20,7 @@ WARDS = ["Medicine", "Surgery", "ICU"]
 
 def table(count: int = 315) -> dict[str, list[Any]]:
     """Generate waiting times that depend on ward, weekday and age, without noise."""
-    days = np.datetime64("2026-01-05") + np.arange(count)
+    days = np.datetime64("2026-01-05") + np.arange(count).astype("timedelta64[D]")
     wards = [WARDS[k % 3] for k in range(count)]
     ages = [20.0 + (k * 7) % 50 for k in range(count)]
     waits = [

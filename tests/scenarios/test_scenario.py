@@ -166,7 +166,8 @@ def test_files_partition_gives_one_peer_per_file(tmp_path: Path) -> None:
 
 def test_categorical_and_date_columns_are_encoded(tmp_path: Path) -> None:
     """The label is true on Mondays and for the Surgery ward, so no numeric column predicts it."""
-    days, wards = np.datetime64("2026-01-05") + np.arange(420), ["Medicine", "Surgery", "ICU"]
+    days = np.datetime64("2026-01-05") + np.arange(420).astype("timedelta64[D]")
+    wards = ["Medicine", "Surgery", "ICU"]
     lines = [f"{k % 11},{wards[k % 3]},{day},{'yes' if k % 7 == 0 or k % 3 == 1 else 'no'}" for k, day in enumerate(days)]
     (tmp_path / "visits.csv").write_text("age,ward,booked,late\n" + "\n".join(lines) + "\n")
     data = '[data]\nsource = "visits.csv"\ntarget = "late"\npartition = "quantity"'
