@@ -79,6 +79,7 @@ UNIMPLEMENTED_CLAUSES = GROUP_CLAUSES | {
     "3.9.2",
     "5.2.8",
     "5.3.11",
+    "7.1.14",
     "7.2.4",
     "7.3.9",
     "7.5.10",
@@ -91,7 +92,7 @@ UNIMPLEMENTED_CLAUSES = GROUP_CLAUSES | {
     "7.8.7",
 }
 """Clauses that the JavaScript peer omits: mDNS, held-out evaluation, neural networks, set-valued and iterative models, all-reduce
-schedules and secure aggregation groups.
+schedules, secure aggregation groups and tasks with definitions.
 """
 
 
