@@ -5,7 +5,7 @@ import os
 import sqlite3
 import sys
 from contextlib import closing
-from pathlib import PureWindowsPath
+from pathlib import PurePosixPath, PureWindowsPath
 from types import SimpleNamespace
 
 import pytest
@@ -76,6 +76,10 @@ def test_service_access_check_names_the_firewall_and_shares_on_windows(monkeypat
 def test_sqlite_uri_of_a_share_has_no_authority():
     assert build_read_only_uri(PureWindowsPath(r"\\nas\lab\a b.db")) == "file:////nas/lab/a%20b.db?mode=ro"
     assert build_read_only_uri(PureWindowsPath(r"C:\lab\a.db")) == "file:///C:/lab/a.db?mode=ro"
+
+
+def test_sqlite_uri_escapes_the_characters_of_its_syntax():
+    assert build_read_only_uri(PurePosixPath("/lab/50% é?#.db")) == "file:///lab/50%25%20%C3%A9%3F%23.db?mode=ro"
 
 
 def test_sqlite_accepts_a_path_that_starts_with_two_slashes(tmp_path):

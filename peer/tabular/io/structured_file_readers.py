@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import io
 import json
+import os
 import re
 import shutil
 import tempfile
@@ -16,6 +17,7 @@ from functools import partial
 from itertools import chain
 from pathlib import Path, PurePath
 from typing import Any, Final
+from urllib.parse import quote
 
 import numpy as np
 
@@ -105,11 +107,12 @@ def _flatten(record: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, An
 
 def build_read_only_uri(path: PurePath) -> str:
     """Return the URI with which SQLite opens an absolute path for reading."""
-    uri = path.as_uri()
-    if not uri.startswith("file:///"):
-        # The server of a Windows share becomes the URI's authority, which SQLite rejects. It accepts the server as part of the path.
-        uri = "file:////" + uri.removeprefix("file://")
-    return f"{uri}?mode=ro"
+    # The URI has no authority, because SQLite accepts the server of a Windows share only as part of the path.
+    text = path.as_posix()
+    if not text.startswith("/"):
+        text = f"/{text}"
+    quoted = quote(os.fsencode(text), safe="/:")
+    return f"file://{quoted}?mode=ro"
 
 
 def read_sqlite(path: Path, part: str | None) -> ConvertedText:
