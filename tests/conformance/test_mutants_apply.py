@@ -1,5 +1,7 @@
 """Fast checks that every mutant still applies and has a relevant case. `make mutants` verifies that each is caught."""
 
+import subprocess
+import sys
 from collections import Counter
 from pathlib import Path
 
@@ -15,9 +17,15 @@ ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.slow
-def test_every_mutant_is_valid_python():
+def test_every_mutant_is_valid_python_without_undefined_names(tmp_path):
+    """A mutant that raises NameError tests a crash instead of the fault that it names."""
     for mutant in MUTANTS:
-        assert compile((ROOT / mutant.file).read_text(encoding="utf-8").replace(mutant.old, mutant.new), mutant.name, "exec")
+        source = (ROOT / mutant.file).read_text(encoding="utf-8").replace(mutant.old, mutant.new)
+        compile(source, mutant.name, "exec")
+        (tmp_path / f"{mutant.name}.py").write_text(source, encoding="utf-8")
+    command = [sys.executable, "-m", "ruff", "check", "--isolated", "--no-cache", "--select=F821", "--output-format=concise"]
+    linted = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert linted.returncode == 0, linted.stdout + linted.stderr
 
 
 def test_mutant_names_are_unique():

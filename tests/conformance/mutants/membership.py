@@ -267,7 +267,7 @@ GUESTS = (
         "peer/links/join_client.py",
         "        if joiner.is_inviter:\n            raise _build_refusal_error(joiner)",
         "        if joiner.is_inviter:\n"
-        "            joiner = await _join_at(endpoint, invite, name, seeds, wall, connect_relay)\n"
+        "            joiner = await _join_at(endpoint, invite, make_joiner, wall, connect_relay)\n"
         "            raise _build_refusal_error(joiner)",
         ("3.4.2",),
         "joiner",
@@ -441,7 +441,7 @@ LATER = (
         "unknown-fields-of-cards-refused",
         OPEN_FORM,
         "        names, self.has_more = list(raw), True\n",
-        '        raise WrongType(f"{where}: a field that it does not have")\n',
+        '        names = list(raw)\n        raise WrongType(f"{where}: a field that it does not have")\n',
         ("2.5.1",),
     ),
     Mutant("ignores-unknown-field-order", OPEN_FORM, "        if names[: len(known)] != list(known):", "        if False:", ("2.5.1",)),
@@ -475,7 +475,13 @@ LATER = (
         "        if hasattr(task, 'unknown'):\n            return []\n        check_definition(task)\n",
         ("7.1.8",),
     ),
-    Mutant("ignores-required-features", TASKS, "    if not unknown:\n", '    if not unknown or fields.pop("needs", None):\n', ("7.1.8",)),
+    Mutant(
+        "ignores-required-features",
+        TASKS,
+        "    unknown = known.unknown\n",
+        '    unknown = () if fields.pop("needs", None) else known.unknown\n',
+        ("7.1.8",),
+    ),
 )
 
 TASK_CARDS = (
