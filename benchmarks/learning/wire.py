@@ -16,7 +16,7 @@ from scenarios.testbed.runner import run_live
 from .problems import make_problem
 
 EXCHANGES: Final = {"weights": 180, "statistics": 60}
-"""The total number of exchanges per run, keyed by the measured part. With weights, about 50 are spent on feature scaling."""
+"""The total number of exchanges per run, keyed by the measured part. With weights, about 10 are spent on feature scaling."""
 
 TIMEOUT_S: Final = 240.0
 
