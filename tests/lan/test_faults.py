@@ -8,8 +8,8 @@ from __future__ import annotations
 import random
 import sqlite3
 import time
-from collections.abc import Callable, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from typing import Any
 
 import numpy as np
@@ -76,18 +76,28 @@ def test_crashes_during_exchanges_lose_and_duplicate_nothing(group_of_four: Grou
             victim = wait_for_commit(devices, is_initiator=turn % 4 == 0)
         victim.kill()
         others = [device for device in devices if device is not victim]
-        for device in others:
-            device.freeze()
-        in_doubt += assert_conserved(devices)
-        for device in others:
-            device.thaw()
+        with frozen(others):
+            in_doubt += assert_conserved(devices)
         victim.start()
         victim.wait_until_up()
     group_of_four.agree(devices)
     assert {epoch(device) for device in devices} == {before}, "a daemon that was away for a second is no reason for a new epoch"
     assert in_doubt > 0, "no kill fell between a COMMIT and its DONE"
-    assert_conserved(devices)
+    with frozen(devices):
+        assert_conserved(devices)
     until(lambda: not any(device.saved().prepared for device in devices), lambda: "an exchange stays in doubt")
+
+
+@contextmanager
+def frozen(devices: Sequence[Device]) -> Iterator[None]:
+    """Suspend the daemons, so that no exchange falls between the reading of two stores."""
+    for device in devices:
+        device.freeze()
+    try:
+        yield
+    finally:
+        for device in devices:
+            device.thaw()
 
 
 def wait_for_commit(devices: Sequence[Device], *, is_initiator: bool) -> Device:
