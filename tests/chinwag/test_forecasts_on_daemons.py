@@ -12,6 +12,7 @@ import pytest
 
 import chinwag
 from peer.api_client import Control
+from peer.learning.stats.sufficient_statistics import pooled_rows
 from scenarios.synthetic_readings import generate_load
 from scenarios.testbed.devices import Device, provision_network, until
 from tests.chinwag.test_daemon_backend import LocalHost
@@ -40,9 +41,18 @@ def fit_pooled(days):
     return chinwag.GossipForecaster(device="device").fit(logs).coef_
 
 
+def count_stored_rows(device):
+    for (_, part), result in device.saved().results.items():
+        if part == "statistics":
+            return round(pooled_rows(result.arrays))
+    return 0
+
+
 def wait_for_rows(device, days):
     expected = sum(24 * (count - 7) for count in days.values())
     until(lambda: Control.of(device.home).get("/status")["tasks"][0]["rows_total"] == expected, device.read_log_tail, 120)
+    # The status can be one write ahead of the store, from which `load_model` reads.
+    until(lambda: count_stored_rows(device) == expected, device.read_log_tail)
 
 
 @pytest.fixture(scope="module")
