@@ -93,6 +93,10 @@ class Clinics:
         """Wait until the text is among the details of a request, which are folded away."""
         self.window.page.get_by_text(text).first.wait_for(state="attached")
 
+    def expect_replacement(self, card):
+        """Allow a failed request for the report of a task that is being revised. The page's status can be older than the revision."""
+        self.window.expect(f"/models/{card['id']}/report")
+
     def audit(self, name):
         assert audit_page(self.window.page, name, **PHONE) == []
         self.window.check()
@@ -187,6 +191,7 @@ def test_owners_declare_a_cluster_and_the_author_revises_the_task(clinics):
     page.get_by_role("button", name="Review the changes").click()
     window.wait_for_text("consent carries over")
     clinics.audit("revision")
+    clinics.expect_replacement(card)
     page.get_by_role("button", name="Replace the task").click()
     window.wait_for_text("This device is in the cluster “north”")
     clinics.wait(1, "/tasks", decision="accepted", columns=[column for column in card["columns"] if column["name"] != "pulse"])
@@ -201,6 +206,7 @@ def test_revision_preselects_the_dataset_that_the_task_reads(clinics):
     other = clinics.write(2)
     added = control.post("/datasets", {"source": str(other)}, TIMEOUT_S)
     control.post(f"/datasets/{added['dataset']['id']}/select")
+    clinics.expect_replacement(card)
     clinics.controls[0].post(f"/tasks/{card['id']}/revise", {"updates": "per-site", "is_validated": True}, TIMEOUT_S)
     clinics.wait(1, "/tasks", decision="offered")
 
