@@ -94,8 +94,9 @@ class Clinics:
         self.window.page.get_by_text(text).first.wait_for(state="attached")
 
     def expect_replacement(self, card):
-        """Allow a failed request for the report of a task that is being revised. The page's status can be older than the revision."""
-        self.window.expect(f"/models/{card['id']}/report")
+        """Allow a refused request for the report of a task that is being revised. The page's status can be older than the revision."""
+        address = f"http://127.0.0.1:{self.controls[0].port}"
+        self.window.expect(f"409 (Conflict) {address}/api/v1/models/{card['id']}/report")
 
     def audit(self, name):
         assert audit_page(self.window.page, name, **PHONE) == []
