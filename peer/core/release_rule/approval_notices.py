@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from protocol.release_rule.statements import Status
+from protocol.release_rule.plans import Cause
+from protocol.release_rule.statements import Request, Status
 
 from ..events import Action, Notify
 from .blocking_reasons import LedgerReporter
 from .ledger_state import LedgerState
 from .owner_approvals import ApprovalKind, PendingApproval, find_pending_approval, list_requests
+from .scope_state import ScopeState
 
 
 class ApprovalNotices:
@@ -20,6 +22,7 @@ class ApprovalNotices:
         self._reporter = LedgerReporter(ledger)
         self._announced: dict[bytes, tuple[ApprovalKind | None, int]] = {}
         self._asked_to_correct: set[bytes] = set()
+        self._shared_requests: dict[bytes, Request] = {}
 
     def update(self) -> list[Action]:
         """Find the requests that wait for this device's owner, and return a notice for each new one."""
@@ -29,9 +32,9 @@ class ApprovalNotices:
         for scope, offers in ledger.offers.items():
             state = ledger.scopes.get(scope)
             requests = list_requests(ledger.context.me, offers, ledger.graph)
-            if state is not None and state.waits_for_rows and state.decision.request is not None and ledger.is_waiver_requested(scope):
-                # Another member cannot wait, and its waiver needs the approval of everybody whom it would expose.
-                requests.append(replace(state.decision.request, corrections=()))
+            self._update_shared_request(scope, state)
+            if scope in self._shared_requests:
+                requests.append(self._shared_requests[scope])
             pending = find_pending_approval(ledger.context.me, requests, offers, ledger.graph, ledger.absences.lost)
             ledger.pending[scope] = pending
             if state is not None:
@@ -47,6 +50,17 @@ class ApprovalNotices:
                 notices.append(Notify("approval.requested", facts))
         self._asked_to_correct &= correcting
         return notices
+
+    def _update_shared_request(self, scope: bytes, state: ScopeState | None) -> None:
+        """Take up the request of a member that cannot wait, because its waiver needs the approval of everybody whom it would expose."""
+        previous = self._shared_requests.pop(scope, None)
+        if state is None or not self._ledger.is_waiver_requested(scope):
+            return
+        if state.waits_for_rows and state.decision.request is not None:
+            self._shared_requests[scope] = replace(state.decision.request, corrections=())
+        elif previous is not None and state.decision.cause == Cause.LOADING:
+            # There is no plan while a member reloads its rows. The request stays visible, as this device's own would.
+            self._shared_requests[scope] = previous
 
     def _mark_announced(self, scope: bytes, pending: PendingApproval) -> bool:
         """Remember a request, and return True if it is new."""

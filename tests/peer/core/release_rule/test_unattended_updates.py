@@ -148,6 +148,23 @@ def test_owner_who_approves_unasked_makes_the_others_be_asked():
 
 
 @pytest.mark.slow
+def test_request_of_another_member_stays_listed_while_a_device_reloads_its_rows():
+    world, task = split_update_and_heal("batched", wait_for_absent=WAIT_S)
+    first, second, *others = world.devices
+    approve(world, task, first)
+
+    def is_request_missing():
+        return not requests(world, task).keys() >= set("cdef")
+
+    world.edit(second, add=1)
+    # The simulation stops at the first event after which a request is missing.
+    world.queue.run(world.queue.now + 4, is_request_missing)
+    assert requests(world, task) == dict.fromkeys("bcdef", "waiver")
+    approve(world, task, second, *others)
+    assert rows(first, task) == count_rows(world.devices)
+
+
+@pytest.mark.slow
 def test_halves_that_reached_the_same_number_are_joined():
     world, task = split_update_and_heal("per-site", wait_for_absent=0, is_evaluated=True)
     assert [rows(device, task) for device in world.devices] == [180] * 6

@@ -8,7 +8,7 @@ import pytest
 
 from peer.api_client import ControlError, Exit
 from peer.cli import main
-from tests.peer.daemon.test_process_lifecycle import PATIENCE_S, get, post, until
+from tests.peer.daemon.test_process_lifecycle import get, post, until
 from tests.peer.web.routes.feature_tours import run_network
 
 CARD = {"name": "dose", "model": "ridge", "columns": [{"name": "age"}], "target": {"name": "dose", "classes": []}}
@@ -22,18 +22,6 @@ def write_rows(path, seed, count):
 async def wait_for_request(daemon):
     response = await until(daemon, lambda response: bool(response["approvals"]), "/approvals")
     return response["approvals"][0]
-
-
-async def approve_when_listed(daemon):
-    """Approve a request that another member caused. It is not listed while a member reloads its rows, as after a change of policy."""
-    async with asyncio.timeout(PATIENCE_S):
-        while True:
-            await wait_for_request(daemon)
-            try:
-                return await post(daemon, "/approvals/dose")
-            except ControlError as error:
-                if not error.sentence.startswith("0 approval requests"):
-                    raise
 
 
 async def wait_for_rows(daemon, count):
@@ -68,7 +56,7 @@ def test_owners_answer_a_waiver_request_with_the_per_site_policy(tmp_path, capsy
             with pytest.raises(ControlError, match="has changed"):
                 await post(north, "/approvals/dose", {"exposes": requests[0]["per_site"]})
             await post(north, "/approvals/dose", {"exposes": requests[0]["per_site"], "per_site": True})
-            await approve_when_listed(south)
+            await post(south, "/approvals/dose")
             assert await run_command(tmp_path / "west", "approve", "dose", "--per-site", "--yes") == 0
             assert "Approved per-site updates for dose." in capsys.readouterr().out
             await wait_for_rows(north, 130)
