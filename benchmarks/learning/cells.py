@@ -48,11 +48,8 @@ CONFIGURATIONS: Final = tuple((data, model, peers) for peers in PEERS for data, 
 DEFAULT_LEARNERS: Final = {"logistic": LEARNERS["logistic"], "line": LEARNERS["linear-sgd"], MLP_MODEL: LEARNERS[MLP_MODEL]}
 """Chinwag's learner for each model, which supplies the default learning rate and number of local steps."""
 
-TRAFFIC_CONFIGURATIONS: Final = (
-    *((data, model, 8) for data, model in (*DATA, ("digits", MLP_MODEL), ("digits", "lda"))),
-    ("digits", "logistic", 32),
-)
-"""The configurations in which real daemons' traffic is counted. The cost of joining depends on the peer count, so two counts are used."""
+TRAFFIC_CONFIGURATIONS: Final = tuple((data, model, 8) for data, model in (*DATA, ("digits", MLP_MODEL), ("digits", "lda")))
+"""The (dataset, model, peers) combinations in which real daemons' traffic is counted."""
 
 FEW_STEPS: Final = 5
 """An alternative number of local steps for tuning, since plain averaging does better with fewer steps."""

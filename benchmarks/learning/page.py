@@ -100,8 +100,7 @@ relative distance between a peer's statistics and the pooled statistics, average
 
 Traffic was counted on one split at the network interfaces of real daemons, each on its own host (`benchmarks/learning/wire.py`). It
 includes TLS, TCP with acknowledgements, IP, Ethernet, rejected proposals and mDNS. Setup is everything before the first weight exchange:
-discovery, handshakes, peer records and agreement on feature scaling. Exchanges cost more with 32 devices because the daemons shared two
-cores: late replies are acknowledged separately by TCP, and every other proposal reaches a busy peer.
+discovery, handshakes, peer records and agreement on feature scaling. It grows with the number of devices.
 
 The other methods have no daemon, so their traffic in the tables above is calculated from f32 models plus Chinwag's per-exchange overhead.
 For `fedavg` and `scaffold`, only uploads are counted.
