@@ -123,7 +123,7 @@ class Fleet(Consortium):
         self.tasks[TaskId(card_id(card))] = task
         return card
 
-    def _draw_rows(self, count: int) -> Rows:
+    def draw_rows(self, count: int) -> Rows:
         labels = self._generator.integers(0, 3, count)
         return Rows(self._generator.normal(labels[:, None], 1.0, (count, 2)), labels)
 
