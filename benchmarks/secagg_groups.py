@@ -80,7 +80,7 @@ def _measure_convergence(count: int, view: int) -> str:
         simulation.queue.run(simulation.queue.now + POLL_INTERVAL_S)
         if len(models := _collect_models(simulation)) == 1 and next(iter(models))[0] == count:
             return f"after {simulation.queue.now:.1f} s, {sum(simulation.network.bytes_sent) / count / 1000:,.0f} KB sent per device"
-    return f"not after {TIMEOUT_S:.0f} s"
+    return f"after {TIMEOUT_S:.0f} s, {_describe_models(simulation)}"
 
 
 def _measure_churn(count: int, report: Callable[[str], None] = lambda message: None) -> str:
