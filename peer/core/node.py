@@ -1,8 +1,8 @@
 """The sans-I/O state machine of a peer: it consumes events and returns ordered actions.
 
 `Node` dispatches events and messages and runs the timers. It delegates to `connections.py` (admission and handshakes),
-`signed_document_sync.py` (signed data), `owner_commands.py`, `exchange_coordinator.py`, `task_participation.py` (one task) and `status.py`.
-Time is an argument and the random generator is injected, so the simulator and the daemon run the same code.
+`signed_document_sync.py` (signed data), `owner_commands.py`, `exchange_coordinator.py`, `tasks/participation.py` (one task) and
+`status.py`. Time is an argument and the random generator is injected, so the simulator and the daemon run the same code.
 """
 
 from __future__ import annotations

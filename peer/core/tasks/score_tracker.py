@@ -1,6 +1,6 @@
 """Scheduling and tracking of model scores on local held-out data, with an alarm for significant drops.
 
-The trainer computes the scores, for a model supplied by `task_participation.py`.
+The trainer computes the scores, for a model supplied by `participation.py`.
 """
 
 from __future__ import annotations
