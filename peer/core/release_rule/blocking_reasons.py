@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 from protocol.identity import PeerId
 from protocol.release_rule.plans import Cause
 from protocol.release_rule.statements import Offer, Stage, Status, get_owner
+from protocol.secagg.attendance import ABSENT_DEVICES
 
 from ..events import TaskId
 from ..tasks.activity import Blocker
@@ -216,6 +217,18 @@ class LedgerReporter:
         quiet = {peer for peer in map(get_owner, request.corrections) if not _asks_itself(peer, offers[peer])}
         return tuple(peer for peer in state.decision.peers if peer not in quiet)
 
+    def _list_uninformed(self, state: ScopeState, peers: tuple[PeerId, ...]) -> list[PeerId]:
+        """Return the connected devices from which this device's offer is withheld, because release 0.3.0 cannot decode it."""
+        offer = self._ledger.offers[state.terms.scope].get(self._context.me)
+        if offer is None or offer.attendance is None:
+            return []
+        uninformed = []
+        for peer in peers:
+            links = self._context.links.get_established(peer)
+            if any(link.hello is not None and ABSENT_DEVICES not in link.hello.capabilities for link in links):
+                uninformed.append(peer)
+        return uninformed
+
     def _explain(self, state: ScopeState, block: Block, now: float) -> Explanation:
         listed = self._list_names(set(block.peers) - {self._context.me})
         if self._context.me in block.peers:
@@ -234,6 +247,9 @@ class LedgerReporter:
                 why = f"comparing the next total with earlier ones could reveal data, so it needs approval on {names}"
                 if state.decision.can_use_fresh_rows:
                     why += f", or {_describe_batch(state)}"
+                uninformed = self._list_uninformed(state, block.peers)
+                if uninformed:
+                    why += f"; update Chinwag on {join_names(self._list_names(uninformed))}, where the request cannot appear until then"
                 return Explanation(why, approve)
             case LocalCause.OWN_APPROVAL:
                 return Explanation(

@@ -82,3 +82,19 @@ def test_card_of_an_earlier_release_does_not_wait_while_that_release_takes_part(
     switch_off(world, d)
     append(world, a)
     assert a.get_status(task)["contributors"] == list("abc")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("wait_for_absent", "is_withheld_from_d"), [(DEFAULT_WAIT_FOR_ABSENT_S, True), (None, False)])
+def test_status_names_an_older_member_that_cannot_see_the_approval_request(wait_for_absent, is_withheld_from_d):
+    world = Consortium(4, factories={3: make_released_device})
+    a, b, c, d = world.devices
+    world.create_task(world.devices, "batched")
+    world.run()
+    task = world.create_task([a, b, c], "batched", wait_for_absent=wait_for_absent)
+    world.run(30)
+    why = a.get_status(task)["blocked"]["why"]
+    assert "needs approval on d" in why
+    assert ("update Chinwag on d," in why) == is_withheld_from_d
+    asked = {number for _, number, kind, _ in world.events if kind == "approval.requested"}
+    assert (d.number not in asked) == is_withheld_from_d
