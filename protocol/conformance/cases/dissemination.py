@@ -62,8 +62,11 @@ def expect_forwarded(wire: Wire, card: bytes) -> None:
     wire.expect_matching(lambda message: card in extract_cards(message), "the forwarded card")
 
 
-def expect_not_forwarded(wire: Wire, card: bytes, kind: str = "") -> None:
-    """Check that the tested peer stays connected and does not gossip `card`, a signed task definition, peer record or revocation."""
+def expect_not_forwarded(wire: Wire, card: bytes, kind: str = "record") -> None:
+    """Check that the tested peer stays connected and does not gossip `card`, a signed task definition, peer record or revocation.
+
+    The default `kind` is the one with the longest wait, so that a caller that omits it cannot miss a forwarded card.
+    """
     wire.send_messages(Ping())
     began, is_alive = wire.clock(), False
     quiet_s = RECORD_QUIET_S if kind == "record" else QUIET_S
