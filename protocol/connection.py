@@ -162,6 +162,8 @@ class Connection:
         self._reader = FrameReader()
         self._reader.budget = MAX_EARLY_BYTES
         self._last_data_at = self._last_message_at = self._last_ping_at = self._state_entered_at = -math.inf
+        self._skipped_types: set[int] = set()
+        self._skip_reasons: list[str] = []
         initial_states = {
             (True, True): ConnectionState.WAITING,
             (True, False): ConnectionState.DOOR,
@@ -200,6 +202,12 @@ class Connection:
             events.append(Closed(code, True, f"{type(error).__name__}: {error}"))
             answers.append(self.close(code))
         return events, b"".join(answers)
+
+    def take_skip_reasons(self) -> list[str]:
+        """Return why optional messages were skipped since the last call. Each message type is reported once per connection."""
+        reasons = self._skip_reasons
+        self._skip_reasons = []
+        return reasons
 
     @property
     def missing_bytes(self) -> int:
@@ -293,7 +301,10 @@ class Connection:
             return None
         try:
             return MessageReceived(decode_message(frame.type, frame.payload))
-        except WireError:
+        except WireError as error:
+            if frame.type not in self._skipped_types:
+                self._skipped_types.add(frame.type)
+                self._skip_reasons.append(f"the optional message {frame.type:#x} is malformed and was skipped: {error}")
             return None
 
     def _enter(self, state: ConnectionState, now: float) -> None:

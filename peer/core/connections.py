@@ -7,6 +7,7 @@ from typing import Final
 
 from protocol.audit_checkpoints import WITNESS
 from protocol.backward_compat import LATER_CARDS
+from protocol.capabilities import Greeting, pack_capabilities
 from protocol.connection import Connection
 from protocol.custom_models.app_steps import APPS
 from protocol.exchange import PLANS
@@ -123,13 +124,14 @@ class ConnectionManager:
         has_room = sum(not link.is_dialled for link in self._links) < MAX_ANSWERED
         return has_room and not self._reputation.is_banned(certificate.peer if certificate else None, remote[0], now)
 
-    def on_hello(self, link: Link, hello: Hello, now: Seconds) -> list[Action]:
+    def on_hello(self, link: Link, message: Hello, now: Seconds) -> list[Action]:
         """Complete a connection's handshake after the remote peer's HELLO message.
 
         This sends the known revocations first, then peer records and task definitions, and then asks for the outcome of any interrupted
         averaging exchanges.
         """
         assert link.certificate is not None
+        hello = Greeting.from_hello(message)
         if link.certificate.not_after <= now or self._membership.has_expired(now):
             return self.request_renewal(link, hello, now)  # With an expired certificate on either side, the link serves only for renewal.
         self._links.mark_established(link, hello)
@@ -187,7 +189,7 @@ class ConnectionManager:
             actions += self.send_checkpoint(link, now)
         return actions
 
-    def request_renewal(self, link: Link, hello: Hello, now: Seconds) -> list[Action]:
+    def request_renewal(self, link: Link, hello: Greeting, now: Seconds) -> list[Action]:
         """Ask a neighbour that can issue certificates to renew this peer's membership certificate, if it is nearing expiry."""
         if INVITER not in hello.capabilities or not self._membership.wants_renewal(link.peer, now):
             return []
@@ -224,6 +226,17 @@ class ConnectionManager:
         """Close a connection because the remote peer misbehaved, and count the incident towards a temporary ban."""
         self._reputation.record_close(link.peer, link.host, code, now)
         return self.close(link, code, now)
+
+    def refuse_frame(self, link: Link, code: CloseCode, reason: str, now: Seconds) -> list[Action]:
+        """Close a connection because of a frame that the remote peer must not send, and report the reason."""
+        return [*self.report_refusal(link, reason), *self.close_for_offense(link, code, now)]
+
+    def report_refusal(self, link: Link, reason: str) -> list[Action]:
+        """Report why a member's frame was refused. Other clients are not reported, because anybody could then fill the log."""
+        if link.certificate is None:
+            return []
+        peer = link.certificate.peer
+        return [Notify("frame.refused", {"peer": peer.hex(), "name": self._view.name(peer), "reason": reason})]
 
     def drop(self, link_id: LinkId, reason: str, now: Seconds, *, is_cut: bool = False) -> list[Action]:
         """Clean up after a connection has ended. `is_cut` is true if it broke without an orderly CLOSE message."""
@@ -265,4 +278,6 @@ class ConnectionManager:
             FORECASTS,
             *self.extension_capabilities,
         )
-        return Hello(versions=(VERSION,), agent=self._agent, capabilities=advertised, revocations=revocations, tasks=tasks)
+        return Hello(
+            versions=(VERSION,), agent=self._agent, capabilities=pack_capabilities(advertised), revocations=revocations, tasks=tasks
+        )

@@ -339,7 +339,7 @@ class Node:
             self._view.record_activity(link.certificate.peer, now)
             messages = [event.message for event in events if isinstance(event, MessageReceived)]
             if not self.reputation.may_send(link.certificate.peer, messages, len(answer) // PONG_BYTES, now):
-                return self._connections.close_for_offense(link, CloseCode.LIMIT, now)
+                return self._connections.refuse_frame(link, CloseCode.LIMIT, "it exceeds the rate limit", now)
         n_uneventful_chunks = 0
         for event in events:
             if link_id not in self._links:
@@ -354,19 +354,22 @@ class Node:
                     try:
                         actions += extension.on_chunk(link, xid, piece, now)
                         n_uneventful_chunks += extension.is_idle(now)
-                    except WireError:
-                        actions += self._connections.close_for_offense(link, CloseCode.PROTOCOL, now)
+                    except WireError as error:
+                        actions += self._connections.refuse_frame(link, CloseCode.PROTOCOL, f"CHUNK: {error}", now)
                 case ChunkReceived(xid, piece):
                     link.credit_bytes -= len(piece)
                     actions += (
                         self._exchanges.receive_chunk(link, xid, piece, now)
                         if link.credit_bytes >= 0
-                        else self._connections.close_for_offense(link, CloseCode.LIMIT, now)
+                        else self._connections.refuse_frame(link, CloseCode.LIMIT, "CHUNK: more data than was agreed", now)
                     )
                 case Closed(code, by_us, reason):
                     if by_us:
                         self.reputation.record_close(link.peer, link.host, code, now)
+                        actions += self._connections.report_refusal(link, reason)
                     actions += [*self._connections.drop(link_id, reason or f"closed with code {code}", now), Disconnect(link_id)]
+        for reason in link.connection.take_skip_reasons():
+            actions += self._connections.report_refusal(link, reason)
         if events:
             self._is_mid_transfer = n_uneventful_chunks == len(events)
         else:

@@ -43,6 +43,7 @@ from protocol.stored_statistics import StatisticsIndex
 from protocol.task_notices import Notices
 from protocol.wire import WireError
 
+from ..capabilities import pack_capabilities, unpack_capabilities
 from .case import Failed, Hung, Unclean, Unimplemented, WrongCode
 from .fixtures import Kit
 
@@ -135,9 +136,9 @@ class Trial:
         `needs` lists the optional protocol features that the test requires. Raises Unimplemented if the tested peer lacks one.
         """
         wire = self.dial(identity or self.borrow_member())
-        if missing := set(needs) - set(wire.expect(Hello).capabilities):
+        if missing := set(needs) - set(unpack_capabilities(wire.expect(Hello).capabilities)):
             raise Unimplemented(f"the target does not advertise {' and '.join(sorted(missing))}")
-        wire.send_messages(self.kit.hello(**({"capabilities": (LATER_CARDS, *needs)} if needs else {}), **hello))
+        wire.send_messages(self.kit.hello(**({"capabilities": pack_capabilities((LATER_CARDS, *needs))} if needs else {}), **hello))
         return wire
 
     @property

@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from typing import Final
 
 from protocol.backward_compat import LATER_CARDS, is_legacy_compatible
+from protocol.capabilities import Greeting
 from protocol.compatible_revisions import is_withheld
 from protocol.connection import Connection
 from protocol.exchange import MAX_STRAY_BYTES
 from protocol.identity import MemberCertificate, PeerId
-from protocol.messages import MAX_CARDS, Hello, Message, Records, Revocation, TaskCard
+from protocol.messages import MAX_CARDS, Message, Records, Revocation, TaskCard
 from protocol.peer_records import RECORD
 from protocol.revocations import REVOCATION
 from protocol.tasks import TASK
@@ -47,7 +48,7 @@ class Link:
     """Time at which the connection was established."""
     host: str
     """Remote host, without the port."""
-    hello: Hello | None = None
+    hello: Greeting | None = None
     is_introduced: bool = False
     credit_bytes: int = MAX_STRAY_BYTES
     """Payload bytes that the remote peer may still send: everything proposed, accepted or requested, plus a small allowance."""
@@ -119,7 +120,7 @@ class Links:
                 del self._by_peer[removed.peer]
         return removed
 
-    def mark_established(self, link: Link, hello: Hello) -> None:
+    def mark_established(self, link: Link, hello: Greeting) -> None:
         """Mark the link as established and store the remote peer's HELLO."""
         link.hello = hello
         self.changes += 1

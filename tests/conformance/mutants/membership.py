@@ -678,8 +678,8 @@ REMEMBERED = (
     Mutant(
         "closes-on-malformed-witness",
         CONNECTION,
-        "frame.payload))\n        except WireError:\n            return None\n",
-        "frame.payload))\n        except WireError:\n            raise\n",
+        "            if frame.type not in self._skipped_types:\n",
+        "            raise\n            if frame.type not in self._skipped_types:\n",
         ("4.22.1", "5.11.1", "15.1.1", "18.3.1", "19.2.1"),
     ),
 )
