@@ -16,6 +16,8 @@ from functools import cache
 from importlib.resources import files
 from typing import TYPE_CHECKING, Final
 
+from .specification import read_specification
+
 if TYPE_CHECKING:
     from .peer_test_harness import Trial
 
@@ -224,7 +226,7 @@ def load_ids() -> dict[Key, int]:
 @cache
 def load_clauses() -> dict[str, str]:
     """Return the text of each SPEC.md clause as a single line, keyed by clause number."""
-    text = files("protocol").joinpath("SPEC.md").read_text(encoding="utf-8")
+    text = read_specification()
     return {number: " ".join(words.split()) for number, words in CLAUSE.findall(text)}
 
 

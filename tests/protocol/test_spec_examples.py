@@ -11,7 +11,6 @@ import ast
 import hashlib
 import re
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -28,13 +27,14 @@ from peer.learning.training import gossip_sgd
 from peer.tabular.dates import DateFormatDetector
 from peer.tabular.encoders import CategoryEncoder, DateEncoder
 from protocol import exchange, identity, joining, merge_rules, messages, peer_records, revocations, signed_envelopes, tasks, tensors, wire
+from protocol.conformance.specification import read_specification
 from protocol.connection import Closed, Connection
 from protocol.frames import FrameReader, encode_frame, message_frame
 from protocol.messages import MESSAGES, CloseCode, Message
 from protocol.secagg import cohort, masking
 from protocol.wire import Structure, WireError
 
-SPEC = (Path(__file__).parents[2] / "protocol" / "SPEC.md").read_text(encoding="utf-8")
+SPEC = read_specification()
 
 STRUCTURES: dict[str, type[Structure]] = {
     **{m.__name__: m for m in MESSAGES.values()},
