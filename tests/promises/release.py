@@ -23,7 +23,7 @@ ARCHIVES: Final = Path(__file__).parent / "kept"
 """Folder with two archives per release. Archives are never removed."""
 
 ALL_PATHS: Final = ("protocol", "peer", "scenarios", "chinwag.py")
-DAEMON_PATHS: Final = ("protocol", "peer", ":!protocol/SPEC.md", ":!protocol/conformance")
+DAEMON_PATHS: Final = ("protocol", "peer", ":!protocol/SPEC.md", ":!protocol/spec", ":!protocol/conformance")
 
 
 def from_history(commit: str, paths: Sequence[str] = DAEMON_PATHS) -> bytes | None:

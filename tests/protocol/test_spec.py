@@ -34,6 +34,7 @@ from protocol import (
     vertical,
     wire,
 )
+from protocol.conformance.specification import read_specification
 from protocol.connection import MAY_SEND, MEMBER_MESSAGES, TRANSITIONS, ConnectionState
 from protocol.custom_models import app_steps
 from protocol.custom_models import messages as custom_messages
@@ -50,7 +51,7 @@ from protocol.task_definitions import TaskDefinitions
 from protocol.wire import U64, Bool, Bytes, Choice, FieldType, Float, Many, Nested, Structure, Text, UInt, WireError, get_declared_fields
 
 ROOT = Path(__file__).parents[2]
-SPEC = (ROOT / "protocol" / "SPEC.md").read_text(encoding="utf-8")
+SPEC = read_specification()
 
 HEADING = re.compile(r"^#{2,3} (\d+(?:\.\d+)?) (.+)$", re.M)
 CLAUSE = re.compile(r"^\*\*(\d+\.\d+\.\d+)\*\* ", re.M)

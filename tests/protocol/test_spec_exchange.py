@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pytest
 
+from protocol.conformance.specification import read_specification
 from protocol.exchange import (
     Effect,
     Epoch,
@@ -28,7 +28,7 @@ from protocol.keys import PeerId
 from protocol.messages import Aborted, Accept, Commit, Done, Message, Propose, Refuse, Resolve
 from protocol.tensors import Arrays, Manifest, TensorSpec, digest, encode
 
-SPEC = (Path(__file__).parents[2] / "protocol" / "SPEC.md").read_text(encoding="utf-8")
+SPEC = read_specification()
 
 
 def table(role: str) -> list[list[str]]:
