@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 
 from peer.api_client import Control
-from peer.cli import subprocesses
+from peer.client import subprocesses
 from peer.demo.peer_processes import READY_TIMEOUT_S, DemoNetwork, DemoPeer
 from peer.home.config import Home, load_config, save_config
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from peer.cli.models.loader import load_stored_model
+from peer.client.models import load_stored_model
 from peer.demo.digits import build_logistic_regression
 from peer.learning.fitted_models import Classifier
 from scenarios.lan import Lan

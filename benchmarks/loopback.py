@@ -16,9 +16,9 @@ from typing import Any, NamedTuple
 
 from peer import cli
 from peer.api_client import READ_TIMEOUT_S, Control
-from peer.cli.models.loader import load_stored_model
-from peer.cli.tasks.accept import find_proposal, send_proposal
-from peer.cli.tasks.display import find_task
+from peer.client.models import load_stored_model
+from peer.client.proposals import find_proposal, send_proposal
+from peer.client.task_lookup import find_task
 from peer.learning.fitted_models import Model
 from scenarios.testbed.devices import Device, provision_network, until
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from peer.cli.models.loader import load_stored_model
+from peer.client.models import load_stored_model
 from peer.learning.encoded_dataset import Rows
 from peer.learning.fitted_models import Model
 from peer.learning.models import fit

@@ -12,8 +12,8 @@ from typing import Any, Final
 from chinwag.backend_interface import NetworkUnavailable
 from chinwag.dataframe_encoding import _to_strings
 from peer.api_client import Control
-from peer.cli.tasks.accept import find_proposal, send_proposal
-from peer.cli.tasks.display import find_task, load_saved_task
+from peer.client.proposals import find_proposal, send_proposal
+from peer.client.task_lookup import find_task, load_saved_task
 
 STORE_TIMEOUT_S: Final = 30.0
 """Seconds to wait for the daemon to save the extended task."""

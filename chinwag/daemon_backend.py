@@ -20,8 +20,8 @@ from numpy.typing import NDArray
 from chinwag.backend_interface import NetworkUnavailable, ProgressCallback, StoppingCriteria, TaskResult, TrainedAdapter, TrainingResult
 from chinwag.category_proposals import propose_frame_values
 from peer.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
-from peer.cli.models.loader import find_published_result
-from peer.cli.tasks.display import find_task, load_saved_task
+from peer.client.models import find_published_result
+from peer.client.task_lookup import find_task, load_saved_task
 from peer.core.events import TaskId
 from peer.core.persisted_records import Saved
 from peer.core.tasks.revisions import TaskLineage

@@ -34,7 +34,7 @@ from .frame_readings import FrameLayout, find_layout, read_frame
 from .networks import Network, SiteNetwork
 
 if TYPE_CHECKING:
-    from peer.cli.models.forecast_tasks import StoredForecastTask
+    from peer.client.forecast_tasks import StoredForecastTask
 
 FORECAST_COLUMNS: Final = ["time", "forecast", "low", "high"]
 UNUSUAL_COLUMNS: Final = ["time", "kind", "value", "expected"]

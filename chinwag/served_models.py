@@ -9,11 +9,10 @@ import numpy as np
 
 from peer.api_client import ControlError
 from peer.cell_text import parse_float
-from peer.cli.models.forecast_tasks import load_forecast_task
-from peer.cli.models.loader import StoredModel, load_served_model
-from peer.cli.models.training_rows import load_conventions
-from peer.cli.tasks.display import describe_model_caveat, load_saved_task
-from peer.cli.tasks.evaluation_options import VARIANTS
+from peer.client.forecast_tasks import load_forecast_task
+from peer.client.models import VARIANTS, StoredModel, load_served_model
+from peer.client.task_lookup import describe_model_caveat, load_saved_task
+from peer.client.training_rows import load_conventions
 from peer.home.config import ConfigError, Home
 from peer.home.store import StoreError
 from peer.learning.errors import DataError

@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Any
 
 from peer.api_client import READ_TIMEOUT_S, Control, ControlError
-from peer.cli.consent.short_form import format_request
-from peer.cli.consent.standing_consent import revoke_grants
-from peer.cli.output import CommandOutput, GlobalOptions
+from peer.client.standing_grants import revoke_grants
 from peer.formatting import escape_unprintable
 from peer.home.config import Home
 from peer.home.datasets import DatasetRegistry
+from peer.terminal.output import CommandOutput, GlobalOptions
+from peer.terminal.short_form import format_request
 
 __all__ = ["allow", "disallow"]
 

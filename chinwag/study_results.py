@@ -100,7 +100,7 @@ class StudyResult:
         return render_svg(plot) if plot and is_drawable(plot) else None
 
     def __repr__(self) -> str:
-        from peer.cli.output import align_columns
+        from peer.terminal.output import align_columns
 
         lines = [self.title, self.question, *align_columns(format_table(self.answer))]
         for section in format_sections(self.answer):

@@ -11,7 +11,6 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import numpy as np
 
 from peer.analytics.plots import render_svg
@@ -26,12 +25,11 @@ from peer.analytics.validation_report import (
     list_records,
 )
 from peer.api_client import Control, ControlError
-from peer.cli.models.validate import DEFAULT_TIMEOUT_S, request_validation, wait_for_validation
-from peer.cli.output import CommandOutput, GlobalOptions, align_columns
-from peer.cli.tasks.display import find_task
+from peer.client.validation import DEFAULT_TIMEOUT_S, validate_task
 from peer.home.config import Home
 from peer.learning.validation import validate_risks
 from peer.shell_quoting import append_next_step
+from peer.terminal.output import CommandOutput, GlobalOptions, align_columns
 
 __all__ = ["POOLED", "SiteValidation", "validate", "validate_by_site"]
 
@@ -94,22 +92,19 @@ def validate(task: str, *, timeout: float = DEFAULT_TIMEOUT_S, home: str | Path 
     folder = Home.find(home).path
     out = CommandOutput(GlobalOptions(home=folder, is_plain=True))
     try:
-        control = Control.of(folder)
-        card = find_task(control.get("/tasks")["tasks"], task)
-        task_id = card["id"]
-        if control.get(f"/models/{task_id}/validation")["state"] == "available":
-            task_id = request_validation(out, control, card, is_sure=True)
-        status = wait_for_validation(control, task_id, timeout, lambda why: out.note(f"Waiting: {why}"))
+        status = validate_task(Control.of(folder), task, timeout, out.note)
     except ControlError as error:
         raise ValueError(error.sentence) from None
-    if status["state"] == "waiting":
-        raise TimeoutError(f"The validation has been requested but has no result yet. {status['why']}")
-    if status["state"] != "done":
-        raise ValueError(append_next_step(status["why"], status["next"]))
-    report = msgspec.convert(status["result"], ValidationReport)
+    if status.state == "waiting":
+        raise TimeoutError(f"The validation has been requested but has no result yet. {status.why}")
+    if status.state != "done":
+        assert status.why is not None
+        raise ValueError(append_next_step(status.why, status.next))
+    report = status.result
+    assert report is not None, "a finished validation has a result"
     # The daemon appends sentences on this device's unscored rows to the report's own footnotes.
     n_report_footnotes = len(list_footnotes(report))
-    for sentence in status["footnotes"][n_report_footnotes:]:
+    for sentence in status.footnotes[n_report_footnotes:]:
         out.note(sentence)
     return SiteValidation(report)
 

@@ -15,17 +15,14 @@ import click
 import msgspec
 
 from peer.api_client import Control, ControlError, Exit
-from peer.cli.datasets.options import resolve_storable_source
-from peer.cli.output import CommandOutput, GlobalOptions
-from peer.cli.vertical.commands import check_all_joint, post_vertical
-from peer.cli.vertical.display import format_offer, format_vertical_card, format_vertical_task
-from peer.cli.vertical.handlers import check_policy
-from peer.cli.vertical.options import parse_bucket
-from peer.cli.vertical.selection import select_vertical_task
+from peer.client.sources import resolve_storable_source
+from peer.client.vertical import check_all_joint, check_policy, parse_bucket, post_vertical, select_vertical_task
 from peer.formatting import escape_unprintable
 from peer.home.config import Home
 from peer.home.uploads import PendingUpload
 from peer.shell_quoting import adapt_commands, append_next_step
+from peer.terminal.output import CommandOutput, GlobalOptions
+from peer.terminal.vertical_tasks import format_offer, format_vertical_card, format_vertical_task
 
 from .caller_warnings import warn_caller
 from .daemon_backend import POLL_INTERVAL_S, _lines
@@ -210,7 +207,7 @@ def _post(home: Path, path: str, data: Any, join_on: str, fields: Mapping[str, A
     with _translate_errors():
         control = Control.of(home)
         if data is None or isinstance(data, str | os.PathLike):
-            return post_vertical(control, path, source=None if data is None else resolve_storable_source(os.fspath(data)), **fields)
+            return post_vertical(control, path, source=None if data is None else resolve_storable_source(os.fspath(data), home), **fields)
         content, upload = _encode_frame(data, join_on), PendingUpload(home.absolute(), "dataframe.csv")
         try:
             upload.write(content)

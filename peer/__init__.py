@@ -16,7 +16,9 @@ pages       shared HTML layout and SVG charts
 service     installation as a system service
 updates     signed releases and the launcher
 doctor      connectivity diagnostics
-cli         the commands, which call the daemon through `api_client.py`
+terminal    text output
+client      the operations that the commands and the Python API share
+cli         the commands
 demo        a demonstration with several peers on one computer
 
 Importing `protocol.moved` keeps the module paths of earlier releases working.

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli.output import CommandOutput, get_output, plural
 from peer.cli.root_command import Command, Group
+from peer.terminal.output import CommandOutput, get_output, plural
 
 if TYPE_CHECKING:
     from .results import CellResult, Results

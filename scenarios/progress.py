@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from peer.cli.output import CommandOutput
+from peer.terminal.output import CommandOutput
 
 if TYPE_CHECKING:
     from rich.progress import Progress as Bar

@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from peer.cli import subprocesses
+from peer.client import subprocesses
 from peer.home.config import Home, load_config, save_config
 
 HEADER = "x,y,leak\n"

@@ -6,8 +6,8 @@ import click
 import pytest
 
 from chinwag import _COMMANDS
-from peer.cli.output import GlobalOptions
 from peer.cli.root_command import chinwag
+from peer.terminal.output import GlobalOptions
 from tests.test_documents import DOCUMENTS, read_document
 
 INLINE_COMMAND = re.compile(r"`chinwag ([a-z-][^`]*)`")

@@ -13,10 +13,10 @@ import click
 from click.core import ParameterSource
 
 from peer.api_client import Control, ControlError, Exit
-from peer.cli.output import get_output
 from peer.cli.root_command import Command
 from peer.cli.tasks.custom_models import format_custom_status
 from peer.install_advice import format_install_command
+from peer.terminal.output import get_output
 
 if TYPE_CHECKING:
     from .flower_apps.script_commands import ScriptOptions

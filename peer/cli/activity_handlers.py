@@ -14,17 +14,17 @@ import click
 from ..api_client import Control, ControlError, Exit, check_task_supported, quote_segment
 from ..core.tasks.activity import Activity, ActivityKind
 from ..core.tasks.references import format_reference
+from ..terminal.output import CommandOutput
+from ..terminal.status_blocks import StatusBlock, format_block, format_commands
+from ..terminal.vertical_tasks import build_vertical_block, format_vertical_card, format_vertical_grant, format_vertical_task
 from .consent.grant_display import format_study_grant
 from .consent.own_columns import fetch_mappings
-from .output import CommandOutput
-from .status_blocks import StatusBlock, format_block, format_commands
 from .studies.display import format_budget
 from .tasks.custom_models import accept_custom, format_custom_status
 from .tasks.display import describe_at_once, format_custom_card, format_task_card, require_consent
 from .tasks.removal import describe_removal
 from .tasks.served_scores import fetch_served_scores
 from .tasks.status import build_task_block
-from .vertical.display import build_vertical_block, format_vertical_card, format_vertical_grant, format_vertical_task
 from .vertical.options import reject_horizontal_options, reject_vertical_options
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from .output import CommandOutput, get_output, plural
+from ..terminal.output import CommandOutput, get_output, plural
 from .root_command import Command, Group
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from protocol.conformance.case import PROFILES, Behaviour, Case, Ending, Role, i
 from protocol.conformance.runner import CaseOutcome
 
 from ..pages import html_layout
-from .output import plural
+from ..terminal.output import plural
 
 CSS_CLASSES: Final[Mapping[Behaviour | Ending, str]] = {
     Behaviour.OK: "soft",

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ..terminal.output import CommandOutput, get_output
 from .membership_diagnostics import DOCTOR_COMMAND, MembershipProblem, find_membership_problems
-from .output import CommandOutput, get_output
 from .root_command import Command
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from .output import CommandOutput, format_duration, format_time, plural
+from ..terminal.output import CommandOutput, format_duration, format_time, plural
 
 
 def format_feed(out: CommandOutput, feed: Mapping[str, Any], label: str, now: float) -> list[str]:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from .output import get_output
+from ..terminal.output import get_output
 from .root_command import Group
 from .start import stop_daemon
 

@@ -15,15 +15,16 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 import click
 
+from ..client.task_lookup import fetch_list
 from ..core.tasks.activity import Activity, OpenRequest, RequestKind
 from ..core.tasks.activity_kinds import list_activities
 from ..core.tasks.references import SHORT_ID_DIGITS, format_reference
+from ..terminal.output import CommandOutput, get_output, plural
 from .activity_lists import KIND_NAMES
 from .consent.approve import KIND_LABELS
 from .errors import convert_expected_error
-from .output import CommandOutput, get_output, plural
 from .root_command import Command
-from .tasks.resolve import fetch_list, fetch_studies
+from .tasks.resolve import fetch_studies
 
 if TYPE_CHECKING:
     from ..api_client import Control

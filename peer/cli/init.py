@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
+from ..client.sources import resolve_storable_source
+from ..terminal.output import CommandOutput, get_output
 from .datasets.commands import format_profile
-from .datasets.options import extend_map_suggestion, resolve_storable_source, select_sheet, sheet_option
+from .datasets.options import extend_map_suggestion, select_sheet, sheet_option
 from .datasets.profile_cache import cache_profile, load_profile
-from .output import CommandOutput, get_output
 from .root_command import Command
 
 if TYPE_CHECKING:
@@ -141,11 +142,11 @@ def _update_task_sources(home: Home, before: Config | None, config: Config) -> t
     import msgspec
 
     from ..api_client import ControlError
+    from ..client.task_lookup import load_saved_task
     from ..learning.errors import DataError
     from ..tabular.column_mapping import locate_columns
     from ..tabular.io.file_validation import source_label
     from ..tabular.io.table import read_table
-    from .tasks.display import load_saved_task
 
     old, new = before.rows.source if before is not None else None, config.rows.source
     if old is None or new is None or old == new:

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from .consent.short_form import format_request
-from .output import CommandOutput
+from ..terminal.output import CommandOutput
+from ..terminal.short_form import format_request
 from .tasks.display import require_consent
 
 if TYPE_CHECKING:

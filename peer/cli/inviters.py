@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 import click
 
-from .output import CommandOutput, get_output
+from ..terminal.output import CommandOutput, get_output
 from .root_command import Command
 
 if TYPE_CHECKING:

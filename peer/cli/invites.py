@@ -8,9 +8,9 @@ from urllib.parse import quote
 
 import click
 
+from ..terminal.output import CommandOutput, format_duration, format_time, get_output, plural
 from .duration_option import DurationOption
 from .inviters import offer_second_inviter
-from .output import CommandOutput, format_duration, format_time, get_output, plural
 from .root_command import Command
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-from .output import format_time
+from ..terminal.output import format_time
 
 DOCTOR_COMMAND: Final = "chinwag doctor"
 

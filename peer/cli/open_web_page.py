@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from .output import CommandOutput, get_output
+from ..terminal.output import CommandOutput, get_output
 from .root_command import Command
 
 if TYPE_CHECKING:

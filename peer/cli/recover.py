@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ..terminal.output import CommandOutput, format_time, get_output
 from .duration_option import DurationOption
 from .inviter_consent import allow_inviter, allow_option, check_consent_options, exact_answers_option, format_grant, trees_option
-from .output import CommandOutput, format_time, get_output
 from .root_command import Command
 from .start import ensure_daemon
 from .tasks.display import require_consent

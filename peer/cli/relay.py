@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from .output import CommandOutput, get_output, plural
+from ..terminal.output import CommandOutput, get_output, plural
 from .root_command import Group
 
 if TYPE_CHECKING:

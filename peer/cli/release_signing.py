@@ -12,7 +12,7 @@ import click
 from ..api_client import ControlError, Exit
 from ..formatting import format_bytes
 from ..software_updates.platforms import EXTRAS, PYTHON, WHEEL_TAGS
-from .output import format_time, get_output
+from ..terminal.output import format_time, get_output
 from .root_command import Group
 from .software_update import parse_fingerprint
 

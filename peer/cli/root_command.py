@@ -18,9 +18,9 @@ from ..api_client import ControlError, Exit
 from ..formatting import escape_unprintable
 from ..shell_quoting import adapt_commands
 from ..software_updates.command_forwarding import redirect_command
+from ..terminal.output import GlobalOptions
 from . import short_help
 from .errors import convert_expected_error, convert_usage_error
-from .output import GlobalOptions
 
 SECTIONS: Final[dict[str, dict[str, str]]] = {
     "Getting started": {"demo": ".demo.command:demo", "init": "init", "setup": "setup", "open": "open_web_page:open_page"},

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
-from .output import CommandOutput, get_output
+from ..terminal.output import CommandOutput, get_output
 from .root_command import Group
 from .start import START_TIMEOUT_S, stop_daemon
 

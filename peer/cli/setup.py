@@ -8,13 +8,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from .datasets.options import is_empty_feed, is_feed_table, select_sheet, sheet_option
+from ..client.sources import is_empty_feed, is_feed_table
+from ..terminal.output import CommandOutput, get_output
+from .datasets.options import select_sheet, sheet_option
 from .duration_option import DurationOption
 from .init import data_option, initialize, name_option, target_option, updates_option
 from .inviter_consent import allow_inviter, allow_option, check_consent_options, exact_answers_option, format_grant, trees_option
 from .invites import describe_invite
 from .membership import format_membership, format_verification_words, save_static_addresses
-from .output import CommandOutput, get_output
 from .root_command import Command
 from .service import install_service
 from .start import ensure_daemon

@@ -12,7 +12,7 @@ import click
 
 from ..api_client import Control, ControlError, Exit
 from ..software_updates.installation import Installation, Trust, UpdateError, build_launcher_command, is_externally_managed
-from .output import CommandOutput, format_time, get_output
+from ..terminal.output import CommandOutput, format_time, get_output
 from .root_command import Group
 
 CONSENT: Final = "The holder of this key can publish code that runs under your account and can read this device's data."

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from .output import CommandOutput, get_output
+from ..terminal.output import CommandOutput, get_output
 from .root_command import Command
 
 if TYPE_CHECKING:
@@ -178,7 +178,7 @@ def launch(out: CommandOutput, home: Home) -> dict[str, Any]:
     import subprocess
 
     from ..api_client import LAUNCH_ID_VARIABLE
-    from . import subprocesses
+    from ..client import subprocesses
 
     log = home.log
     argv = subprocesses.command_line("chinwag", "--home", str(home.path), "start", "--json", "--own-log", *["-v"] * out.settings.verbosity)

@@ -8,17 +8,17 @@ from typing import Any
 import click
 
 from ..core.tasks.activity_kinds import list_activities
+from ..terminal.output import CommandOutput, format_duration, format_time, get_output, plural, truncate_text
+from ..terminal.status_blocks import format_block
+from ..terminal.vertical_tasks import build_offer_blocks
 from .activity_handlers import create_handler
 from .feed_status import format_feed
 from .inbox import list_waiting
 from .membership_diagnostics import find_membership_problems
-from .output import CommandOutput, format_duration, format_time, get_output, plural, truncate_text
 from .relay import format_broker_status as format_relay
 from .root_command import Command
 from .software_update import format_update_notice
-from .status_blocks import format_block
 from .tasks.resolve import fetch_studies
-from .vertical.display import build_offer_blocks
 
 
 @click.command(cls=Command)

@@ -23,6 +23,7 @@ from protocol.tasks import open_built_in_task
 from protocol.wire import WireError
 
 from .. import __version__
+from ..client.models import find_published_result
 from ..core.persisted_records import Saved
 from ..core.tasks.summary import check_size
 from ..home.config import Home, load_config, load_identity
@@ -31,7 +32,6 @@ from ..home.store import Store
 from ..learning.errors import DataError
 from ..learning.models import fit
 from ..learning.stats.pooled_moments import NothingLearned
-from .models.loader import find_published_result
 
 
 def report_state(home: Home) -> dict[str, Any]:

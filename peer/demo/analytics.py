@@ -16,8 +16,8 @@ from ..analytics.request_schemas import QuestionRequest
 from ..analytics.study_api_client import StudyClient
 from ..api_client import READ_TIMEOUT_S, Control, ControlError, Exit
 from ..cli.open_web_page import has_display, open_browser
-from ..cli.output import CommandOutput
 from ..cli.studies.display import format_terms, print_answer
+from ..terminal.output import CommandOutput
 from .peer_processes import NAMES, READY_TIMEOUT_S, DemoNetwork
 
 COLUMNS: Final = {"age": "age", "sex": "sex", "bmi": "bmi", "bp": "bp", "glucose": "s6"}

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ..cli.output import CommandOutput, format_score, get_output, plural
 from ..cli.root_command import Command
+from ..terminal.output import CommandOutput, format_score, get_output, plural
 
 if TYPE_CHECKING:
     from .peer_processes import DemoNetwork, DemoPeer

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ..api_client import LAUNCH_ID_VARIABLE, READ_TIMEOUT_S, Control, ControlError, Exit
-from ..cli import subprocesses
+from ..client import subprocesses
 from ..install_advice import format_install_command
 from .digits import CLASSES, COLUMNS, TARGET
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from peer.api_client import CALL_TIMEOUT_S, Control, ControlError, Exit
-from peer.cli import subprocesses
+from peer.client import subprocesses
 
 from .devices import ProcessHost
 

@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
-from peer.cli import subprocesses
+from peer.client import subprocesses
 from peer.core.persisted_records import KeepResult, Saved
 from peer.home.config import Config, Home, PeerTable, load_config, load_identity, save_config, save_identity
 from peer.home.store import read_saved

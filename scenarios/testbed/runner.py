@@ -22,7 +22,7 @@ from typing import Any, Final, Literal
 import numpy as np
 
 from peer.api_client import READ_TIMEOUT_S, ControlError, Exit
-from peer.cli import subprocesses
+from peer.client import subprocesses
 from peer.home.config import Config, Home, PeerTable, TaskTable, save_config, save_identity
 from peer.learning.differential_privacy.feature_scaling import list_declared_ranges
 from peer.learning.encoded_dataset import Rows

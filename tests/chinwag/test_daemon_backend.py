@@ -19,7 +19,7 @@ from sklearn.model_selection import GridSearchCV
 
 from chinwag import GossipClassifier, GossipRegressor, GossipTransformer, Network, NetworkWarning
 from peer.api_client import Control
-from peer.cli import subprocesses
+from peer.client import subprocesses
 from peer.tabular.column_types import make_date_columns, make_one_hot_columns
 from protocol.tasks import Column
 from scenarios.testbed.devices import WAIT_TIMEOUT_S, Device, provision_network, until

@@ -6,7 +6,7 @@ import subprocess
 import sys
 import tempfile
 
-from peer.cli import subprocesses
+from peer.client import subprocesses
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory(prefix="chinwag-") as home:

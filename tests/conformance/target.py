@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
 from peer.api_client import Control, ControlError
-from peer.cli import subprocesses
+from peer.client import subprocesses
 from peer.core.events import TaskId
 from peer.core.persisted_records import KeepTask
 from peer.home.config import Config, Home, PeerTable, TaskTable, load_config, save_config, save_identity

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.cli import subprocesses
+from peer.client import subprocesses
 from peer.home.mqtt_settings import parse_broker_url, save_brokers
 from protocol.conformance.broker import BrokerConnector
 from protocol.conformance.case import PROFILES, Role

@@ -6,7 +6,7 @@ import sys
 import numpy as np
 import pytest
 
-from peer.cli import subprocesses
+from peer.client import subprocesses
 from scenarios.lan import Lan
 from scenarios.testbed.devices import Device, provision_network, until
 from tests.examples.flower_projects import MEAN_STEP, write_project

@@ -15,7 +15,7 @@ import numpy as np
 import pytest
 
 from peer.api_client import Control, ControlError
-from peer.cli.models.loader import load_stored_model
+from peer.client.models import load_stored_model
 from peer.core.events import TaskId
 from peer.home.config import Home
 from peer.home.mqtt_settings import parse_broker_url, save_brokers

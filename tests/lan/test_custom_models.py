@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from peer.cli import subprocesses
+from peer.client import subprocesses
 from scenarios.testbed.devices import provision_network, until
 
 pytestmark = pytest.mark.timeout(400)

@@ -11,7 +11,7 @@ from contextlib import chdir
 from dataclasses import dataclass
 from pathlib import Path
 
-from peer.cli import subprocesses
+from peer.client import subprocesses
 from scenarios.testbed.devices import until
 
 TUTORIALS = Path(__file__).parents[2] / "docs/tutorials"

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from peer.cli import subprocesses
+from peer.client import subprocesses
 from scenarios.testbed.devices import WAIT_TIMEOUT_S, Device, until
 
 from .browsers import MonitoredWindow, audit_page

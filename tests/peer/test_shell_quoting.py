@@ -17,9 +17,9 @@ from hypothesis import strategies as st
 import chinwag
 from peer.api_client import ControlError, Exit
 from peer.cli import root_command
-from peer.cli.output import CommandOutput, GlobalOptions
 from peer.daemon.logs import TextFormatter
 from peer.shell_quoting import adapt_commands, adapt_message_fields, append_next_step, requote_for_windows
+from peer.terminal.output import CommandOutput, GlobalOptions
 from peer.web.auth import JsonResponse
 
 ROOT = Path(__file__).parents[2]

@@ -45,7 +45,7 @@ print(json.dumps({"n_processes": n_processes, "has_window": kernel.GetConsoleWin
 
 SPAWN_DETACHED = """
 import subprocess, sys
-from peer.cli.subprocesses import detach_options
+from peer.client.subprocesses import detach_options
 
 result = subprocess.run([sys.executable, "-c", sys.argv[1]], stdin=subprocess.DEVNULL, capture_output=True, **detach_options())
 print(result.stdout.decode())

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import chinwag
-from peer.cli.output import CommandOutput, GlobalOptions
+from peer.terminal.output import CommandOutput, GlobalOptions
 from scenarios.progress import Progress, format_duration
 from scenarios.scenario import list_builtin_scenarios
 

@@ -12,7 +12,7 @@ from typing import Any, Final, NoReturn
 from flwr.app import Message
 
 from peer.api_client import Exit
-from peer.cli import subprocesses
+from peer.client import subprocesses
 
 from ..model_adapters import ModelError
 from ..write_guard import SCRATCH_VARIABLE, start_guarded_program

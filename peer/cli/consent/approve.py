@@ -6,11 +6,11 @@ from typing import Any
 
 import click
 
+from ...terminal.output import CommandOutput, get_output
+from ...terminal.short_form import format_request
 from ..activity_lists import describe_other_request, list_other_requests, review_other_request
-from ..output import CommandOutput, get_output
 from ..root_command import Command
 from .own_columns import fetch_mappings, name_own_columns
-from .short_form import format_request
 
 KIND_LABELS = {
     "correction": "a correction of this device's rows",
@@ -35,7 +35,8 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
     and cannot be undone.
     """
     from ...api_client import Control, ControlError, Exit, match_tasks
-    from ..tasks.display import find_task, require_consent
+    from ...client.task_lookup import find_task
+    from ..tasks.display import require_consent
 
     out = get_output()
     control = Control.of(out.home)

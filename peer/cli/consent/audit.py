@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from ..output import format_time, get_output, plural
+from ...terminal.output import format_time, get_output, plural
 from ..root_command import Group
 from .audit_log_viewer import sent
 

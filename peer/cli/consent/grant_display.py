@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ..output import CommandOutput
+from ...terminal.output import CommandOutput
 from .own_columns import label_columns
 
 

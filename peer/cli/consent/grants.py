@@ -11,17 +11,18 @@ from typing import Any
 import click
 
 from ...api_client import Control, ControlError, Exit, match_tasks, quote_segment
+from ...client.standing_grants import fetch_standing_grants
 from ...core.tasks.activity import list_sharing
+from ...terminal.output import CommandOutput, format_duration, format_time, get_output
+from ...terminal.short_form import format_columns
 from ..activity_handlers import create_handler
 from ..duration_option import DurationOption
-from ..output import CommandOutput, format_duration, format_time, get_output
 from ..root_command import Command
 from ..tasks.resolve import fetch_activities
 from .deadline_option import DeadlineOption
 from .grant_display import describe_disclosure, format_fields
 from .own_columns import fetch_mappings, label_columns
-from .short_form import format_columns
-from .standing_consent import fetch_standing_grants, format_standing_requests
+from .standing_consent import format_standing_requests
 
 
 @click.command(cls=Command, short_help="List what this device has agreed to share.")

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
+from ...terminal.output import format_time, get_output
 from ..activity_lists import describe_sharing
-from ..output import format_time, get_output
 from ..root_command import Command
 
 

@@ -9,14 +9,15 @@ from typing import Any
 
 import click
 
-from ...api_client import READ_TIMEOUT_S, Control, ControlError, Exit
+from ...api_client import READ_TIMEOUT_S, Control, ControlError
+from ...client.sources import resolve_storable_source
+from ...client.standing_grants import fetch_standing_grants, find_grants, revoke_grants
 from ...formatting import escape_unprintable
-from ..datasets.options import resolve_storable_source
-from ..output import CommandOutput, format_time, get_output
+from ...terminal.output import CommandOutput, format_time, get_output
+from ...terminal.short_form import format_request
 from ..root_command import Command
 from ..tasks.display import require_consent
 from .deadline_option import DeadlineOption
-from .short_form import format_request
 
 
 @click.command(cls=Command, short_help="Accept a device's requests in advance.")
@@ -114,34 +115,10 @@ def _print_revocation(out: CommandOutput, device: str, revoked: list[dict[str, A
         out.next(shlex.join(["chinwag", "disallow", device, "--leave"]), "to leave these too")
 
 
-def revoke_grants(control: Control, device: str, dataset: str | None, *, leave: bool) -> list[dict[str, Any]]:
-    """Revoke the standing grants of a device, given its name or id, and return them. Raises ControlError if it has none."""
-    revoked = []
-    for grant in _find_grants(control, device):
-        terms = grant["terms"]
-        has_effect = grant["state"] != "revoked" or bool(grant["running"])
-        if has_effect and dataset in (None, terms["dataset"], terms["dataset_name"]):
-            revoked.append(control.post(f"/standing-grants/{grant['id']}/revoke", {"leave": leave}))
-    if not revoked:
-        scope = f" for {dataset}" if dataset else ""
-        raise ControlError(f"{device} has no standing consent{scope}.", "chinwag grants", Exit.USAGE)
-    return revoked
-
-
-def _find_grants(control: Control, device: str) -> list[dict[str, Any]]:
-    """Return the standing grants of a device, given its name or id."""
-    grants = fetch_standing_grants(control)
-    if not grants:
-        return []
-    references = {peer["id"] for peer in control.get("/peers")["peers"] if device in (peer["name"], peer["short"])}
-    references.add(device)
-    return [grant for grant in grants if grant["terms"]["device"] in references or grant["terms"]["device_name"] == device]
-
-
 def offer_to_end_standing_consent(out: CommandOutput, author: str, *, is_sure: bool) -> None:
     """Tell an owner who has left a request that its author still has standing consent, and offer to revoke that at a prompt."""
     control = Control.of(out.home)
-    active = [grant for grant in _find_grants(control, author) if grant["state"] == "active"]
+    active = [grant for grant in find_grants(control, author) if grant["state"] == "active"]
     if not active:
         return
     datasets = ", ".join(grant["terms"]["dataset_name"] for grant in active)
@@ -189,17 +166,6 @@ def _is_first_request(control: Control, terms: Mapping[str, Any]) -> bool:
 def _format_outcome(out: CommandOutput, grant: Mapping[str, Any]) -> list[str]:
     terms = grant["terms"]
     return [f"{out.strong(terms['device_name'])} has standing consent for {terms['dataset_name']}.", *format_standing_requests(grant)]
-
-
-def fetch_standing_grants(control: Control) -> list[dict[str, Any]]:
-    """Fetch all standing grants. The daemon of a release without standing consent has none."""
-    try:
-        standing: list[dict[str, Any]] = control.get("/standing-grants")["grants"]
-    except ControlError as error:
-        if error.exit != Exit.USAGE:
-            raise
-        return []
-    return standing
 
 
 def format_standing_requests(grant: Mapping[str, Any]) -> list[str]:

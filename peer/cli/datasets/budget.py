@@ -11,7 +11,7 @@ import click
 
 from ...api_client import Control, ControlError, Exit
 from ...privacy.accounting import DELTA, MAX_CAP
-from ..output import CommandOutput, get_output
+from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
 
 
@@ -34,11 +34,11 @@ def budget(dataset: str | None, cap: float | None) -> None:
 
 def _identify_dataset(home: Path, dataset: str | None) -> dict[str, str]:
     """Return the request fields that identify a dataset given by id or file name, or else the device's default dataset."""
+    from ...client.sources import resolve_source
     from ...home.config import Home, load_config
     from ...home.datasets import DatasetRegistry
     from ...tabular.io.file_validation import source_label
     from ...worker.dataset_registration import register_source
-    from .options import resolve_source
 
     if dataset is not None and re.fullmatch("[0-9a-f]{16}", dataset):
         known = DatasetRegistry(home).get(dataset)

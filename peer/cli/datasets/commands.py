@@ -10,11 +10,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...client.sources import resolve_source
+from ...client.task_lookup import find_task
 from ...core.tasks.activity_kinds import decode_task
+from ...terminal.output import CommandOutput, align_columns, get_output, plural
 from ..activity_handlers import create_handler
-from ..output import CommandOutput, align_columns, get_output, plural
 from ..root_command import Command, Group
-from ..tasks.display import find_task, format_acceptance, require_consent
+from ..tasks.display import format_acceptance, require_consent
 from ..vertical.commands import offer
 from .options import (
     ColumnValueParam,
@@ -24,7 +26,6 @@ from .options import (
     column_type_option,
     load_mapping,
     parse_mapping,
-    resolve_source,
     select_sheet,
     sheet_option,
     value_map_option,
@@ -130,7 +131,8 @@ def map_columns(
     right side removes an entry.
     """
     from ...api_client import Control, ControlError, Exit, check_task_supported, match_tasks
-    from ..tasks.accept import find_proposal, format_proposal, send_proposal
+    from ...client.proposals import find_proposal, send_proposal
+    from ..tasks.accept import format_proposal
 
     if not texts and not units:
         raise click.UsageError("Specify a column mapping (THEIRS=OURS) or a unit (--unit).")
@@ -232,9 +234,9 @@ def _format_distinct(count: int) -> str:
 
 def _count_usable_rows(home: Path, name: str | None, source: str) -> int:
     """Return the number of rows in `source` that the task can use. Raise DataError if the file is incompatible with the task."""
+    from ...client.task_lookup import load_saved_task
     from ...home.config import Home, load_config
     from ...tabular.loader import read_rows
-    from ..tasks.display import load_saved_task
 
     task_id, task, _ = load_saved_task(home, name)
     tables = load_config(Home(home)).tasks
@@ -252,8 +254,8 @@ def _parse_units(units: Iterable[tuple[str, str]], task: Mapping[str, Any] | Non
 def _load_task_card(home: Path, name: str) -> dict[str, Any] | None:
     """Return a stored task definition in its REST representation, or None if this device has not received it."""
     from ...api_client import ControlError
+    from ...client.task_lookup import load_saved_task
     from ...core.tasks.summary import describe
-    from ..tasks.display import load_saved_task
 
     try:
         task_id, task, _ = load_saved_task(home, name)

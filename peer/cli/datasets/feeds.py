@@ -26,8 +26,8 @@ from ...home.config import Home
 from ...home.datasets import Dataset, DatasetRegistry, find_by_source
 from ...home.mqtt_settings import BadUrl, parse_broker_url
 from ...tabular.io.file_validation import source_id
+from ...terminal.output import CommandOutput, format_duration, plural
 from ...worker.dataset_registration import MAX_NAME_CHARS, NAME_PATTERN
-from ..output import CommandOutput, format_duration, plural
 
 PASSWORD_VARIABLE: Final = "CHINWAG_FEED_PASSWORD"
 

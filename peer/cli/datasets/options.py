@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext, suppress
@@ -14,7 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ..output import CommandOutput, get_output
+from ...client.sources import resolve_dataset_name, resolve_storable_source
+from ...terminal.output import CommandOutput
 from ..tasks.evaluation_options import add_evaluation_options, get_evaluation_fields
 from .profile_cache import is_large
 
@@ -27,9 +26,6 @@ LAYOUT_OPTIONS: Final = {
     "pivot": ("ENTITY,TIME,VALUE", "Pivot a long table to one column per entity. Several key columns may replace TIME."),
     "carry": ("ID", "Copy baseline values from the first row of each ID to its other rows."),
 }
-
-FEED_URL: Final = re.compile(r"[A-Za-z][\w+]+://")
-"""The start of the address of a database or a broker. A Windows drive has only one letter."""
 
 
 def sheet_option(command: Any) -> Any:
@@ -224,73 +220,6 @@ def _format_map_argument(theirs: str, ours: str, rest: str) -> str:
     if column == theirs:
         return f"{theirs}={ours}"
     return "" if any(f"--unit {mark}{column}=" in rest for mark in ("", "'")) else f"--unit={column}={ours}"
-
-
-def resolve_dataset_name(reference: str) -> str:
-    """Return the source of the dataset with this name or id. Any other text is returned unchanged.
-
-    An existing file or folder takes precedence, so that a new dataset never changes what a path means. Raise ControlError for an
-    address, and for a dataset whose feed has recorded nothing yet.
-    """
-    from ...api_client import ControlError, Exit
-    from ...home.config import Home
-    from ...home.datasets import DatasetRegistry
-
-    if FEED_URL.match(reference):  # The message must not repeat the address, which may hold a password.
-        problem = "This needs a file or a dataset's name, not an address."
-        raise ControlError(problem, "chinwag data add ADDRESS --name NAME   for a database or an MQTT broker", Exit.USAGE)
-    if os.sep in reference or os.path.lexists(reference):
-        return reference
-    context = click.get_current_context(silent=True)
-    home = Home.find().path if context is None else get_output().home
-    source = DatasetRegistry(home).resolve(reference)
-    if is_empty_feed(home, source):
-        raise ControlError(f"The feed of {reference} has recorded no reading yet.", "chinwag status   to see its state", Exit.USAGE)
-    return source
-
-
-def is_feed_table(home: Path, source: str) -> bool:
-    """Return True if `source` is the file that a feed writes."""
-    from ...home.datasets import FEEDS_FOLDER
-
-    return Path(source).parent.parent == home / FEEDS_FOLDER
-
-
-def is_empty_feed(home: Path, source: str) -> bool:
-    """Return True if `source` is the file of a feed that has recorded no reading yet."""
-    if not is_feed_table(home, source):
-        return False
-    try:
-        with Path(source).open("rb") as file:
-            file.readline()
-            return not file.read(1)
-    except OSError:  # The reader of the table explains this.
-        return False
-
-
-def resolve_source(source: str) -> str:
-    """Return the absolute path of a data file, because the daemon has a different working directory.
-
-    The name of a dataset is replaced by its source. Names of built-in datasets (`sklearn:NAME`) are returned unchanged.
-    """
-    source = resolve_dataset_name(source)
-    return source if source.startswith("sklearn:") else str(Path(source).expanduser().absolute())
-
-
-def resolve_storable_source(source: str) -> str:
-    """Return a data file's absolute path in a form that can be saved in config.toml.
-
-    Raise ControlError if the path is not valid UTF-8, so that the command fails before it changes anything.
-    """
-    from ...api_client import ControlError, Exit
-
-    path = resolve_source(source)
-    try:
-        path.encode()
-    except UnicodeEncodeError:
-        sentence = f"The path {path} is not valid UTF-8, so it cannot be saved in config.toml."
-        raise ControlError(sentence, "rename the file or its folder, then run the command again", Exit.USAGE) from None
-    return path
 
 
 def parse_mapping(texts: Iterable[str], task: Mapping[str, Any] | None = None) -> dict[str, str]:

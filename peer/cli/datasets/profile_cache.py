@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from ... import __version__
 from ...tabular.io.source_spec import stat_source
-from ..output import CommandOutput
+from ...terminal.output import CommandOutput
 
 if TYPE_CHECKING:
     from protocol.task_definitions import TaskDefinitions

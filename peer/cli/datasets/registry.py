@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...client.sources import FEED_URL, resolve_storable_source
+from ...terminal.output import CommandOutput, get_output, plural
 from ..duration_option import DurationOption
 from ..feed_status import format_feed
-from ..output import CommandOutput, get_output, plural
 from ..root_command import Command
-from .options import FEED_URL, resolve_storable_source, select_sheet, sheet_option
+from .options import select_sheet, sheet_option
 
 if TYPE_CHECKING:
     from ...api_client import Control

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from ..output import align_columns
+from ...terminal.output import align_columns
 
 if TYPE_CHECKING:
     from protocol.tasks import Task

@@ -12,17 +12,18 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ... import __version__
+from ...client.models import VARIANTS
 from ...formatting import format_bytes
-from ..output import get_output, plural
+from ...terminal.output import get_output, plural
 from ..root_command import Command, Group
-from ..tasks.evaluation_options import OPTIONS, VARIANTS, add_variant_options, resolve_variant
+from ..tasks.evaluation_options import OPTIONS, add_variant_options, resolve_variant
 from .compare import compare
 from .metric_display import describe_serving
 from .predict import evaluate
 from .scores import scores
 
 if TYPE_CHECKING:
-    from .loader import StoredModel
+    from ...client.models import StoredModel
 
 FORMATS = ("safetensors", "npz", "onnx", "skops", "lightgbm")
 
@@ -56,12 +57,12 @@ def use_model(task: str, **choices: Any) -> None:
     """
     import shlex
 
+    from ...client.models import find_published_result, load_stored_model, open_model_servers
+    from ...client.task_lookup import has_saved_task, load_saved_task
     from ...core.tasks.revisions import TaskLineage
     from ...daemon.data_sources import DataSources
     from ...home.config import Home, TaskTable, load_config
     from ...web.requests import ServingChoice
-    from ..tasks.display import has_saved_task, load_saved_task
-    from .loader import find_published_result, load_stored_model, open_model_servers
 
     out = get_output()
     if task in VARIANTS and choices["use"] is None and not has_saved_task(out.home, task):
@@ -119,12 +120,12 @@ def export(task: str, target: Path, form: str | None, use: str | None, personali
     None of these files contains executable code, so they are safe to open.
     """
     from ...api_client import ControlError, Exit
+    from ...client.models import load_served_model, select_target_model
+    from ...client.training_rows import load_conventions
     from ...home.atomic_files import write_atomic
     from ...learning.export.formats import list_derived_inputs, list_encoded_inputs, serialize_model
     from ..tasks.custom_models import export_custom
     from .card_html import render_model_card
-    from .loader import load_served_model, select_target_model
-    from .training_rows import load_conventions
 
     out = get_output()
     extension = target.suffix.removeprefix(".")
@@ -170,11 +171,11 @@ def export(task: str, target: Path, form: str | None, use: str | None, personali
 
 def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
     """Build the model card, which records the model's description, participants and scores."""
+    from ...client.models import fetch_task_status
+    from ...client.training_rows import describe_risk_model
     from ...consent.disclosures import Kind
     from ...consent.task_disclosures import derive_task_record
-    from .loader import fetch_task_status
     from .participants import list_participants, load_device_names
-    from .training_rows import describe_risk_model
 
     record = derive_task_record(stored.task)
     names = load_device_names(home, stored)

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import click
 
-from ..output import CommandOutput, align_columns, get_output, plural
+from ...terminal.output import CommandOutput, align_columns, get_output, plural
 from ..root_command import Command
 from ..tasks.tree_options import recommend_trees
 from .metric_display import METRIC_NAMES, format_estimate, format_number, list_advice
@@ -54,9 +54,9 @@ def _list_predictive_tasks(home: Path) -> dict[str, str]:
 
     If members have added classes or categories to a task, only its most complete revision is listed.
     """
+    from ...client.task_lookup import decode_built_in_tasks
     from ...home.config import Home, load_config
     from ...home.store import read_saved
-    from ..tasks.display import decode_built_in_tasks
 
     load_config(Home(home))
     saved = read_saved(home)
@@ -73,9 +73,9 @@ def _build_reports(home: Path, reference: str, source: str | None) -> list[dict[
 
     Return an empty list if the file filter `source` is given and the task reads a different file.
     """
+    from ...client.models import load_stored_model, open_model_servers
+    from ...client.sources import resolve_source
     from ...worker.serving import require_test_rows
-    from ..datasets.options import resolve_source
-    from .loader import load_stored_model, open_model_servers
 
     stored = load_stored_model(home, reference)
     table, task = stored.table, stored.task

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from ...api_client import Control, ControlError, match_tasks
-from ..output import get_output
-from ..tasks.display import describe_local_model
+from ...client.task_lookup import describe_local_model
+from ...terminal.output import get_output
 
 TIMEOUT_S: Final = 3.0
 """Seconds after which the command computes the forecast itself, because the daemon's trainer may be busy with another task."""

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...terminal.output import get_output, plural
 from ..datasets.options import sheet_option
-from ..output import get_output, plural
 from ..root_command import Command
 from .daemon_forecast import fetch_forecast
 from .forecast_display import describe_forecast
@@ -100,8 +100,8 @@ def _format_cell(value: float | None) -> str:
 
 def _forecast_with_task(home: Path, name: str | None, file: str | None, sheet: str | None) -> ForecastReport:
     from ...api_client import ControlError, Exit
+    from ...client.forecast_tasks import load_forecast_task
     from ...worker.forecasts import build_report, fit_fleet_model, read_live_log
-    from .forecast_tasks import load_forecast_task
 
     stored = load_forecast_task(home, name)
     if stored.caveat is not None:
@@ -118,8 +118,8 @@ def _forecast_with_task(home: Path, name: str | None, file: str | None, sheet: s
 
 def _forecast_with_file(home: Path, exported: Path, file: str, sheet: str | None) -> ForecastReport:
     from ...api_client import ControlError, Exit
+    from ...client.models import load_model
     from ...learning.models.forecast import ForecastModel
-    from .loader import load_model
 
     loaded = load_model(home, None, exported)
     if not isinstance(loaded.model, ForecastModel):
@@ -131,7 +131,7 @@ def _compute(task: Task, model: FleetModel | None, file: str, sheet: str | None,
     from ...tabular.readings import read_readings
     from ...worker.forecasts import build_report
     from ...worker.remembered_headers import restore_header
-    from .loader import open_source
+    from .input_source import open_source
 
     with open_source(file, sheet) as source:
         readings = read_readings(task, restore_header(get_output().home, source), mapping)

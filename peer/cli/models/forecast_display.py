@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from protocol.forecasts import DAY_S, format_span
 
-from ..output import plural
+from ...terminal.output import plural
 
 if TYPE_CHECKING:
     from protocol.tasks import Task

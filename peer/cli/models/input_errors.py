@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from ...api_client import ControlError, Exit
 
 if TYPE_CHECKING:
-    from .loader import ExportedModel, StoredModel
+    from ...client.models import ExportedModel, StoredModel
 
 MAX_NAMES: Final = 12
 """Maximum number of column names in one list, which keeps the message to a few lines."""

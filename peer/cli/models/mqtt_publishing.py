@@ -9,7 +9,7 @@ from typing import Any, Final
 import click
 
 from ...api_client import Control, ControlError, Exit, quote_segment
-from ..output import CommandOutput, get_output
+from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
 
 DELIVERY_TIMEOUT_S: Final = 6.0

@@ -10,8 +10,8 @@ from protocol.identity import PeerId, format_short_id
 from protocol.peer_records import open_record
 
 from ...api_client import Control, ControlError
+from ...client.models import StoredModel
 from ...home.config import Home, load_config, load_identity
-from .loader import StoredModel
 
 
 def load_device_names(home: Path, stored: StoredModel) -> dict[bytes, str]:

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ...formatting import escape_unprintable
+from ...terminal.output import CommandOutput, align_columns, format_score, get_output, plural
 from ..datasets.options import sheet_option
-from ..output import CommandOutput, align_columns, format_score, get_output, plural
 from ..root_command import Command
 from ..tasks.evaluation_options import add_variant_options, resolve_variant
 from ..vertical.handlers import predict_jointly
@@ -21,9 +21,9 @@ from .input_errors import explain_missing_inputs
 from .metric_display import METRIC_NAMES, format_estimate, format_number, list_advice, list_validation_rows
 
 if TYPE_CHECKING:
+    from ...client.models import ExportedModel, StoredModel
     from ...learning.encoded_dataset import Rows
     from ...learning.fitted_models import Model
-    from .loader import ExportedModel, StoredModel
 
 MAX_CONFUSION_CLASSES = 12
 """Number of classes up to which the confusion matrix fits a terminal. --json always includes it."""
@@ -78,10 +78,11 @@ def predict(
     Unknown categories get a neutral prediction, and invalid numbers and dates count as missing values. Both are reported.
     """
     from ...api_client import ControlError, Exit
+    from ...client.models import StoredModel, load_model
+    from ...client.training_rows import build_input_mapping, restore_input_header
     from ...worker.file_prediction import predict_table
+    from .input_source import open_source
     from .input_stream import answer_standard_input, write_rows
-    from .loader import StoredModel, load_model, open_source
-    from .training_rows import build_input_mapping, restore_input_header
 
     out = get_output()
     vertical = None if exported else find_vertical_task(out, name, must_be_unique=True)
@@ -137,9 +138,10 @@ def evaluate(
     and a warning says how many of this device's training rows it has.
     """
     from ...api_client import ControlError, Exit
+    from ...client.models import StoredModel, load_model, select_target_model
+    from ...client.training_rows import build_input_mapping, count_training_rows, restore_input_header
     from ...tabular.loader import read_rows
-    from .loader import StoredModel, load_model, open_source, select_target_model
-    from .training_rows import build_input_mapping, count_training_rows, restore_input_header
+    from .input_source import open_source
 
     out = get_output()
     loaded = load_model(out.home, name, exported, resolve_variant(use, personalized))
@@ -225,8 +227,8 @@ def _evaluate_predictions(model: Model, rows: Rows) -> tuple[dict[str, Any], lis
 
 def _note_model(out: CommandOutput, loaded: StoredModel | ExportedModel) -> None:
     """Print to stderr which model made the predictions, and suggest another if its test scores are clearly better."""
-    from ..tasks.display import describe_model_caveat
-    from .loader import StoredModel, fetch_task_status
+    from ...client.models import StoredModel, fetch_task_status
+    from ...client.task_lookup import describe_model_caveat
 
     if isinstance(loaded, StoredModel) and (caveat := describe_model_caveat(loaded.saved, loaded.task_id, loaded.task)):
         click.echo(escape_unprintable(caveat), err=True)

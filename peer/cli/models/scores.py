@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from ..output import CommandOutput, get_output
+from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
 from ..tasks.status import format_evaluation
 

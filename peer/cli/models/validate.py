@@ -6,27 +6,21 @@ import csv
 import io
 import json
 import shlex
-import time
-from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING
 
 import click
 
-from ..datasets.options import accept_task
-from ..output import CommandOutput, align_columns, get_output
+from ...client.validation import DEFAULT_TIMEOUT_S, validate_task
+from ...terminal.output import CommandOutput, align_columns, get_output
 from ..root_command import Command
 from ..studies.display import output_option
-from ..tasks.display import find_task, require_consent
+from ..tasks.display import require_consent
 
 if TYPE_CHECKING:
     from ...analytics.validation_report import ValidationReport
-    from ...api_client import Control
-
-POLL_INTERVAL_S: Final = 0.5
-
-DEFAULT_TIMEOUT_S: Final = 60.0
-"""Seconds to wait for the result. Other owners may take days to accept, so the command does not wait for ever."""
+    from ...web.responses.validation import ValidationStatus
 
 
 @click.command(cls=Command, short_help="Test a model on each site after training it on the others.")
@@ -54,70 +48,36 @@ def validate(name: str, outputs: tuple[Path, ...], timeout_s: float, is_sure: bo
     from ...api_client import Control, ControlError, Exit
 
     out = get_output()
-    control = Control.of(out.home)
-    card = find_task(control.get("/tasks")["tasks"], name)
-    status = control.get(f"/models/{card['id']}/validation")
-    task_id = card["id"]
-    if status["state"] == "available":
-        task_id = request_validation(out, control, card, is_sure=is_sure)
-    status = wait_for_validation(control, task_id, timeout_s, lambda why: out.note(f"Waiting: {why}"))
-    if status["state"] == "waiting":
-        remedy = status["next"] or shlex.join(["chinwag", "validate", card["name"]])
-        raise ControlError(f"The validation has been requested but has no result yet. {status['why']}", remedy, Exit.FAILED)
-    if status["state"] != "done":
-        raise ControlError(status["why"], status["next"], Exit.REFUSED)
+    status = validate_task(Control.of(out.home), name, timeout_s, out.note, partial(require_consent, out, is_sure))
+    if status.state == "waiting":
+        remedy = status.next or shlex.join(["chinwag", "validate", status.name])
+        raise ControlError(f"The validation has been requested but has no result yet. {status.why}", remedy, Exit.FAILED)
+    if status.state != "done":
+        assert status.why is not None
+        raise ControlError(status.why, status.next, Exit.REFUSED)
     _print_result(out, status, outputs)
 
 
-def request_validation(out: CommandOutput, control: Control, card: dict[str, Any], *, is_sure: bool) -> str:
-    """Revise a task so that it is validated by site, accept the revision on this device, and return its id."""
-    route = f"/tasks/{card['id']}/revise"
-    preview = control.post(route, {"is_validated": True, "is_preview": True})
-    added = [sentence for sentence in preview["task"]["disclosure"] if sentence not in card["disclosure"]]
-    for line in (*added, *preview["warnings"]):
-        out.note(line)
-    require_consent(out, is_sure, f"Ask the other owners to accept {card['name']} again, with validation?")
-    revised_id: str = control.post(route, {"is_validated": True})["id"]
-    if card["decision"] == "accepted":
-        accept_task(out, control, revised_id, card["name"], {}, None, {})
-    command = shlex.join(["chinwag", "task", "accept", card["name"]])
-    out.note(f"Requested. The other owners agree on their page, or with: {command}")
-    return revised_id
-
-
-def wait_for_validation(control: Control, task_id: str, timeout_s: float, on_wait: Callable[[str], None]) -> dict[str, Any]:
-    """Return the status of a task's validation once it no longer waits, or after the timeout. `on_wait` receives each new reason."""
-    deadline = time.monotonic() + timeout_s
-    reasons = set()
-    while True:
-        status = control.get(f"/models/{task_id}/validation")
-        if status["state"] != "waiting" or time.monotonic() >= deadline:
-            return status
-        if status["why"] not in reasons:
-            reasons.add(status["why"])
-            on_wait(status["why"])
-        time.sleep(POLL_INTERVAL_S)
-
-
-def _print_result(out: CommandOutput, status: dict[str, Any], outputs: tuple[Path, ...]) -> None:
+def _print_result(out: CommandOutput, status: ValidationStatus, outputs: tuple[Path, ...]) -> None:
     import msgspec
 
     from ...analytics.plots import render_svg, render_text
-    from ...analytics.validation_report import ValidationReport, build_forest_plot
+    from ...analytics.validation_report import build_forest_plot
 
-    report = msgspec.convert(status["result"], ValidationReport)
-    result = {"task": status["name"], "id": status["id"], **status["result"]}
-    lines = [out.strong(f"Leave-one-site-out validation of {status['name']}")]
+    report = status.result
+    assert report is not None, "a finished validation has a result"
+    result = {"task": status.name, "id": status.id, **msgspec.to_builtins(report)}
+    lines = [out.strong(f"Leave-one-site-out validation of {status.name}")]
     if report.sites:
         # The table is split in two, so that it fits a terminal.
         for columns in ((0, 1, 2, 3, 4), (0, 5, 6)):
-            header, *rows = align_columns([[row[k] for k in columns] for row in status["table"]])
+            header, *rows = align_columns([[row[k] for k in columns] for row in status.table])
             lines += ["", out.faint(header), *rows]
     out.print_result(result, *lines)
     auc_plot = build_forest_plot(report, ["auc"])
     if auc_plot is not None:
         out.print_info("", *render_text(auc_plot))
-    out.print_info("", *status["footnotes"])
+    out.print_info("", *status.footnotes)
 
     plot = build_forest_plot(report)
     for path in outputs:

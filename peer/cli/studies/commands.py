@@ -10,11 +10,12 @@ from typing import Any
 
 import click
 
+from ...client.sources import resolve_storable_source
+from ...terminal.output import CommandOutput, align_columns, format_time, get_output, plural
+from ...terminal.short_form import format_request
 from ..consent.own_columns import name_own_columns
-from ..consent.short_form import format_request
 from ..consent.standing_consent import offer_standing_consent, offer_to_end_standing_consent
-from ..datasets.options import ColumnValueParam, resolve_storable_source, select_sheet, sheet_option
-from ..output import CommandOutput, align_columns, format_time, get_output, plural
+from ..datasets.options import ColumnValueParam, select_sheet, sheet_option
 from ..root_command import Group
 from .analysis import ANALYSIS_COMMANDS
 from .display import connect, format_budget, format_columns, format_terms, output_option, print_answer, timeout_option, wait_for_answer

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ..output import CommandOutput, align_columns
+from ...terminal.output import CommandOutput, align_columns
 
 if TYPE_CHECKING:
     from ...analytics.study_api_client import StudyClient

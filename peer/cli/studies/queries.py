@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from ..output import get_output
+from ...terminal.output import get_output
 from ..root_command import Group
 from .display import connect, format_budget, output_option, print_answer, timeout_option, wait_for_answer
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from ..output import CommandOutput, plural
+from ...terminal.output import CommandOutput, plural
 
 Unmatched = Sequence[Mapping[str, Any]]
 

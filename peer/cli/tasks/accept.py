@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
+from ...client.proposals import find_proposal, send_proposal
+from ...client.sources import resolve_storable_source
+from ...terminal.output import CommandOutput
 from ..consent.own_columns import fetch_task_mapping, name_own_columns
 from ..consent.standing_consent import offer_standing_consent
-from ..datasets.options import accept_task, build_dataset_fields, parse_mapping, resolve_storable_source, select_sheet
+from ..datasets.options import accept_task, build_dataset_fields, parse_mapping, select_sheet
 from ..datasets.profile_cache import is_large
-from ..output import CommandOutput
 from .display import describe_at_once, format_acceptance, format_consent_request, require_consent
 from .local_choices import add_local_choices
 
 if TYPE_CHECKING:
     from ...api_client import Control
-
-NO_PROPOSAL: Final[Mapping[str, Any]] = {"classes": [], "categories": {}, "doubtful": []}
 
 
 def accept_built_in(out: CommandOutput, control: Control, card: dict[str, Any], chosen: dict[str, Any]) -> None:
@@ -57,26 +57,6 @@ def _find_saved_source(out: CommandOutput, card: Mapping[str, Any]) -> str | Non
     return config.rows.source
 
 
-def find_proposal(
-    control: Control, card: Mapping[str, Any], source: str | None, mapping: Mapping[str, str], propose: bool | None = None
-) -> Mapping[str, Any]:
-    """Ask the daemon which class labels and categories in the local data are missing from a task definition.
-
-    Incompatible data gives an empty result, or raises ControlError if `propose` is True.
-    """
-    from ...api_client import READ_TIMEOUT_S, ControlError, Exit
-
-    if not (card.get("accepts_proposals") if propose is None else propose):
-        return NO_PROPOSAL
-    query = {"source": source, "map": dict(mapping) or None, "is_forced": bool(propose)}
-    try:
-        return control.post(f"/tasks/{card['id']}/compare", query, timeout_s=READ_TIMEOUT_S)
-    except ControlError as error:
-        if propose or error.exit not in (Exit.SCHEMA, Exit.REFUSED):
-            raise
-        return NO_PROPOSAL
-
-
 def format_proposal(card: Mapping[str, Any], proposal: Mapping[str, Any]) -> list[str]:
     """Return lines that tell the owner which local classes and categories will be added to a task's shared definition.
 
@@ -95,18 +75,6 @@ def format_proposal(card: Mapping[str, Any], proposal: Mapping[str, Any]) -> lis
             "sees it (task accept --no-propose declines)."
         )
     return lines
-
-
-def send_proposal(control: Control, card: Mapping[str, Any], proposal: Mapping[str, Any]) -> dict[str, Any]:
-    """Propose new classes and categories for a task to all members, if there are any.
-
-    Return the fields to add to the command's JSON output.
-    """
-    proposed = {key: proposal[key] for key in ("classes", "categories")}
-    if not any(proposed.values()):
-        return {}
-    control.post(f"/tasks/{card['id']}/propose", proposed)
-    return {"proposed": proposed}
 
 
 def _preview_rows(

@@ -31,7 +31,7 @@ from ...home.config import Home, load_default_privacy
 from ...home.default_updates import load_default_updates
 from ...learning.trees.privacy_limits import suggest_tree_model
 from ...tabular.new_task_request import propose_card, with_secure_aggregation
-from ..output import CommandOutput
+from ...terminal.output import CommandOutput
 from .evaluation_options import get_evaluation_fields
 from .forecast_options import check_forecast_options, infer_forecast_schema
 from .schema import TableSchema, add_saved_choices, group_values, infer_extra_target, infer_schema, list_targets, parse_ranges, split_values

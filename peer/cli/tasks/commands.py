@@ -7,14 +7,14 @@ from typing import Any, Final
 import click
 
 from ...core.tasks.activity import Activity, describe_activity, is_paused
+from ...terminal.output import CommandOutput, align_columns, get_output
+from ...terminal.status_blocks import format_block
+from ...terminal.vertical_tasks import build_offer_blocks
 from ..activity_handlers import create_handler
 from ..datasets.options import add_dataset_options
-from ..output import CommandOutput, align_columns, get_output
 from ..root_command import Command, Group, UnknownCommand
 from ..sectioned_help import SectionedCommand, add_section
-from ..status_blocks import format_block
 from ..vertical.commands import answer, extend
-from ..vertical.display import build_offer_blocks
 from ..vertical.options import VERTICAL_ACCEPT_OPTIONS
 from .decline import decline
 from .leave import leave

@@ -12,8 +12,8 @@ import click
 
 from ...api_client import Control, ControlError, Exit
 from ...formatting import format_bytes
-from ..consent.short_form import format_request
-from ..output import CommandOutput, plural, sparkline
+from ...terminal.output import CommandOutput, plural, sparkline
+from ...terminal.short_form import format_request
 from .display import format_custom_card, require_consent
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ import shlex
 
 import click
 
-from ..output import format_duration, get_output
+from ...terminal.output import format_duration, get_output
 from ..root_command import Command
 from ..vertical.options import reject_horizontal_options
 from ..vertical.selection import find_vertical_task

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import click
 
-VARIANTS: Final = ("shared", "personalized", "local", "best")
+from ...client.models import VARIANTS
 
 OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--split-by": {"metavar": "COLUMN", "help": "Keep rows with the same value, such as a patient id, on one side of the split."},

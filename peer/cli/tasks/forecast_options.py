@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
+from ...terminal.output import CommandOutput
 from ..duration_option import DurationOption
-from ..output import CommandOutput
 
 if TYPE_CHECKING:
     from protocol.forecasts import Forecast

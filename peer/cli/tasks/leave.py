@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
+from ...terminal.output import get_output
 from ..activity_handlers import create_handler
 from ..consent.standing_consent import offer_to_end_standing_consent
-from ..output import get_output
 from ..root_command import Command
 from .resolve import resolve_activity
 

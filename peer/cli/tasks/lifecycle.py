@@ -7,11 +7,12 @@ from typing import Any, Final
 
 import click
 
+from ...client.task_lookup import find_task
+from ...terminal.output import get_output
 from ..activity_handlers import create_handler
 from ..datasets.options import ColumnValueParam, accept_task
-from ..output import get_output
 from ..root_command import Command
-from .display import find_task, format_task_card, require_consent
+from .display import format_task_card, require_consent
 from .options import updates_option
 from .parameter_types import EndDateParam, ModelParam
 from .resolve import resolve_activity

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ..output import CommandOutput
+from ...terminal.output import CommandOutput
 
 
 def add_local_choices(out: CommandOutput, card: Mapping[str, Any], fields: dict[str, Any], chosen: Mapping[str, Any]) -> None:

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ..consent.short_form import format_request
+from ...terminal.output import CommandOutput, get_output
+from ...terminal.short_form import format_request
 from ..datasets.options import LAYOUT_OPTIONS, accept_task, add_dataset_options, build_dataset_fields, select_sheet
-from ..output import CommandOutput, get_output
 from ..sectioned_help import SectionedCommand, add_section
 from ..vertical.handlers import create_vertical_task
 from ..vertical.options import VERTICAL_NEW_OPTIONS, reject_vertical_options

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from ...api_client import ControlError, Exit, match_tasks
+from ...api_client import match_tasks
+from ...client.task_lookup import fetch_list, find_task
 from ...core.tasks.activity_kinds import StudyActivity, VerticalActivity, list_activities
-from ..output import CommandOutput
+from ...terminal.output import CommandOutput
 from ..vertical.selection import find_vertical_task
-from .display import find_task
 
 if TYPE_CHECKING:
     from ...api_client import Control
@@ -25,17 +25,6 @@ def fetch_activities(control: Control, status: dict[str, Any] | None = None) -> 
 def fetch_studies(control: Control) -> list[dict[str, Any]]:
     """Fetch the descriptions of all studies."""
     return fetch_list(control, "studies")
-
-
-def fetch_list(control: Control, name: str) -> list[dict[str, Any]]:
-    """Fetch the list that `GET /NAME` returns under `name`. It is empty if the daemon is of a release without that route."""
-    try:
-        entries: list[dict[str, Any]] = control.get(f"/{name}")[name]
-    except ControlError as error:
-        if error.exit != Exit.USAGE:
-            raise
-        return []
-    return entries
 
 
 def resolve_activity(out: CommandOutput, control: Control, reference: str) -> Activity:

@@ -24,10 +24,10 @@ from ...tabular.column_names import UNIT_KEY_SUFFIX
 from ...tabular.column_profile import MAX_INTEGER_CLASSES
 from ...tabular.column_types import CATEGORY, DATE, PARTS
 from ...tabular.dataset_profile import CardFields, DataReport, derive_card_fields
+from ...terminal.output import CommandOutput
 from ...worker.dataset_registration import load_saved_mapping
 from ...worker.remembered_headers import restore_header
 from ..datasets.profile_cache import load_profile
-from ..output import CommandOutput
 from .evaluation_options import get_evaluation_fields
 
 

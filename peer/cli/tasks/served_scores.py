@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from ...api_client import Control, ControlError
+from ...terminal.output import format_score
 from ..models.metric_display import METRIC_NAMES, format_number
-from ..output import format_score
 
 REPORT_TIMEOUT_S: Final = 5.0
 """Seconds to wait for the daemon to score a served model that has changed. It keeps the result, so later calls return at once."""

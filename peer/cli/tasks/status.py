@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from ...formatting import format_bytes
+from ...terminal.output import CommandOutput, format_score, plural
+from ...terminal.status_blocks import StatusBlock
 from ..models.forecast_display import describe_scoring, format_errors, list_warnings
 from ..models.metric_display import describe_serving, list_advice
-from ..output import CommandOutput, format_score, plural
-from ..status_blocks import StatusBlock
 from .served_scores import describe_served_model, format_served_score, serves_shared_model
 
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from protocol.model_registry import KINDS
 
-from ..output import CommandOutput
+from ...terminal.output import CommandOutput
 
 if TYPE_CHECKING:
     from protocol.tasks import Task

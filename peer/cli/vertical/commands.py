@@ -10,35 +10,21 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ..consent.short_form import format_request
-from ..datasets.options import column_type_option, resolve_storable_source, select_sheet, sheet_option
-from ..output import get_output, plural
+from ...client.sources import resolve_storable_source
+from ...client.vertical import post_vertical
+from ...terminal.output import get_output
+from ...terminal.short_form import format_request
+from ...terminal.vertical_tasks import describe_request, format_offer
+from ..datasets.options import column_type_option, select_sheet, sheet_option
 from ..root_command import Command
 from ..tasks.display import require_consent
-from .display import describe_request, format_offer
 from .options import bucket_option, duplicates_option, id_kind_option, timezone_option
 from .selection import find_vertical_task
 
 if TYPE_CHECKING:
-    from ...api_client import Control
+    pass
 
 yes_option = click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
-
-
-def post_vertical(control: Control, path: str, /, **body: Any) -> dict[str, Any]:
-    """Send the fields that are not None to a REST route under /vertical. Raises ControlError."""
-    from ...api_client import READ_TIMEOUT_S
-
-    return control.post(f"/vertical{path}", {name: value for name, value in body.items() if value is not None}, READ_TIMEOUT_S)
-
-
-def check_all_joint(result: dict[str, Any]) -> None:
-    """Raise ControlError if the local model predicted any row of `result`."""
-    from ...api_client import ControlError, Exit
-
-    if local := len(result["rows"]) - result["joint_rows"]:
-        message = " ".join([f"{plural(local, 'row')} cannot be predicted jointly.", *result["notes"]])
-        raise ControlError(message, result["next"] or "omit --require-all to use the local model for them", Exit.UNREACHABLE)
 
 
 def post_from_cli(path: str, **body: Any) -> dict[str, Any]:

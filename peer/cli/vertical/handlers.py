@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
+from ...client.sources import resolve_source
+from ...client.vertical import check_all_joint, check_policy
 from ...core.tasks.references import format_reference
-from ..consent.short_form import format_request
-from ..datasets.options import resolve_source
-from ..output import CommandOutput, get_output, plural
+from ...terminal.output import CommandOutput, get_output, plural
+from ...terminal.short_form import format_request
+from ...terminal.vertical_tasks import describe_cost, format_vertical_card, format_vertical_task
 from ..tasks.display import require_consent
-from .commands import check_all_joint, post_from_cli, require_vertical_task, resolve_table
-from .display import describe_cost, format_vertical_card, format_vertical_task
+from .commands import post_from_cli, require_vertical_task, resolve_table
 from .options import TABLE_PARAMETERS, reject_horizontal_options
 
 WATCH_INTERVAL_S: Final = 1.0
@@ -24,13 +24,6 @@ _FORWARDED_ON_CREATION: Final = (
     "about", "model", "alpha", "drop", "join_on", "splines", "id_kind", "bucket_s", "timezone", "duplicates", "reuse_identifiers",
 )  # fmt: skip
 """The parameters of `task new` that are fields of `POST /vertical/tasks` as they are."""
-
-
-def check_policy(text: str) -> str:
-    """Return `text` if it is a valid prediction grant. Raises BadParameter."""
-    if not re.fullmatch(r"never|ask|[1-9][0-9]{0,8}/day", text):
-        raise click.BadParameter(f"{text!r} is not a prediction grant; write never, ask or a quota such as 1000/day")
-    return text
 
 
 def create_vertical_task(out: CommandOutput, name: str, chosen: Mapping[str, Any]) -> None:
@@ -151,7 +144,7 @@ def predict_jointly(
     probabilities: bool = False,
 ) -> None:
     """Write the rows of `file` to `target` with the predictions of a vertical task, which its partners help to compute."""
-    from ..models.loader import open_source
+    from ..models.input_source import open_source
 
     reject_horizontal_options((*TABLE_PARAMETERS, "name", "target", "form", "probabilities"))
     extra = {"probabilities": True} if probabilities else {}  # An older daemon rejects fields that it does not know.

@@ -5,14 +5,13 @@ An option that does not apply to a task is an error, so that no privacy setting 
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection
 from typing import Any, Final
 
 import click
 from click.core import ParameterSource
 
-UNIT_SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
+from ...client.vertical import parse_bucket
 
 TABLE_PARAMETERS: Final = ("source", "sheet", "header", "pivot", "carry")
 """The names of the parameters that select a table, for either kind of task."""
@@ -20,15 +19,6 @@ TABLE_PARAMETERS: Final = ("source", "sheet", "header", "pivot", "carry")
 
 class VerticalOption(click.Option):
     """An option that applies only to vertical tasks."""
-
-
-def parse_bucket(text: str | None) -> int | None:
-    """Convert a duration such as "15m" to seconds. Raises BadParameter."""
-    if text is None:
-        return None
-    if match := re.fullmatch(r"([1-9][0-9]{0,7}) ?(s|m|min|h|d)", text):
-        return int(match[1]) * UNIT_SECONDS[match[2]]
-    raise click.BadParameter(f"{text!r} is not a duration; write 30s, 15m, 1h or 1d")
 
 
 def _vertical_option(*names: str, **settings: Any) -> Callable[[Any], Any]:

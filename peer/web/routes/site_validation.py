@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from starlette.requests import Request
@@ -16,13 +16,13 @@ from protocol.site_validation import SITE_VALIDATION, count_required_sites, find
 from protocol.tasks import Task
 
 from ...analytics.plots import render_svg
-from ...analytics.validation_report import ValidationReport, build_forest_plot, format_table, list_footnotes, read_report
+from ...analytics.validation_report import build_forest_plot, format_table, list_footnotes, read_report
 from ...api_client import check_task_supported
 from ...core.events import TaskId
 from ...core.tasks.consent_text import join_names
 from ...daemon.data_sources import has_chosen_split
 from ...home.config import TaskTable
-from ..responses import ResponseModel
+from ..responses.validation import ValidationStatus
 from ..routing import json_route, resolve_task
 from ..static import HEADERS
 
@@ -30,23 +30,6 @@ if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
 
 NO_SCORES_IMAGE: Final = '<svg xmlns="http://www.w3.org/2000/svg" width="400" height="30"><text y="20">No site has scores.</text></svg>'
-
-
-class ValidationStatus(ResponseModel, frozen=True):
-    """The state of a task's leave-one-site-out validation, and its result once the state is "done".
-
-    In the state "available", this device can request it by revising the task with `is_validated`. If the state is "unavailable" or
-    "waiting", `why` gives the reason and `next` a remedy. `table` and `footnotes` hold the result as text.
-    """
-
-    id: str
-    name: str
-    state: Literal["unavailable", "available", "waiting", "done"]
-    why: str | None = None
-    next: str | None = None
-    result: ValidationReport | None = None
-    table: list[list[str]] = msgspec.field(default_factory=list)
-    footnotes: list[str] = msgspec.field(default_factory=list)
 
 
 def routes(daemon: Daemon) -> list[Route]:

@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from peer.cli.output import CommandOutput
+from peer.terminal.output import CommandOutput
 
 GUEST = {"id": "34" * 32, "short": "AAAA-BBBB", "name": "attic", "since": 0, "words": ["oak", "river", "seven"]}
 APPROVAL = {"id": "56" * 32, "name": "load", "kind": "correction", "exposes": "One row.", "devices": [], "why": None, "next": "unused"}

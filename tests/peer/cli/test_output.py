@@ -2,8 +2,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.cli.output import align_columns, format_duration, format_score, measure_width, sparkline, wrap_line
 from peer.formatting import escape_unprintable
+from peer.terminal.output import align_columns, format_duration, format_score, measure_width, sparkline, wrap_line
 
 
 def test_alignment_handles_wide_and_combining_characters() -> None:

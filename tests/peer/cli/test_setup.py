@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from peer.cli.output import CommandOutput
+from peer.terminal.output import CommandOutput
 from protocol.joining import Invite, invite_link
 
 ADDRESSES = ("192.168.1.20:8786",)

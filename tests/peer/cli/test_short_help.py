@@ -4,9 +4,9 @@ import click
 import pytest
 
 import chinwag as package
-from peer.cli.output import GlobalOptions
 from peer.cli.root_command import chinwag as root
 from peer.cli.short_help import EVERYDAY_COMMANDS, EVERYDAY_OPTIONS
+from peer.terminal.output import GlobalOptions
 
 MAX_LINES = 42
 """The height of a laptop's terminal window."""

@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from peer.cli import subprocesses
 from peer.cli.start import has_exited
+from peer.client import subprocesses
 from peer.demo.peer_processes import DemoPeer
 
 Run = Callable[..., Any]

@@ -6,8 +6,6 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from peer.cli.consent.short_form import format_columns, format_request
-from peer.cli.output import CommandOutput, GlobalOptions
 from peer.consent import approval_forms, short_forms
 from peer.consent.custom_disclosures import derive_custom_record
 from peer.consent.disclosures import TRUST_WARNING
@@ -23,6 +21,8 @@ from peer.core.vertical import task_summary
 from peer.core.vertical.stored_state import TableSettings, VerticalTask
 from peer.expressions.task_definitions import parse_definitions
 from peer.tabular.forecast_proposal import build_columns
+from peer.terminal.output import CommandOutput, GlobalOptions
+from peer.terminal.short_form import format_columns, format_request
 from protocol.custom_models.task_builder import draft_custom_task
 from protocol.custom_models.task_definition import AppSettings, SharedTensor
 from protocol.forecasts import Forecast

@@ -7,7 +7,7 @@ import pytest
 from sklearn.datasets import load_diabetes
 from sklearn.linear_model import LinearRegression
 
-from peer.cli import subprocesses
+from peer.client import subprocesses
 
 
 @pytest.mark.slow

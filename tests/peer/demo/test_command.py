@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from peer.cli import subprocesses
+from peer.client import subprocesses
 from peer.demo import peer_processes as demo_peers
 from peer.demo.peer_processes import DemoPeer
 from peer.demo.terminal import format_dashboard, render_dashboard

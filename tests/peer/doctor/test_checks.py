@@ -17,7 +17,6 @@ import pytest
 
 import peer.doctor.checks as doctor
 from peer.cli.doctor import _format_checks
-from peer.cli.output import CommandOutput, GlobalOptions
 from peer.discovery.interfaces import Interface, choose_interfaces
 from peer.doctor.checks import (
     DAY_S,
@@ -38,6 +37,7 @@ from peer.doctor.checks import (
     try_port,
 )
 from peer.doctor.firewall import FirewallVerdict
+from peer.terminal.output import CommandOutput, GlobalOptions
 
 NOON = 1_790_000_000.0
 """A day in September 2026."""

@@ -14,7 +14,7 @@ from paho.mqtt.publish import single as publish
 
 from peer.api_client import API, Exit
 from peer.cli import main
-from peer.cli.datasets.options import is_empty_feed
+from peer.client.sources import is_empty_feed
 from peer.demo.peer_processes import READY_TIMEOUT_S, DemoNetwork
 from tests.peer.relay.mosquitto import Mosquitto
 

@@ -3,9 +3,9 @@
 import pytest
 
 from peer.cli import main
-from peer.cli.output import CommandOutput
 from peer.home.config import ConfigError, Home
 from peer.home.default_updates import load_default_updates
+from peer.terminal.output import CommandOutput
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.cli.subprocesses import environment
+from peer.client.subprocesses import environment
 from peer.consent.audit_log import CARD, AuditEntry
 from peer.core.persisted_records import Saved, StoreValue
 from peer.core.privacy_budgets import PrivacyBudgets

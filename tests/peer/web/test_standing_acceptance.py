@@ -6,8 +6,8 @@ import pytest
 
 from benchmarks.studies import start_sites
 from chinwag import allow, main
-from peer.cli.output import CommandOutput
 from peer.demo.analytics import _wait_until
+from peer.terminal.output import CommandOutput
 
 pytestmark = pytest.mark.slow
 

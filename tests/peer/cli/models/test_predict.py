@@ -17,7 +17,7 @@ from safetensors.numpy import load_file
 from sklearn.decomposition import PCA
 from sklearn.preprocessing import StandardScaler
 
-from peer.cli import subprocesses
+from peer.client import subprocesses
 from peer.core.events import TaskId
 from peer.core.persisted_records import AddScore, Epoch, KeepResult, KeepTask
 from peer.home.config import Home, load_identity

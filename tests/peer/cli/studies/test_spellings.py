@@ -2,8 +2,8 @@
 
 import io
 
-from peer.cli.output import CommandOutput, GlobalOptions
 from peer.cli.studies.spellings import ask_for_meanings
+from peer.terminal.output import CommandOutput, GlobalOptions
 
 
 def test_meaning_is_given_by_number_or_by_name(monkeypatch):

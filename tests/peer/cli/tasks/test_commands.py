@@ -508,7 +508,7 @@ def test_default_privacy_comes_from_environment_or_config(chinwag, ready, sample
 def test_prompt_asks_only_about_offline_devices(chinwag, ready, sample, monkeypatch):
     members = [{"id": name * 64, "name": name, "is_online": name == "a", "is_capable": True, "is_current": True} for name in "ab"]
     ready.respond("GET /status", sample.status(members=members))
-    monkeypatch.setattr("peer.cli.output.CommandOutput.is_terminal", True)
+    monkeypatch.setattr("peer.terminal.output.CommandOutput.is_terminal", True)
     monkeypatch.setattr("click.confirm", lambda *_, **__: True)
     assert chinwag("task", "new", "x").code == 0
     card = ready.body_of("POST /tasks")

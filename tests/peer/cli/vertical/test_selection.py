@@ -3,7 +3,7 @@
 import pytest
 
 from peer.api_client import ControlError
-from peer.cli.vertical.selection import select_vertical_task
+from peer.client.vertical import select_vertical_task
 
 CHURN = {"name": "churn", "id": "c" * 64, "state": "ready", "is_lead": True}
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from peer.cli.models.loader import find_published_result
+from peer.client.models import find_published_result
 from peer.core.events import TaskId
 from peer.core.model_state import TaskContext
 from peer.core.model_state.weights import WeightsPart

@@ -13,21 +13,21 @@ from numpy.typing import NDArray
 
 from protocol.tasks import Task
 
-from ...api_client import ControlError
-from ...daemon.model_update_times import ModelUpdateTimes
-from ...home.config import ConfigError
-from ...home.datasets import DatasetRegistry
-from ...learning.encoded_dataset import InputConventions, Rows
-from ...learning.errors import DataError
-from ...learning.fitted_models import Classifier
-from ...learning.metrics import find_positive_class
-from ...learning.stats.sufficient_statistics import get_clipping_bounds
-from ...learning.validation import list_odds_ratios, validate_risks
-from ...tabular.date_coverage import DateRange
-from ...tabular.encoders import add_conventions
-from ...tabular.loader import read_rows
-from ...worker.remembered_headers import restore_header
-from .loader import ExportedModel, StoredModel, load_own_split, load_stored_model
+from ..api_client import ControlError
+from ..daemon.model_update_times import ModelUpdateTimes
+from ..home.config import ConfigError
+from ..home.datasets import DatasetRegistry
+from ..learning.encoded_dataset import InputConventions, Rows
+from ..learning.errors import DataError
+from ..learning.fitted_models import Classifier
+from ..learning.metrics import find_positive_class
+from ..learning.stats.sufficient_statistics import get_clipping_bounds
+from ..learning.validation import list_odds_ratios, validate_risks
+from ..tabular.date_coverage import DateRange
+from ..tabular.encoders import add_conventions
+from ..tabular.loader import read_rows
+from ..worker.remembered_headers import restore_header
+from .models import ExportedModel, StoredModel, load_own_split, load_stored_model
 
 CHANCE_DEVIATIONS = 3.0
 """Standard deviations by which the matching rows must exceed those expected by chance. In a table of few categories, most rows match."""

@@ -3,7 +3,7 @@
 A child detects its parent's exit when the pipe on its stdin closes. This works on every platform, however the parent ends, and does not
 rely on signals or on process ids, which can be reused.
 
-`python -m peer.cli.subprocesses FOLDER` is the demo's cleanup process: it waits for stdin to close and then deletes the folder.
+`python -m peer.client.subprocesses FOLDER` is the demo's cleanup process: it waits for stdin to close and then deletes the folder.
 """
 
 from __future__ import annotations

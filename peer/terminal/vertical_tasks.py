@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from shlex import quote
 from typing import Any
 
-from ...core.tasks.references import format_reference
-from ...formatting import format_bytes
-from ..output import CommandOutput, format_duration, plural
-from ..status_blocks import StatusBlock, format_block
+from ..core.tasks.references import format_reference
+from ..formatting import format_bytes
+from .output import CommandOutput, format_duration, plural
+from .status_blocks import StatusBlock, format_block
 
 
 def format_offer(offer: Mapping[str, Any], to: str, *, is_dry_run: bool = False) -> list[str]:

@@ -3,25 +3,27 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
-from ..output import plural
+from ..terminal.output import plural
 
 if TYPE_CHECKING:
     from protocol.tasks import Task
     from protocol.tensors import Arrays
 
-    from ...core.events import TaskId
-    from ...core.persisted_records import KeepResult, Saved
-    from ...home.config import TaskTable
-    from ...learning.fitted_models import Model
-    from ...worker.dataset_split import DatasetSplit
-    from ...worker.serving import ModelServer
+    from ..core.events import TaskId
+    from ..core.persisted_records import KeepResult, Saved
+    from ..home.config import TaskTable
+    from ..learning.fitted_models import Model
+    from ..worker.dataset_split import DatasetSplit
+    from ..worker.serving import ModelServer
+
+
+VARIANTS: Final = ("shared", "personalized", "local", "best")
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,14 +99,14 @@ def _describe_variant(model: Model) -> str:
 
 def load_model(home: Path, name: str | None, file: Path | None, use: str | None = None) -> StoredModel | ExportedModel:
     """Load the model from `file` if given, otherwise the served model of task `name`. Raise ControlError or DataError on failure."""
-    from ...api_client import ControlError, Exit
+    from ..api_client import ControlError, Exit
 
     if file is None:
         return load_served_model(home, name, use)
     if use is not None:
         raise ControlError("An exported model is used as it is.", f"chinwag model export TASK --use {use} -o FILE", Exit.USAGE)
-    from ...home.config import ConfigError, Home, load_config
-    from ...learning.export.formats import load
+    from ..home.config import ConfigError, Home, load_config
+    from ..learning.export.formats import load
 
     model = load(file)
     try:
@@ -119,7 +121,7 @@ def load_served_model(home: Path, name: str | None, use: str | None = None) -> S
 
     `use` overrides the owner's choice of the shared, personalized or local model, which may require reading the task's data file.
     """
-    from ...home.config import TaskTable
+    from ..home.config import TaskTable
 
     stored = load_stored_model(home, name)
     serving = stored.table.serving | ({"use": use} if use else {})
@@ -136,7 +138,7 @@ def select_target_model(stored: StoredModel, target: str | None) -> StoredModel:
 
     Raise ControlError if there is no such model.
     """
-    from ...api_client import ControlError, Exit
+    from ..api_client import ControlError, Exit
 
     models = {model.task.target.name: model for model in (*stored.per_target, stored.model)}
     if (model := models.get(name := target or stored.task.target.name)) is None:
@@ -151,9 +153,9 @@ def open_model_servers(home: Path, stored: StoredModel, serving: Mapping[str, An
     """
     from protocol.multi_model_tasks import list_target_tasks
 
-    from ...learning.errors import DataError
-    from ...worker.jobs import fit_local_model
-    from ...worker.serving import ModelServer, get_target_serving
+    from ..learning.errors import DataError
+    from ..worker.jobs import fit_local_model
+    from ..worker.serving import ModelServer, get_target_serving
 
     split, servers = load_own_split(home, stored.task_id, stored.task, stored.table), []
     for model in stored.per_target or [stored.model]:
@@ -167,11 +169,11 @@ def open_model_servers(home: Path, stored: StoredModel, serving: Mapping[str, An
 
 def load_own_split(home: Path, task_id: TaskId, task: Task, table: TaskTable) -> DatasetSplit:
     """Read and split the task's dataset as the daemon does."""
-    from ...daemon.data_sources import build_open_settings
-    from ...home.config import Home, load_identity
-    from ...learning.errors import DataError
-    from ...worker.dataset_split import load_split
-    from ...worker.remembered_headers import restore_header
+    from ..daemon.data_sources import build_open_settings
+    from ..home.config import Home, load_identity
+    from ..learning.errors import DataError
+    from ..worker.dataset_split import load_split
+    from ..worker.remembered_headers import restore_header
 
     if task.forecast is not None:
         raise DataError(f"{task.name} is a forecast, which has one model and is compared with naive forecasts.", "chinwag status")
@@ -189,7 +191,7 @@ def load_own_split(home: Path, task_id: TaskId, task: Task, table: TaskTable) ->
 
 def fetch_task_status(home: Path, stored: StoredModel) -> dict[str, Any]:
     """Fetch the task's status, which includes its latest scores. Return {} if the daemon is not running."""
-    from ...api_client import Control, ControlError
+    from ..api_client import Control, ControlError
 
     try:
         tasks: list[dict[str, Any]] = Control.of(home).get("/status", timeout_s=2.0)["tasks"]
@@ -200,12 +202,12 @@ def fetch_task_status(home: Path, stored: StoredModel) -> dict[str, Any]:
 
 def load_stored_model(home: Path, name: str | None) -> StoredModel:
     """Build a task's model from the local store. Raise ControlError if the task is unknown or has no result yet."""
-    from ...api_client import ControlError, Exit
-    from ...core.tasks.revisions import TaskLineage
-    from ...daemon.data_sources import DataSources
-    from ...home.config import Home, load_config
-    from ...learning.models import fit
-    from ..tasks.display import load_saved_task
+    from ..api_client import ControlError, Exit
+    from ..core.tasks.revisions import TaskLineage
+    from ..daemon.data_sources import DataSources
+    from ..home.config import Home, load_config
+    from ..learning.models import fit
+    from .task_lookup import load_saved_task
 
     task_id, task, saved = load_saved_task(home, name, for_model=True)
     latest = find_published_result(saved, task_id, task)
@@ -217,7 +219,7 @@ def load_stored_model(home: Path, name: str | None) -> StoredModel:
     result, statistics, weights = latest
     table = DataSources(Home(home), load_config(Home(home)), TaskLineage(saved).list_former).table(task_id, task.name)
     if task.has_submodels:
-        from ...learning.multi_model_tasks.submodel_selection import select_models
+        from ..learning.multi_model_tasks.submodel_selection import select_models
 
         rows = load_own_split(home, task_id, task, table).train if table.source else None
         models = tuple(select_models(task, statistics, rows).values())
@@ -241,26 +243,3 @@ def find_published_result(saved: Saved, task_id: TaskId, task: Task) -> tuple[Ke
         scale = {name.removeprefix(prefix): value for name, value in state.arrays.items() if name.startswith(prefix)}
         return weights, scale, weights.arrays
     return (weights, statistics.arrays, weights.arrays) if statistics is not None and statistics.epoch == weights.epoch else None
-
-
-@contextmanager
-def open_source(source: str, sheet: str | None = None) -> Iterator[str]:
-    """Yield an absolute source for the table reader, qualified with `sheet` if given.
-
-    The source `-` copies standard input to a temporary file, because tables are read twice.
-    """
-    import shutil
-    import sys
-    import tempfile
-
-    from ...tabular.io.file_validation import join_sheet_source
-    from ..datasets.options import resolve_source
-
-    if source != "-":
-        yield resolve_source(join_sheet_source(source, sheet))
-        return
-    with tempfile.TemporaryDirectory(prefix="chinwag-") as folder:
-        path = Path(folder) / "standard input"
-        with path.open("wb") as file:
-            shutil.copyfileobj(sys.stdin.buffer, file)
-        yield join_sheet_source(str(path), sheet)

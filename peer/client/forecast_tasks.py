@@ -9,13 +9,13 @@ from pathlib import Path
 from protocol.tasks import Task
 from protocol.tensors import Arrays
 
-from ...api_client import ControlError, Exit
-from ...core.events import TaskId
-from ...core.tasks.revisions import TaskLineage
-from ...daemon.data_sources import DataSources
-from ...home.config import Home, TaskTable, load_config
-from ...home.store import read_saved
-from ..tasks.display import decode_built_in_tasks, describe_model_caveat, load_saved_task
+from ..api_client import ControlError, Exit
+from ..core.events import TaskId
+from ..core.tasks.revisions import TaskLineage
+from ..daemon.data_sources import DataSources
+from ..home.config import Home, TaskTable, load_config
+from ..home.store import read_saved
+from .task_lookup import decode_built_in_tasks, describe_model_caveat, load_saved_task
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -8,7 +8,7 @@ import textwrap
 from collections.abc import Mapping
 from typing import Any, Final
 
-from ..output import CommandOutput
+from .output import CommandOutput
 
 LABEL_WIDTH: Final = 11
 MAX_LINE_WIDTH: Final = 100

@@ -1,0 +1,1 @@
+"""The operations that the command line and the Python API share: finding a task, loading and applying its model, and requests."""

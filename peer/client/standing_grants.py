@@ -1,0 +1,42 @@
+"""Requests about standing consent."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ..api_client import Control, ControlError, Exit
+
+
+def revoke_grants(control: Control, device: str, dataset: str | None, *, leave: bool) -> list[dict[str, Any]]:
+    """Revoke the standing grants of a device, given its name or id, and return them. Raises ControlError if it has none."""
+    revoked = []
+    for grant in find_grants(control, device):
+        terms = grant["terms"]
+        has_effect = grant["state"] != "revoked" or bool(grant["running"])
+        if has_effect and dataset in (None, terms["dataset"], terms["dataset_name"]):
+            revoked.append(control.post(f"/standing-grants/{grant['id']}/revoke", {"leave": leave}))
+    if not revoked:
+        scope = f" for {dataset}" if dataset else ""
+        raise ControlError(f"{device} has no standing consent{scope}.", "chinwag grants", Exit.USAGE)
+    return revoked
+
+
+def find_grants(control: Control, device: str) -> list[dict[str, Any]]:
+    """Return the standing grants of a device, given its name or id."""
+    grants = fetch_standing_grants(control)
+    if not grants:
+        return []
+    references = {peer["id"] for peer in control.get("/peers")["peers"] if device in (peer["name"], peer["short"])}
+    references.add(device)
+    return [grant for grant in grants if grant["terms"]["device"] in references or grant["terms"]["device_name"] == device]
+
+
+def fetch_standing_grants(control: Control) -> list[dict[str, Any]]:
+    """Fetch all standing grants. The daemon of a release without standing consent has none."""
+    try:
+        standing: list[dict[str, Any]] = control.get("/standing-grants")["grants"]
+    except ControlError as error:
+        if error.exit != Exit.USAGE:
+            raise
+        return []
+    return standing

@@ -1,0 +1,138 @@
+"""Lookup of a task by name or id, in the local store or in the daemon's list."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from ..api_client import Control, ControlError, Exit, match_tasks
+
+if TYPE_CHECKING:
+    from protocol.tasks import Task, UnsupportedTask
+
+    from ..core.events import TaskId
+    from ..core.persisted_records import Saved
+
+
+def open_task(card: bytes) -> Task | UnsupportedTask:
+    """Decode a stored, signed task definition."""
+    from protocol.tasks import open_task
+
+    return open_task(card)[1]
+
+
+def decode_built_in_tasks(saved: Saved) -> dict[TaskId, Task]:
+    """Return the definitions of the stored tasks that have built-in models."""
+    from protocol.tasks import NotBuiltIn, open_built_in_task
+
+    tasks = {}
+    for task_id, stored in saved.tasks.items():
+        with suppress(NotBuiltIn):
+            tasks[task_id] = open_built_in_task(stored.card)
+    return tasks
+
+
+def _list_custom_names(saved: Saved) -> list[str]:
+    """Return the names of the stored tasks that train custom models."""
+    from protocol.custom_models.task_definition import open_custom_task
+
+    definitions = [open_custom_task(stored.card) for stored in saved.tasks.values()]
+    return [definition.name for definition in definitions if definition is not None]
+
+
+def load_saved_task(home: Path, name: str | None, *, for_model: bool = False) -> tuple[TaskId, Task, Saved]:
+    """Look up a task in the local database by name or id prefix, and return its id, its definition and the peer's stored state.
+
+    Without a name, select the only task that has a result. Raise ControlError unless exactly one task matches. No daemon is required.
+    The newest revision is returned, unless `for_model` is set and only an earlier one has a federated model.
+    """
+    from ..core.tasks.revisions import TaskLineage
+    from ..home.config import Home, load_config
+    from ..home.store import read_saved
+
+    load_config(Home(home))
+    saved = read_saved(home)
+    known = decode_built_in_tasks(saved)
+    if name is None:
+        matches = {task for task, _ in saved.results if task in known} or set(known)
+    else:
+        matches = {t for t, card in known.items() if card.name == name} or {
+            t for t in known if len(name) >= 6 and t.hex().startswith(name.lower())
+        }
+    if not matches and any(name in (None, custom_name) for custom_name in _list_custom_names(saved)):
+        sentence = "This command needs a built-in model. A custom model runs only in its own script."
+        raise ControlError(sentence, "chinwag model export TASK -o model.safetensors", Exit.USAGE)
+    lineage = TaskLineage(saved)
+    matches = {lineage.find_newest(task) for task in matches} & known.keys()
+    if len(matches) > 1:
+        from ..core.tasks.notices import NoticeBoard
+
+        board = NoticeBoard(saved)
+        matches = {t for t in matches if not board.is_closed(known[t].amends or t, known[t].author)} or matches
+    if len(matches) == 1:
+        [task] = matches
+        if for_model:
+            task = next((t for t in (task, *lineage.list_former(task)) if t in known and _has_joint_model(saved, t, known[t])), task)
+        return task, known[task], saved
+    names = ", ".join(sorted(f"{known[t].name} ({t.hex()[:8]})" for t in matches or known if not lineage.is_superseded(t)))
+    if not known:
+        raise ControlError("This device knows no task yet.", "chinwag task list", Exit.FAILED)
+    if not matches:
+        raise ControlError(f"There is no task {name!r} here; there are: {names}.", "chinwag task list", Exit.USAGE)
+    raise ControlError(f"More than one task matches: {names}.", "name one with --task", Exit.USAGE)
+
+
+def has_saved_task(home: Path, name: str) -> bool:
+    """Return True if the local database holds a task with exactly this name."""
+    from ..home.store import read_saved
+
+    return any(open_task(stored.card).name == name for stored in read_saved(home).tasks.values())
+
+
+def _has_joint_model(saved: Saved, task_id: TaskId, task: Task) -> bool:
+    results = [saved.results.get((task_id, part)) for part in ("statistics", "weights") if part in task.parts]
+    return None not in results and results[0] is not None and round(results[0].facts["peers"]) > 1
+
+
+def describe_local_model(name: str) -> str:
+    """Return the warning for a model that no other device has contributed to."""
+    return f"This is a local model, trained on one device's rows alone: {name} has no joint model here. See chinwag status."
+
+
+def describe_model_caveat(saved: Saved, task_id: TaskId, task: Task) -> str | None:
+    """Return a warning if a stored model was trained only on local data or belongs to an earlier task revision, or None otherwise."""
+    from ..core.tasks.revisions import TaskLineage
+
+    if not _has_joint_model(saved, task_id, task):
+        return describe_local_model(task.name)
+    if TaskLineage(saved).is_superseded(task_id):
+        earlier = "revision or cluster" if task.cluster else "revision"
+        return f"This is the model of an earlier {earlier} of {task.name}; the current one has no joint model yet. See chinwag status."
+    return None
+
+
+def find_task(tasks: list[dict[str, Any]], name: str) -> dict[str, Any]:
+    """Find a task by name or id prefix. Raise ControlError unless exactly one matches."""
+
+    matches = match_tasks(tasks, name)
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
+        ids = ", ".join(t["id"][:8] for t in matches)
+        raise ControlError(f"{len(matches)} tasks are called {name}; name one by its id: {ids}.", "chinwag task list", Exit.USAGE)
+    import difflib
+
+    near = difflib.get_close_matches(name, [t["name"] for t in tasks], 1)
+    raise ControlError(f"There is no task {name!r} here{f'; did you mean {near[0]!r}?' if near else '.'}", "chinwag task list", Exit.USAGE)
+
+
+def fetch_list(control: Control, name: str) -> list[dict[str, Any]]:
+    """Fetch the list that `GET /NAME` returns under `name`. It is empty if the daemon is of a release without that route."""
+    try:
+        entries: list[dict[str, Any]] = control.get(f"/{name}")[name]
+    except ControlError as error:
+        if error.exit != Exit.USAGE:
+            raise
+        return []
+    return entries

@@ -1,0 +1,75 @@
+"""Requests about vertical tasks, and the checks of their arguments."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from ..terminal.output import plural
+
+if TYPE_CHECKING:
+    from ..api_client import Control
+
+
+UNIT_SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
+
+
+def post_vertical(control: Control, path: str, /, **body: Any) -> dict[str, Any]:
+    """Send the fields that are not None to a REST route under /vertical. Raises ControlError."""
+    from ..api_client import READ_TIMEOUT_S
+
+    return control.post(f"/vertical{path}", {name: value for name, value in body.items() if value is not None}, READ_TIMEOUT_S)
+
+
+def check_all_joint(result: dict[str, Any]) -> None:
+    """Raise ControlError if the local model predicted any row of `result`."""
+    from ..api_client import ControlError, Exit
+
+    if local := len(result["rows"]) - result["joint_rows"]:
+        message = " ".join([f"{plural(local, 'row')} cannot be predicted jointly.", *result["notes"]])
+        raise ControlError(message, result["next"] or "omit --require-all to use the local model for them", Exit.UNREACHABLE)
+
+
+def check_policy(text: str) -> str:
+    """Return `text` if it is a valid prediction grant. Raises BadParameter."""
+    if not re.fullmatch(r"never|ask|[1-9][0-9]{0,8}/day", text):
+        raise click.BadParameter(f"{text!r} is not a prediction grant; write never, ask or a quota such as 1000/day")
+    return text
+
+
+def parse_bucket(text: str | None) -> int | None:
+    """Convert a duration such as "15m" to seconds. Raises BadParameter."""
+    if text is None:
+        return None
+    if match := re.fullmatch(r"([1-9][0-9]{0,7}) ?(s|m|min|h|d)", text):
+        return int(match[1]) * UNIT_SECONDS[match[2]]
+    raise click.BadParameter(f"{text!r} is not a duration; write 30s, 15m, 1h or 1d")
+
+
+def select_vertical_task(status: dict[str, Any], name: str | None, *, must_be_unique: bool = False) -> dict[str, Any] | None:
+    """Return the vertical learning task in the daemon's `status` whose name or id prefix is `name`, or None.
+
+    `find_vertical_task` describes how several matches are resolved.
+    """
+    from ..api_client import ControlError, Exit
+
+    matches: list[dict[str, Any]] = [
+        task
+        for task in status.get("vertical", {}).get("tasks", ())
+        if name in (None, task["name"]) or (name is not None and len(name) >= 6 and task["id"].startswith(name.lower()))
+    ]
+    current = [task for task in matches if task["state"] != "left"]
+    own = [task for task in current if task["is_lead"]]
+    horizontal = [task for task in status["tasks"] if (task["name"] == name if name else task["state"] != "offered")]
+    if own or (name and current):
+        horizontal = [task for task in horizontal if task["state"] != "left"]
+    if horizontal and not (must_be_unique and own):
+        return None
+    matches = horizontal + (own if own and name is None else current or matches[-1:])
+    if len(matches) > 1:
+        listed = ", ".join(f"{task['name']} ({task['id'][:8]})" for task in matches)
+        remedy = "give the id of one" if name else "name one with --task" if must_be_unique else "chinwag status"
+        raise ControlError(f"More than one task matches: {listed}.", remedy, Exit.USAGE)
+    return matches[0] if matches else None

@@ -1,0 +1,1 @@
+"""Text output that the commands and the Python API both print."""
