@@ -166,7 +166,7 @@ class Task(ResponseModel, frozen=True, kw_only=True):
     removal: str
     waiver: str | None
     model_title: str
-    updates: Literal["immediate", "batched"] | None
+    updates: Literal["immediate", "per-site", "batched"] | None
     epsilon: float | None
     min_version: str | None
     expected: list[str]
