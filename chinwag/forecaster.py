@@ -23,7 +23,7 @@ from peer.tabular.encoders import DAYS_TO_2000, YEAR_DAYS
 from peer.tabular.forecast_proposal import ForecastChoices, build_columns, choose_settings
 from peer.tabular.readings import Readings, TimedValues, resample
 from peer.worker.forecasts import fit_fleet_model, forecast_readings, read_live_log
-from protocol.forecasts import DAY_S, FORECAST_MODEL
+from protocol.forecasts import DAY_S, FORECAST_MODEL, READING_KINDS, ReadingKind
 from protocol.task_drafts import NO_TARGET, draft_task
 from protocol.tasks import Task
 
@@ -57,6 +57,9 @@ class GossipForecaster(BaseEstimator):
         The column that names each row's device, if the frame holds several.
     counter : bool, optional
         Whether the readings are running totals, of which the increase per step is forecast. By default this is detected.
+    readings : {"level", "amount", "total"}, optional
+        What the column measures. A level is averaged over time, amounts per interval are added up, and a running total is differenced.
+        By default this is inferred from the column's name and values.
     network : str or backend, optional
         A task name, `Network.task(...)`, or `Network.local(site=COLUMN)` to simulate one peer per device. None fits locally.
     timeout_s : float
@@ -73,6 +76,8 @@ class GossipForecaster(BaseEstimator):
         its latest readings, which are held out from training.
     """
 
+    readings: ReadingKind | None = None  # Older pickles lack this parameter.
+
     def __init__(
         self,
         column: str | None = None,
@@ -82,6 +87,7 @@ class GossipForecaster(BaseEstimator):
         time: str | None = None,
         device: str | None = None,
         counter: bool | None = None,
+        readings: ReadingKind | None = None,
         network: Any = None,
         timeout_s: float = 60.0,
     ) -> None:
@@ -91,6 +97,7 @@ class GossipForecaster(BaseEstimator):
         self.time = time
         self.device = device
         self.counter = counter
+        self.readings = readings
         self.network = network
         self.timeout_s = timeout_s
 
@@ -101,6 +108,8 @@ class GossipForecaster(BaseEstimator):
         """
         if y is not None:
             raise ValueError("a forecaster takes no y; name the readings with column=")
+        if self.readings not in (None, *READING_KINDS):
+            raise ValueError(f'readings is "level", "amount" or "total", not {self.readings!r}')
         network = self._resolve_network()
         card = self._fetch_card(network)
         self._layout = self._find_layout(X, card, network)
@@ -178,6 +187,9 @@ class GossipForecaster(BaseEstimator):
             raise ValueError(f"the task {card.name} has a horizon of {settings.horizon} steps")
         if self.counter not in (None, settings.is_counter):
             raise ValueError(f"the task {card.name} decides whether the readings are a counter; leave out counter=")
+        stated = "total" if settings.is_counter else settings.readings or "level"
+        if self.readings not in (None, stated):
+            raise ValueError(f"the task {card.name} has readings={stated!r}")
         return card
 
     def _find_layout(self, X: Any, card: Task | None, network: TaskNetwork | SiteNetwork | None) -> FrameLayout:
@@ -188,7 +200,8 @@ class GossipForecaster(BaseEstimator):
     def _draft_task(self, logs: dict[Any, TimedValues]) -> Task:
         """Build a card whose step suits the device with the most readings. Each device detects a counter by itself."""
         longest = max(logs.values(), key=lambda log: len(log.values))
-        choices = ForecastChoices("", step_s=None if self.step is None else _to_seconds("step", self.step), is_counter=self.counter)
+        step_s = None if self.step is None else _to_seconds("step", self.step)
+        choices = ForecastChoices(str(self._layout.column), step_s=step_s, is_counter=self.counter, readings=self.readings)
         try:
             step_s = choices.step_s or choose_settings(longest, choices).step
             settings = choose_settings(longest, replace(choices, horizon_s=self._get_horizon_s(step_s)))
@@ -244,7 +257,12 @@ class GossipForecaster(BaseEstimator):
     # Forecasting
 
     def _resample(self, logs: dict[Any, TimedValues]) -> dict[Any, Readings]:
-        return {name: resample(log, get_settings(self.task_), str(self._layout.column)) for name, log in logs.items()}
+        resampled = {}
+        for name, log in logs.items():
+            resampled[name] = resample(log, get_settings(self.task_), str(self._layout.column))
+            for note in resampled[name].notes:
+                warn_caller(note if name is None else f"{name}: {note}", UserWarning)
+        return resampled
 
     def _get_readings(self, X: Any) -> dict[Any, Readings]:
         check_is_fitted(self)

@@ -10,6 +10,7 @@ from typing import Any
 from peer.learning.errors import DataError
 from peer.tabular.dates import DateFormatDetector
 from peer.tabular.forecast_proposal import build_columns
+from peer.tabular.mixed_series import MixedSeries, may_label_series
 from peer.tabular.readings import TimedValues, read_timed_values
 from peer.tabular.split_timestamps import holds_time_of_day
 from peer.tabular.time_zones import add_time_zones
@@ -72,7 +73,7 @@ def _read_log(frame: Any, layout: FrameLayout, label: str) -> TimedValues:
     """Read one device's rows with the loader for files, so that text is understood in the same way."""
     times = frame.index if layout.time is None else frame[layout.time]
     log = import_module("pandas").DataFrame({"time": times.array, "value": frame[layout.column].array})
-    for name in _list_clock_columns(frame, layout):
+    for name in _list_context_columns(frame, layout):
         # The names "time" and "value" are taken.
         free_name = f"{name} of day" if str(name).casefold() in ("time", "value") else str(name)
         log[free_name] = frame[name].astype(str).array
@@ -81,6 +82,8 @@ def _read_log(frame: Any, layout: FrameLayout, label: str) -> TimedValues:
     mapping = add_time_zones({}, {"time": zone} if zone else {})
     try:
         timed = read_timed_values(probe, build_memory_source(log, tuple(log.columns), label), mapping)
+    except MixedSeries as error:
+        raise ValueError(f"{error.sentence} Name the column that separates them with device=, or select one series.") from None
     except DataError as error:
         raise ValueError(error.sentence) from None
     for note in timed.notes:
@@ -88,12 +91,14 @@ def _read_log(frame: Any, layout: FrameLayout, label: str) -> TimedValues:
     return replace(timed, notes=())
 
 
-def _list_clock_columns(frame: Any, layout: FrameLayout) -> list[Any]:
-    """Return the labels of the other columns that hold a time of day, which may complete a column of dates."""
+def _list_context_columns(frame: Any, layout: FrameLayout) -> list[Any]:
+    """Return the labels of the other columns that hold a time of day, which may complete a column of dates, or may name a sensor."""
     labels = []
     for label, column in frame.head(SAMPLE_CELLS).items():
         cells = [str(cell) for cell in column.dropna()]
-        if label not in (layout.time, layout.column, layout.device) and holds_time_of_day(str(label), cells):
+        if label in (layout.time, layout.column, layout.device):
+            continue
+        if holds_time_of_day(str(label), cells) or may_label_series(str(label), cells):
             labels.append(label)
     return labels
 

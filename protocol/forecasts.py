@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal
 
-from .wire import Bool, OutOfBounds, Structure, UInt, optional, wire
+from .wire import Bool, Choice, OutOfBounds, Structure, UInt, optional, wire
 
 if TYPE_CHECKING:
     from .tasks import Task
@@ -14,6 +14,10 @@ FORECASTS: Final = "forecasts"
 """The capability to take part in a task that forecasts readings."""
 
 FORECAST_MODEL: Final = "forecast"
+
+ReadingKind = Literal["level", "amount", "total"]
+READING_KINDS: Final = ("level", "amount", "total")
+"""What readings can measure: a state such as power, a quantity per interval such as energy, or a meter's running total."""
 
 MINUTE_S: Final = 60
 HOUR_S: Final = 3600
@@ -37,11 +41,13 @@ class Forecast(Structure):
     """The step between the forecast values in seconds, and their number (`horizon`).
 
     `is_counter` tells whether the readings are running totals, of which the increase is forecast. Without it, each device decides.
+    `readings` tells what they measure on a device that finds no counter. Without it, they are levels.
     """
 
     step: int = wire(UInt(MINUTE_S, DAY_S))
     horizon: int = wire(UInt(1, MAX_HORIZON_STEPS))
     is_counter: bool | None = optional(Bool())
+    readings: ReadingKind | None = optional(Choice(READING_KINDS))
 
     def validate(self) -> None:
         if self.step % MINUTE_S or DAY_S % self.step:

@@ -76,7 +76,7 @@ def _read_logs(data: Data, protocol: Protocol, folder: str) -> tuple[Task, list[
 
 
 def _draft(settings: Forecast, protocol: Protocol) -> Task:
-    settings = Forecast(settings.step, protocol.horizon or settings.horizon, settings.is_counter)
+    settings = Forecast(settings.step, protocol.horizon or settings.horizon, settings.is_counter, settings.readings)
     columns = build_columns("time", "value")
     return draft_task(columns, NO_TARGET, FORECAST_MODEL, protocol.alpha, name="scenario", encoding="f32", forecast=settings)
 

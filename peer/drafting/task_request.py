@@ -8,6 +8,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta
 
+from protocol.forecasts import ReadingKind
 from protocol.model_registry import KINDS
 from protocol.task_definitions import TaskDefinitions
 from protocol.task_drafts import derive_needs
@@ -88,11 +89,12 @@ class NewSettings(RequestModel, frozen=True):
 
 
 class NewForecast(RequestModel, frozen=True):
-    """The `step` of a forecast in seconds, and its `horizon` in steps. `is_counter` tells whether the readings are running totals."""
+    """The `step` of a forecast in seconds, and its `horizon` in steps. `is_counter` and `readings` tell what the column measures."""
 
     step: int
     horizon: int
     is_counter: bool | None = None
+    readings: ReadingKind | None = None
 
 
 class NewTask(RequestModel, frozen=True):

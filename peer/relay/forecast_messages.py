@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any, Final
 
 import msgspec
 
-from ..learning.forecasting.report import EncodedReport, ForecastStep
+from ..learning.forecasting.report import EncodedReport, ForecastStep, ForecastSummary
 
 MAX_STEPS: Final = 96
 """Most steps in a message. They take about 10 kB, and Home Assistant does not record attributes beyond 16 kB."""
@@ -15,14 +16,14 @@ MAX_STEPS: Final = 96
 def format_forecast(report: EncodedReport | None, now: float) -> dict[str, Any]:
     """Return the payload for the topic `prediction` at the Unix time `now`. `report` is None if the log has become unreadable.
 
-    `answer` is the forecast for the first step. A long forecast is thinned out evenly, and keeps its first and last steps.
+    `answer` is the forecast for the first step. The steps of a long `forecast` are merged into longer ones of `forecast_step_s`.
     """
     if report is None:
         return {"answer": None, "is_unusual": False, "is_stale": True, "error": "the readings cannot be read; see chinwag status"}
     summary = report.summary.as_of(now)
     steps = msgspec.json.decode(report.steps, type=list[ForecastStep])
-    if len(steps) > MAX_STEPS:
-        steps = [steps[k * (len(steps) - 1) // (MAX_STEPS - 1)] for k in range(MAX_STEPS)]
+    width = math.ceil(len(steps) / MAX_STEPS)
+    merged = [_merge_steps(steps[start : start + width], summary) for start in range(0, len(steps), width)]
     return {
         "answer": steps[0].forecast,
         "time": steps[0].time,
@@ -31,5 +32,26 @@ def format_forecast(report: EncodedReport | None, now: float) -> dict[str, Any]:
         "method": summary.method,
         "is_unusual": summary.is_unusual,
         "is_stale": summary.is_stale,
-        "forecast": msgspec.to_builtins(steps),
+        "step_s": summary.step_s,
+        "forecast_step_s": width * summary.step_s,
+        "forecast": msgspec.to_builtins(merged),
     }
+
+
+def _merge_steps(steps: list[ForecastStep], summary: ForecastSummary) -> ForecastStep:
+    """Add up consecutive amounts or increases, or average levels. The bounds are combined alike, as if the errors moved together."""
+    divisor = len(steps)
+    if summary.is_counter or summary.is_amount:
+        divisor = 1
+
+    def combine(values: list[float]) -> float:
+        return float(f"{sum(values) / divisor:.9g}")
+
+    # A counter's step carries the time of its end.
+    time = steps[-1].time if summary.is_counter else steps[0].time
+    forecast = combine([step.forecast for step in steps])
+    lows = [step.low for step in steps if step.low is not None]
+    highs = [step.high for step in steps if step.high is not None]
+    if len(lows) < len(steps):
+        return ForecastStep(time, forecast, None, None)
+    return ForecastStep(time, forecast, combine(lows), combine(highs))

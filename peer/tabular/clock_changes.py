@@ -12,7 +12,7 @@ import numpy as np
 
 from protocol.forecasts import DAY_S, HOUR_S
 
-from ..learning.forecasting.series import Integers, Series, difference_counter, measure_interval
+from ..learning.forecasting.series import Integers, measure_interval
 from ..learning.stats.sufficient_statistics import Floats
 
 CHANGE_HOURS: Final = (23, 0, 1, 2, 3)
@@ -23,17 +23,20 @@ MAX_INTERVALS: Final = 3
 
 
 def count_clock_changes(times_s: Integers, totals: Floats) -> Integers:
-    """Return, for each reading of a counter in the order of the file, how often the clock was set back before it.
+    """Return, for each reading of a counter in the order of logging, how often the clock was set back before it.
 
     At such a change, the next reading is about an hour early although the total has not fallen, as it would in a misplaced row.
     """
-    if times_s[0] > times_s[-1]:
-        return count_clock_changes(times_s[::-1], totals[::-1])[::-1]
     counts = np.zeros(len(times_s), np.int64)
-    interval_s = measure_interval(np.sort(times_s)) or HOUR_S
+    interval_s = measure_interval(np.sort(times_s, kind="stable")) or HOUR_S
     intervals_s = np.diff(times_s)
     increases = np.diff(totals)
     is_early = (intervals_s > -HOUR_S) & (intervals_s < min(interval_s / 2, MAX_INTERVALS * interval_s - HOUR_S))
+    # A device that reports on change has short intervals too. Only about hourly readings can hide a setback.
+    if interval_s < 0.9 * HOUR_S:
+        is_early &= intervals_s < -HOUR_S / 5
+    else:
+        is_early &= np.abs(intervals_s + HOUR_S - interval_s) < 0.1 * interval_s
     is_duplicate = (intervals_s == 0) & (increases == 0)
     is_night = np.isin(times_s[1:] % DAY_S // HOUR_S, CHANGE_HOURS)
     changed_days = set()
@@ -49,20 +52,3 @@ def count_clock_changes(times_s: Integers, totals: Floats) -> Integers:
             row += 1
         counts += is_after
     return counts
-
-
-def difference_across_changes(times_s: Integers, totals: Floats, n_changes: Integers, step_s: int) -> Series:
-    """Compute a counter's increase per period. Of an hour that is repeated, only the first pass is kept.
-
-    A step of more than an hour keeps its whole increase, as does a day of 25 hours.
-    """
-    if step_s > HOUR_S:
-        return difference_counter(times_s, totals, step_s)
-    parts = []
-    for count in np.unique(n_changes):
-        is_selected = n_changes == count
-        parts.append(difference_counter(times_s[is_selected], totals[is_selected], step_s))
-    periods = np.concatenate([part.periods for part in parts])
-    increases = np.concatenate([part.values for part in parts])
-    periods, firsts = np.unique(periods, return_index=True)
-    return Series(step_s, periods, increases[firsts])

@@ -135,6 +135,7 @@ class _Chronology:
         self._last: NDArray[np.int64] = np.empty(0, np.int64)
         self._n_forward = 0
         self._n_backward = 0
+        self._longest_pause_s = 0
         self.day_counts = DayCounts()
 
     def add(self, timestamps: NDArray[np.int64]) -> None:
@@ -144,7 +145,9 @@ class _Chronology:
             self.earliest_s = self.latest_s = int(timestamps[0])
         self.earliest_s = min(self.earliest_s, int(timestamps.min()))
         self.latest_s = max(self.latest_s, int(timestamps.max()))
-        steps = np.diff(np.concatenate([self._last, timestamps]) // DAY_S)
+        joined = np.concatenate([self._last, timestamps])
+        self._longest_pause_s = int(np.abs(np.diff(joined)).max(initial=self._longest_pause_s))
+        steps = np.diff(joined // DAY_S)
         self._n_forward += int(np.count_nonzero(steps > 0))
         self._n_backward += int(np.count_nonzero(steps < 0))
         self._last = timestamps[-1:]
@@ -156,6 +159,11 @@ class _Chronology:
     @property
     def n_reversals(self) -> int:
         return min(self._n_forward, self._n_backward)
+
+    @property
+    def is_continuous(self) -> bool:
+        """True if the rows run through at least three days, and never pause for half a day."""
+        return self._n_forward + self._n_backward >= 2 and self._longest_pause_s < DAY_S // 2
 
     def is_better_sorted(self, other: _Chronology) -> bool:
         """Return True if the rows are in chronological order under this interpretation, and clearly less so under the other."""
@@ -349,6 +357,10 @@ class DateFormatDetector:
             return MONTH_FIRST, None
         if n_month_first < n_day_first or frozenset((DAY_FIRST, MONTH_FIRST)) not in self._ambiguous_cells:
             return DAY_FIRST, None
+        # In the other order, such a log would stop at every midnight and resume a month later.
+        for order in (DAY_FIRST, MONTH_FIRST):
+            if self._chronologies[order].is_continuous:
+                return order, None
         if self._chronologies[MONTH_FIRST].is_better_sorted(self._chronologies[DAY_FIRST]):
             return MONTH_FIRST, DAY_FIRST
         if self._chronologies[DAY_FIRST].is_better_sorted(self._chronologies[MONTH_FIRST]):

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from protocol.forecasts import DAY_S, FORECAST_MODEL, MAX_HORIZON_S, MAX_HORIZON_STEPS, MINUTE_S, Forecast, format_span
+from protocol.forecasts import DAY_S, FORECAST_MODEL, MAX_HORIZON_S, MAX_HORIZON_STEPS, MINUTE_S, Forecast, ReadingKind, format_span
 from protocol.model_registry import KINDS
 from protocol.task_drafts import NO_TARGET, draft_task
 from protocol.tasks import Column
@@ -17,8 +17,12 @@ from .column_types import DATE, make_date_columns
 from .dataset_profile import CardFields, DataReport
 from .dates import TIME_NAME
 from .io.file_validation import source_label
+from .io.source_spec import Source
 from .io.table import read_table
-from .readings import TimedValues, describe_combination, read_timed_values
+from .mixed_series import MixedSeries
+from .reading_kinds import names_an_amount
+from .reading_notes import KINDS as KIND_DESCRIPTIONS
+from .readings import TimedValues, decide_kind, describe_combination, read_timed_values
 from .split_timestamps import list_clock_columns
 
 
@@ -31,15 +35,21 @@ class ForecastChoices:
     step_s: int | None = None
     horizon_s: int | None = None
     is_counter: bool | None = None
+    readings: ReadingKind | None = None
+    unit: str | None = None
 
 
 def propose_forecast(profile: DataReport, choices: ForecastChoices, mapping: Mapping[str, str]) -> tuple[CardFields, Forecast]:
     """Return the columns of a forecast task, with notes on what was chosen, and its step and horizon. Raises DataError."""
     _check_value_column(profile, choices.column)
     candidates = _list_time_columns(profile, choices)
-    time_name, timed = _read_with_first_usable(profile.source, candidates, choices.column, mapping)
+    unit = profile.units.get(choices.column)
+    # A pivot names its columns after the labels, such as "import". The original column, such as "kwh", says what they measure.
+    pivoted = Source.parse(profile.source).layout.get("pivot", "").rpartition(",")[2]
+    choices = replace(choices, unit=choices.unit or unit or pivoted)
+    time_name, timed = _read_with_first_usable(profile.source, candidates, choices.column, unit, mapping)
     rivals = [name for name in candidates if name != time_name]
-    columns = build_columns(time_name, choices.column, profile.units.get(choices.column))
+    columns = build_columns(time_name, choices.column, unit)
     settings = choose_settings(timed, choices)
 
     notes = [f"The times are in the column {time_name}."]
@@ -48,8 +58,7 @@ def propose_forecast(profile: DataReport, choices: ForecastChoices, mapping: Map
     elif rivals:
         notes = [f"The times are in the column {time_name}, not in {', '.join(rivals)} (change this with --time)."]
     notes.append(_describe_step(timed, settings))
-    if settings.is_counter:
-        notes.append(f"{choices.column} is a running total, so its increase per step is forecast (change this with --no-counter).")
+    notes.append(f"{choices.column} is {KIND_DESCRIPTIONS[decide_kind(timed, settings)]} (change this with --readings).")
     return CardFields(columns, NO_TARGET, FORECAST_MODEL, KINDS[FORECAST_MODEL].alpha, tuple(notes)), settings
 
 
@@ -72,10 +81,27 @@ def choose_settings(timed: TimedValues, choices: ForecastChoices) -> Forecast:
     if horizon_s > min(MAX_HORIZON_S, MAX_HORIZON_STEPS * step_s):
         problem = f"The horizon can be at most {format_span(MAX_HORIZON_S)} and at most {MAX_HORIZON_STEPS:,} steps."
         raise DataError(problem, "choose a shorter horizon or a longer step")
-    is_counter = choices.is_counter
-    if is_counter is None and timed.detect_counter():
-        is_counter = True
-    return Forecast(step_s, horizon_s // step_s, is_counter)
+    return _choose_kind(timed, choices, Forecast(step_s, horizon_s // step_s))
+
+
+def _choose_kind(timed: TimedValues, choices: ForecastChoices, settings: Forecast) -> Forecast:
+    """Add to `settings` what the readings measure. An explicit kind binds every device, and a detected one lets each find a counter."""
+    if choices.readings is not None:
+        is_counter = choices.readings == "total"
+        if choices.is_counter not in (None, is_counter):
+            raise DataError(f"The choice of a counter contradicts the readings {choices.readings!r}.", "give only one of the two")
+        return replace(settings, is_counter=is_counter, readings=choices.readings)
+
+    settings = replace(settings, is_counter=choices.is_counter)
+    # The author may forecast a meter's reading itself, and adding those up would be meaningless.
+    is_meter_reading = choices.is_counter is False and timed.detect_counter()
+    if names_an_amount(choices.column, choices.unit) and not is_meter_reading:
+        settings = replace(settings, readings="amount")
+    if decide_kind(timed, settings) == "total":
+        return replace(settings, is_counter=True, readings="amount")
+    if choices.is_counter:
+        return replace(settings, readings="total")
+    return settings
 
 
 def _infer_step(timed: TimedValues, horizon_s: int | None) -> int:
@@ -104,13 +130,17 @@ def _check_value_column(profile: DataReport, name: str) -> None:
         raise DataError(f"{name} does not hold numbers, so it cannot be forecast.", "chinwag data check")
 
 
-def _read_with_first_usable(source: str, time_names: list[str], value_name: str, mapping: Mapping[str, str]) -> tuple[str, TimedValues]:
+def _read_with_first_usable(
+    source: str, time_names: list[str], value_name: str, unit: str | None, mapping: Mapping[str, str]
+) -> tuple[str, TimedValues]:
     """Read the log with the first of `time_names` that gives usable times. Return that name and the readings."""
     errors = []
     for name in time_names:
-        probe = draft_task(build_columns(name, value_name), NO_TARGET, FORECAST_MODEL, name="NAME", forecast=Forecast(DAY_S, 1))
+        probe = draft_task(build_columns(name, value_name, unit), NO_TARGET, FORECAST_MODEL, name="NAME", forecast=Forecast(DAY_S, 1))
         try:
             return name, read_timed_values(probe, source, mapping)
+        except MixedSeries:
+            raise
         except DataError as error:
             errors.append(error)
     raise errors[0]

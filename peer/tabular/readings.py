@@ -7,42 +7,51 @@ resamples the result, and converts periods back to the log's own times.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final
 
 import numpy as np
-from numpy.typing import NDArray
 
-from protocol.forecasts import DAY_S, HOUR_S, Forecast, format_span
+from protocol.forecasts import DAY_S, HOUR_S, Forecast, ReadingKind, format_span
 from protocol.tasks import Task
 
 from ..learning.errors import DataError
-from ..learning.forecasting.series import Integers, Series, average_readings, detect_counter, measure_interval
+from ..learning.forecasting.resampling import resample_readings
+from ..learning.forecasting.series import Integers, Series, measure_interval
+from ..learning.forecasting.totals import detect_counter, resembles_net_total
 from ..learning.models.forecast import get_settings
 from ..learning.stats.sufficient_statistics import Floats
-from .clock_changes import count_clock_changes, difference_across_changes
+from .clock_changes import count_clock_changes
 from .encoders import DAYS_TO_2000, YEAR_DAYS
+from .io.file_concatenation import LINES_PER_FILE
 from .io.file_validation import source_label
 from .io.growing_file_reader import ProgressCallback
 from .io.source_spec import SourceLike
 from .io.table import Table
 from .loader import read_rows_and_table
+from .mixed_series import check_single_series
+from .reading_kinds import names_an_amount
+from .reading_notes import KINDS, describe_events, describe_wrong_times
 from .split_timestamps import find_clock_column, find_date_column, lacks_time_of_day, read_times_of_day
 from .time_zones import load_zone, parse_offsets
+from .wrong_clocks import find_wrong_times
 
 EPOCH: Final = datetime(1970, 1, 1)
 
-STRAY_GAP_S: Final = 366 * DAY_S
-MAX_STRAY_FRACTION: Final = 0.05
-MAX_STRAYS: Final = 50
-"""A group of readings more than `STRAY_GAP_S` from the rest is ignored up to this size, because a clock was not set.
-
-A larger group may come from a sensor that is in use again.
-"""
-
 TIME_RANGE_S: Final = (-300 * 365 * DAY_S, 500 * 365 * DAY_S)
 """Times outside this range, about the years 1670 to 2470, are placeholders such as 9999-12-31."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class RawLog:
+    """The readings of a log in the order of its rows. The attributes are as in `TimedValues`."""
+
+    times_s: Integers
+    values: Floats
+    zone: tzinfo | None
+    notes: tuple[str, ...] = ()
+    combined_columns: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -109,11 +118,22 @@ def read_readings(
 def read_timed_values(
     task: Task, source: SourceLike, mapping: Mapping[str, str], *, is_growing: bool = False, on_progress: ProgressCallback | None = None
 ) -> TimedValues:
-    """Read the time and the value of each row that has both. The task's columns are a date's `years` and a number."""
+    """Read a log's readings in the order of their times. Raises DataError."""
+    return order_log(parse_log(task, source, mapping, is_growing=is_growing, on_progress=on_progress))
+
+
+def parse_log(
+    task: Task, source: SourceLike, mapping: Mapping[str, str], *, is_growing: bool = False, on_progress: ProgressCallback | None = None
+) -> RawLog:
+    """Read the time and the value of each row that has both. The task's columns are a date's `years` and a number.
+
+    Raises DataError if there is no such row, and its subclass MixedSeries if the rows belong to several series.
+    """
     time_name, value_name = (column.origin for column in task.columns)
     # One bad cell must not stop an unattended device, so invalid cells count as missing, with a note.
     rows, table, _ = read_rows_and_table(task, source, mapping, is_growing=is_growing, allow_missing=True, on_progress=on_progress)
     time_column = mapping.get(time_name, time_name)
+    value_column = mapping.get(value_name, value_name)
     clock_column = None
     date_column = find_date_column(table, time_column)
     if date_column is not None:
@@ -123,7 +143,7 @@ def read_timed_values(
     times_s = years_to_seconds(rows.X[:, 0])
     notes = list(rows.notes)
     if clock_column is None and lacks_time_of_day(times_s):
-        clock_column = find_clock_column(table, [time_column, mapping.get(value_name, value_name)])
+        clock_column = find_clock_column(table, [time_column, value_column])
     combined_columns: tuple[str, ...] = ()
     if clock_column is not None:
         times_s += read_times_of_day(table, clock_column, len(times_s))
@@ -137,16 +157,49 @@ def read_timed_values(
     if not len(kept):
         raise DataError(f"{source_label(source)} has no row with both a time and a number in {value_name}.", "chinwag data check")
 
-    n_clock_changes = np.zeros(len(times_s), np.int64)
-    n_clock_changes[kept] = count_clock_changes(times_s[kept].astype(np.int64), rows.X[kept, 1])
-    kept = kept[np.argsort(times_s[kept], kind="stable")]
-    is_stray = _find_strays(times_s[kept])
-    if is_stray.any():
-        notes.append(f"{time_name}: ignored {np.count_nonzero(is_stray):,} of the times, which lie more than a year from all the others.")
-        kept = kept[~is_stray]
+    kept = _order_files(table, kept, times_s)
+    kept_times_s = times_s[kept].astype(np.int64)
+    values = rows.X[kept, 1]
+    time_columns = combined_columns or (time_column,)
+    check_single_series(table, [*time_columns, value_column], kept, kept_times_s, values)
     zones = rows.conventions.time_zones if rows.conventions is not None else {}
-    zone = _find_zone(zones.get(time_name, ""), table, time_column, int(kept[-1]))
-    return TimedValues(times_s[kept].astype(np.int64), rows.X[kept, 1], n_clock_changes[kept], zone, tuple(notes), combined_columns)
+    trusted = kept[_list_trusted_rows(kept_times_s)]
+    latest_row = trusted[np.argsort(times_s[trusted], kind="stable")[-1]]
+    zone = _find_zone(zones.get(time_name, ""), table, time_column, int(latest_row))
+    return RawLog(kept_times_s, values, zone, tuple(notes), combined_columns)
+
+
+def _order_files(table: Table, rows: Integers, times_s: Floats) -> Integers:
+    """Reorder rows so that the oldest file of a rotated log comes first. By name, log.csv precedes the older log.csv.1."""
+    if table.derived is None or (np.diff(times_s[rows]) >= 0).all():
+        return rows
+    files = np.concatenate([np.asarray(block.lines, np.int64) // LINES_PER_FILE for block in table.blocks()])
+    if len(files) != len(times_s):
+        raise DataError(f"{table.source.label} changed while it was read.", "try again")
+    parts = np.split(rows, np.flatnonzero(np.diff(files[rows])) + 1)
+    parts.sort(key=lambda part: float(np.median(times_s[part])))
+    return np.concatenate(parts)
+
+
+def order_log(log: RawLog) -> TimedValues:
+    """Sort readings by time, and set aside those that were logged while the clock was wrong."""
+    rows = _list_trusted_rows(log.times_s)
+    notes = log.notes
+    if len(rows) < len(log.times_s):
+        notes = (*notes, describe_wrong_times(np.delete(log.times_s, rows)))
+    times_s = log.times_s[rows]
+    values = log.values[rows]
+    n_clock_changes = count_clock_changes(times_s, values)
+    order = np.argsort(times_s, kind="stable")
+    return TimedValues(times_s[order], values[order], n_clock_changes[order], log.zone, notes, log.combined_columns)
+
+
+def _list_trusted_rows(times_s: Integers) -> Integers:
+    """Return the rows whose times are not contradicted, in the order of logging. Many exports list the newest reading first."""
+    rows = np.arange(len(times_s))
+    if np.sign(np.diff(times_s)).sum() < 0:
+        rows = rows[::-1]
+    return rows[~find_wrong_times(times_s[rows])]
 
 
 def describe_combination(date_column: str, clock_column: str) -> str:
@@ -156,17 +209,14 @@ def describe_combination(date_column: str, clock_column: str) -> str:
 
 def resample(timed: TimedValues, settings: Forecast, name: str) -> Readings:
     """Convert the readings of the column `name`, of which there must be at least one, to complete periods."""
-    is_counter, notes = _decide_counter(timed, settings, name)
-    if is_counter:
-        series = difference_across_changes(timed.times_s, timed.values, timed.n_clock_changes, settings.step)
-    else:
-        series = average_readings(timed.times_s, timed.values, settings.step)
+    kind = decide_kind(timed, settings)
+    resampled = resample_readings(timed.times_s, timed.values, kind, settings.step, timed.n_clock_changes)
     interval_s = measure_interval(timed.times_s[-1000:]) or settings.step
-    readings = Readings(series, is_counter, int(timed.times_s[-1]), interval_s, timed.zone, (*timed.notes, *notes))
+    notes = [*timed.notes, *_explain_kind(kind, settings, name, interval_s), *describe_events(name, resampled.events)]
     if interval_s > 1.5 * settings.step:
         note = f"This log has a reading every {format_span(interval_s)}, which is less often than the step of {format_span(settings.step)}."
-        readings = replace(readings, notes=(*readings.notes, note))
-    return readings
+        notes.append(note)
+    return Readings(resampled.series, kind == "total", int(timed.times_s[-1]), interval_s, timed.zone, tuple(notes))
 
 
 def years_to_seconds(years: Floats) -> Floats:
@@ -174,27 +224,33 @@ def years_to_seconds(years: Floats) -> Floats:
     return np.rint((years * YEAR_DAYS + DAYS_TO_2000) * DAY_S)
 
 
-def _decide_counter(timed: TimedValues, settings: Forecast, name: str) -> tuple[bool, list[str]]:
-    """Return True if the readings are running totals, with a note if that differs from the card.
+def decide_kind(timed: TimedValues, settings: Forecast) -> ReadingKind:
+    """Return what a device's readings measure.
 
     The model has no unit, so one task can mix meters that log their total with others that log their consumption.
     """
-    if settings.is_counter is False:
-        return False, []
+    stated = settings.readings or "level"
+    if settings.is_counter is False or stated == "total":
+        return stated
     detected = timed.detect_counter()
-    if settings.is_counter and detected is False:
-        return False, [f"The task expects a counter, but {name} often falls here, so it is forecast as it is."]
-    if not settings.is_counter and detected:
-        return True, [f"{name} only rises here, so it counts as a running total, and its increase per step is forecast."]
-    return bool(settings.is_counter), []
+    if detected or (settings.is_counter and detected is None):
+        return "total"
+    is_metered = settings.is_counter or stated == "amount"
+    if is_metered and resembles_net_total(timed.times_s, timed.values):
+        return "total"
+    return stated
 
 
-def _find_strays(times_s: Floats) -> NDArray[np.bool_]:
-    """Mark the ascending times that belong to a small group far from the others."""
-    groups = np.cumsum(np.diff(times_s, prepend=times_s[0]) > STRAY_GAP_S)
-    sizes = np.bincount(groups)
-    is_stray: NDArray[np.bool_] = sizes[groups] <= min(MAX_STRAY_FRACTION * sizes.max(), MAX_STRAYS)
-    return is_stray
+def _explain_kind(kind: ReadingKind, settings: Forecast, name: str, interval_s: float) -> list[str]:
+    """Return a note if a device's readings are not what the card expects."""
+    if settings.is_counter and kind != "total":
+        return [f"The task expects a counter, but {name} often falls here. It counts as {KINDS[kind]}."]
+    if kind == "total" and not settings.is_counter and settings.readings != "total":
+        return [f"{name} accumulates here. It counts as {KINDS[kind]}."]
+    if kind == "level" and settings.readings is None and names_an_amount(name) and 1.5 * interval_s < settings.step:
+        problem = f"{name} has a reading every {format_span(interval_s)}, and this task averages them."
+        return [f"{problem} To add them up, create a task with --readings amount."]
+    return []
 
 
 def _find_zone(zone: str, table: Table, column: str, last_row: int) -> tzinfo | None:

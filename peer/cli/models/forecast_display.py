@@ -41,6 +41,8 @@ def describe_forecast(summary: Mapping[str, Any]) -> list[str]:
         lines.append(f"{format_errors(summary)} ({describe_scoring(summary)})")
     if summary["is_counter"]:
         lines.append(f"The values are the increase of {summary['column']} in the {format_span(summary['step_s'])} up to each time.")
+    elif summary.get("is_amount"):
+        lines.append(f"The values are the sum of {summary['column']} in the {format_span(summary['step_s'])} from each time.")
     return lines + [f"warning: {warning}" for warning in list_warnings(summary)]
 
 

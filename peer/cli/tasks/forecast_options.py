@@ -22,6 +22,11 @@ FORECAST_OPTIONS: Final = (
     click.option("--step", type=DurationOption(), help="Time between forecast values, from 1m to 1d (default: that of the readings)."),
     click.option("--time", "time_column", metavar="COLUMN", help="Column with the time of each reading (default: detected)."),
     click.option(
+        "--readings",
+        type=click.Choice(["level", "amount", "total"]),
+        help="What the column measures: a level is averaged, amounts are added up, and a running total is differenced (default: detected).",
+    ),
+    click.option(
         "--counter/--no-counter",
         "is_counter",
         default=None,
@@ -29,7 +34,7 @@ FORECAST_OPTIONS: Final = (
     ),
 )
 
-FORECAST_PARAMETERS: Final = ("horizon", "step", "time_column", "is_counter")
+FORECAST_PARAMETERS: Final = ("horizon", "step", "time_column", "readings", "is_counter")
 
 TABLE_ONLY_PARAMETERS: Final = (
     "target", "model", "drop", "ranges", "classes", "texts", "parts", "propose", "has_gaps", "test", "holdout", "split_by", "split_time",
@@ -59,11 +64,13 @@ def infer_forecast_schema(out: CommandOutput, source: str, chosen: Mapping[str, 
     from ..datasets.profile_cache import load_profile
     from .schema import TableSchema
 
-    choices = ForecastChoices(chosen["forecast"], chosen["time_column"], chosen["step"], chosen["horizon"], chosen["is_counter"])
+    unit = dict(chosen["units"]).get(chosen["forecast"])
+    choices = ForecastChoices(
+        chosen["forecast"], chosen["time_column"], chosen["step"], chosen["horizon"], chosen["is_counter"], chosen["readings"], unit
+    )
     meanings = dict(chosen["meanings"])
     profile = load_profile(out, source, None, dict(chosen["kinds"]), meanings)
     fields, settings = propose_forecast(profile, choices, meanings)
-    unit = dict(chosen["units"]).get(choices.column)
     if unit is not None and fields.columns[1].unit != unit:
         # This states or corrects the unit of the file, so the values must not be converted, and the dataset keeps it.
         meanings[choices.column + UNIT_KEY_SUFFIX] = unit

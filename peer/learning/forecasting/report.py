@@ -38,6 +38,7 @@ class ForecastSummary(msgspec.Struct, frozen=True, kw_only=True):
     `method` is the one that is served, and `explanation` says why. `errors` holds the mean absolute error of each method over the whole
     horizon, on `scored_steps` readings that the model was not fitted to. It is empty while there are too few. The readings are stale from
     the Unix time `stale_at` on. `is_unusual` tells whether the latest step is unusual, and `unusual` lists the recent ones that are.
+    `is_amount` tells whether the steps hold sums of amounts, and `is_counter` whether they hold the increases of a running total.
     """
 
     column: str
@@ -45,6 +46,7 @@ class ForecastSummary(msgspec.Struct, frozen=True, kw_only=True):
     step_s: int
     horizon: int
     is_counter: bool
+    is_amount: bool = False
     method: Literal["model", "last_value", "previous_cycle"]
     explanation: str
     errors: dict[str, float]

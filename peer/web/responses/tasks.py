@@ -6,6 +6,7 @@ from typing import Literal
 
 from msgspec import UNSET, UnsetType
 
+from protocol.forecasts import ReadingKind
 from protocol.task_definitions import TaskDefinitions
 
 from ...consent.short_forms import ShortForm
@@ -114,6 +115,7 @@ class ForecastSettings(ResponseModel, frozen=True):
     step: int
     horizon: int
     is_counter: bool | None
+    readings: ReadingKind | None = None
 
 
 class Task(ResponseModel, frozen=True, kw_only=True):

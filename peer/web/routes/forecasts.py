@@ -9,6 +9,8 @@ import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
+from protocol.forecasts import ReadingKind
+
 from ...api_client import ControlError, Exit
 from ...home.config import load_config
 from ...learning.forecasting.report import ForecastReport
@@ -29,13 +31,14 @@ class Forecast(ForecastReport, ResponseModel, frozen=True):
 
 
 class ForecastChoices(RequestModel, frozen=True):
-    """The column to forecast. The column of times, the step, the horizon and whether the column is a counter are inferred if null."""
+    """The column to forecast. The column of times, the step, the horizon and what the readings measure are inferred if null."""
 
     column: str
     time_column: str | None = None
     step_s: Seconds | None = None
     horizon_s: Seconds | None = None
     is_counter: bool | None = None
+    readings: ReadingKind | None = None
 
 
 class ForecastProposal(ResponseModel, frozen=True):

@@ -1,5 +1,6 @@
 """Reading of logs for forecast tasks, and the proposal of such a task."""
 
+import itertools
 import random
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
@@ -10,7 +11,9 @@ import pytest
 from peer.learning.errors import DataError
 from peer.tabular.dataset_profile import profile_source
 from peer.tabular.forecast_proposal import ForecastChoices, build_columns, propose_forecast
+from peer.tabular.reading_kinds import names_an_amount
 from peer.tabular.readings import read_readings
+from peer.tabular.wrong_clocks import find_wrong_times
 from peer.worker.forecasts import build_report
 from protocol.forecasts import DAY_S, HOUR_S, Forecast
 from protocol.task_drafts import NO_TARGET, draft_task
@@ -70,7 +73,7 @@ def test_counter_is_differenced_across_a_reset_a_dropout_and_a_glitch(write_log)
     totals[10] = 0
     readings = read_readings(make_task(), write_log(list_rows(totals)), {})
     assert readings.is_counter
-    assert list(readings.series.values) == [2.0] * 9 + [0.0, 4.0] + [2.0] * 48
+    assert list(readings.series.values) == [2.0] * 59
     totals[20] -= 5
     assert read_readings(make_task(is_counter=True), write_log(list_rows(totals)), {}).series.values.sum() == 118.0
 
@@ -83,9 +86,10 @@ def test_counter_that_restarts_every_day_keeps_its_nights(write_log):
     assert list(readings.series.values) == hourly[1:]
 
 
-def test_outage_of_a_counter_stays_a_gap(write_log):
+def test_outage_of_a_counter_is_bridged_for_up_to_a_day(write_log):
     rows = list_rows(range(100, 160))
-    assert len(read_readings(make_task(), write_log(rows[:20] + rows[40:]), {}).series) == 38
+    assert list(read_readings(make_task(), write_log(rows[:20] + rows[40:]), {}).series.values) == [1.0] * 59
+    assert len(read_readings(make_task(), write_log(rows[:20] + rows[50:]), {}).series) == 28
 
 
 def test_counter_choice_is_followed_or_explained(write_log):
@@ -115,7 +119,7 @@ def test_times_of_an_unset_clock_are_ignored(write_log):
     rows = [("1970-01-01 00:00:12", 4), *list_rows([1, 2, 3] * 20), ("2099-01-01 00:00:00", 4)]
     readings = read_readings(make_task(), write_log(rows), {})
     assert len(readings.series) == 60
-    assert "ignored 2 of the times" in readings.notes[-1]
+    assert "clock was wrong (2 times" in readings.notes[-1]
 
 
 def test_report_says_when_the_readings_become_stale(write_log):
@@ -131,13 +135,13 @@ def test_report_says_when_the_readings_become_stale(write_log):
 )
 def test_proposal_finds_the_step(write_log, interval_s, step_s, horizon):
     fields, settings = propose(write_log(list_rows([1.5, 2.5, 0.5] * 20, interval_s)))
-    assert settings == Forecast(step_s, horizon)
+    assert settings == Forecast(step_s, horizon, readings="amount")
     assert [column.origin for column in fields.columns] == ["time", "kwh"]
 
 
 def test_proposal_finds_unix_times_and_a_counter(write_log):
     fields, settings = propose(write_log([(1_772_323_200 + 900 * k, 50 + k / 4) for k in range(200)], "timestamp,kwh"))
-    assert settings == Forecast(900, 96, is_counter=True)
+    assert settings == Forecast(900, 96, is_counter=True, readings="amount")
     assert fields.notes[0] == "The times are in the column timestamp."
     assert "running total" in fields.notes[2]
 
@@ -166,7 +170,7 @@ def test_unusable_logs_and_choices_are_explained(write_log, rows, choices, messa
 def test_proposal_combines_separate_date_and_time_columns(write_log, pattern, time_column):
     rows = [(time.strftime(pattern), value) for time, value in list_rows([1, 5, 3] * 120)]
     fields, settings = propose(write_log(rows, "Date,Hour,kwh"), time_column=time_column)
-    assert settings == Forecast(HOUR_S, 24)
+    assert settings == Forecast(HOUR_S, 24, readings="amount")
     assert fields.notes[0] == "The times combine the date in the column Date with the time of day in the column Hour."
 
 
@@ -186,7 +190,7 @@ def test_separate_date_and_time_give_the_same_series_as_timestamps(write_log, he
 def test_time_of_day_in_a_daily_log_is_not_the_time_of_the_reading(write_log):
     rows = [(time.date(), f"06:{time.day:02}", value) for time, value in list_rows([1, 5, 3] * 20, DAY_S)]
     fields, settings = propose(write_log(rows, "date,sunrise,kwh"))
-    assert settings == Forecast(DAY_S, 7)
+    assert settings == Forecast(DAY_S, 7, readings="amount")
     assert fields.notes[0].startswith("The times are in the column date")
 
 
@@ -215,3 +219,56 @@ def test_misplaced_and_duplicate_rows_of_a_counter_are_not_a_change_of_the_clock
     rows[3], rows[4] = rows[4], rows[3]
     rows.insert(51, rows[50])
     assert list(read_readings(make_task(1800), write_log(rows), {}).series.values) == [1.0] * 199
+
+
+@pytest.mark.parametrize("name", ["kwh", "energy (Wh)", "Gas m³", "rain_mm", "plug.energy", "importKwh", "Power consumption (kWh)"])
+def test_amount_is_recognized_by_its_name(name):
+    assert names_an_amount(name)
+
+
+@pytest.mark.parametrize("name", ["value", "ENERGY.Voltage", "consumption (W)", "flow m3/h", "PM10 µg/m³", "EUR/MWh", "tank litres"])
+def test_level_is_not_taken_for_an_amount(name):
+    assert not names_an_amount(name)
+
+
+@pytest.mark.parametrize(("kind", "expected"), [("level", 7.0), ("amount", 28.0), ("total", 0.0)])
+def test_chosen_kind_overrides_the_detected_one(write_log, kind, expected):
+    source = write_log(list_rows([6, 7, 8, 7] * 60, 900))
+    fields, settings = propose(source, step_s=HOUR_S, readings=kind)
+    task = draft_task(fields.columns, NO_TARGET, "forecast", forecast=settings)
+    assert set(read_readings(task, source, {}).series.values) == {expected}
+
+
+def test_stored_task_keeps_averaging_amounts_and_says_so(write_log):
+    readings = read_readings(make_task(), write_log(list_rows([1, 3] * 60, 1800)), {})
+    assert set(readings.series.values) == {2.0}
+    assert "--readings amount" in readings.notes[0]
+
+
+@pytest.mark.parametrize("order", list(itertools.permutations(range(4))))
+def test_files_in_any_order_are_not_a_wrong_clock(order):
+    times_s = HOUR_S * np.arange(96).reshape(4, 24)
+    assert not find_wrong_times(times_s[list(order)].ravel()).any()
+
+
+def test_unit_row_takes_precedence_over_a_suffix_of_the_name(write_log):
+    source = write_log(list_rows([1.5, 5, 3] * 20), "time,TotW (Avg)\n,[W]")
+    fields, _ = propose_forecast(profile_source(source), ForecastChoices("TotW (Avg)"), {})
+    assert fields.columns[1].unit == "W"
+
+
+@pytest.mark.parametrize("day", [datetime(2026, 3, 27, tzinfo=BERLIN), datetime(2026, 10, 23, tzinfo=BERLIN)])
+def test_daily_amount_covers_a_day_of_23_or_25_hours(write_log, day):
+    rows = [((day.astimezone(UTC) + timedelta(hours=k)).astimezone(BERLIN), 1 + k % 3) for k in range(120)]
+    task = draft_task(build_columns("time", "kwh"), NO_TARGET, "forecast", forecast=Forecast(DAY_S, 7, readings="amount"))
+    readings = read_readings(task, write_log(rows), {})
+    assert readings.series.values[2] == sum(value for time, value in rows if time.day == day.day + 2)
+    assert not readings.notes
+
+
+@pytest.mark.parametrize("pattern", ["%m/%d/%Y %H:%M", "%d/%m/%Y %H:%M"])
+def test_spacing_settles_the_order_of_day_and_month(write_log, pattern):
+    rows = [(time.strftime(pattern), value) for time, value in list_rows([1, 5, 3] * 32)]
+    readings = read_readings(make_task(), write_log(rows), {})
+    assert np.ptp(readings.series.periods) == 95
+    assert not readings.notes

@@ -26,10 +26,11 @@ const STEPS = [
 	["86400", "1 day"],
 ];
 
-const COUNTERS = [
+const READINGS = [
 	["", "Detect it"],
-	["true", "Yes: forecast its increase"],
-	["false", "No"],
+	["level", "A level, such as power: average it"],
+	["amount", "An amount per interval: add it up"],
+	["total", "A running total: take its increase"],
 ];
 
 let cached = null; // The form outlives re-rendering, so that a device coming online does not reset the owner's choices.
@@ -54,7 +55,7 @@ function createForm(profile) {
 	const time = createSelect("forecast-time", [["", "Detect it"], ...toOptions(listTimeColumns(profile))], "");
 	const horizon = createSelect("forecast-horizon", HORIZONS, "");
 	const step = createSelect("forecast-step", STEPS, "");
-	const counter = createSelect("forecast-counter", COUNTERS, "");
+	const readings = createSelect("forecast-readings", READINGS, "");
 	const name = createInput("task-name", { maxlength: 60, value: chooseName("forecast") });
 	const slot = h("div");
 	const notes = h("div", { class: "stack", role: "status" });
@@ -88,7 +89,7 @@ function createForm(profile) {
 	async function propose() {
 		const request = ++requests;
 		const parse = (select) => (select.value ? JSON.parse(select.value) : null);
-		const choices = { column: column.value, time_column: time.value || null, horizon_s: parse(horizon), step_s: parse(step), is_counter: parse(counter) };
+		const choices = { column: column.value, time_column: time.value || null, horizon_s: parse(horizon), step_s: parse(step), readings: readings.value || null };
 		summary.hidden = true; // It describes the previous choices.
 		const answer = await post("/forecasts/proposal", choices).catch((error) => ({ error }));
 		if (request !== requests) return;
@@ -100,10 +101,10 @@ function createForm(profile) {
 		summary.hidden = false;
 	}
 
-	for (const select of [column, time, horizon, step, counter]) select.addEventListener("change", propose);
+	for (const select of [column, time, horizon, step, readings]) select.addEventListener("change", propose);
 	name.addEventListener("change", () => plan?.update());
 	propose();
-	const options = renderFold("More options", renderField("Step", step), renderField("Column of times", time), renderField("Is it a running total?", counter), controls);
+	const options = renderFold("More options", renderField("Step", step), renderField("Column of times", time), renderField("What the column measures", readings), controls);
 	const inputs = h("div", { class: "stack" }, slot, renderField("Column to forecast", column), renderField("How far ahead", horizon), renderField("Name", name), notes, options);
 	return { slot, element: h("form", { class: "halves-wide", onsubmit: (event) => event.preventDefault() }, inputs, summary) };
 }

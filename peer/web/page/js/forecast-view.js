@@ -79,7 +79,9 @@ export function renderForecastReport(report) {
 	if (!report) return null;
 	if (report.error) return h("p", { class: "trouble" }, report.error);
 	const { summary, steps } = report;
-	const subject = summary.is_counter ? `Increase of ${summary.column} per step` : summary.column;
+	let subject = summary.column;
+	if (summary.is_counter) subject = `Increase of ${summary.column} per step`;
+	if (summary.is_amount) subject = `${summary.column} per step`;
 	const title = summary.unit && !subject.includes(`(${summary.unit})`) ? `${subject} (${summary.unit})` : subject;
 	const listRows = () =>
 		steps

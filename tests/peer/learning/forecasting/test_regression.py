@@ -2,10 +2,11 @@
 
 import numpy as np
 import pytest
-from hypothesis import given
+from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from peer.learning.forecasting import regression
+from peer.learning.forecasting.cadence import MIN_REFERENCE_DAYS
 from peer.learning.forecasting.features import N_FEATURES, has_long_memory
 from peer.learning.forecasting.history import History
 from peer.learning.forecasting.methods import Predictor, count_training_periods
@@ -19,7 +20,8 @@ from peer.learning.forecasting.regression import (
     solve_model,
     sum_products,
 )
-from peer.learning.forecasting.series import Series, average_readings, difference_counter
+from peer.learning.forecasting.resampling import resample_readings
+from peer.learning.forecasting.series import Series
 from protocol.forecasts import DAY_S, HOUR_S, Forecast
 from scenarios.synthetic_readings import generate_load
 
@@ -37,10 +39,14 @@ def logs(draw):
     intervals_s = rng.choice([0, 0.3, 1, 3, 30], count, p=[0.02, 0.2, 0.7, 0.07, 0.01]) * step_s
     times_s = 1_700_000_000 + np.cumsum(intervals_s).astype(np.int64)
     values = rng.exponential(size=count).round(1) * rng.choice([1.0, 1e6], count, p=[0.99, 0.01])
-    if draw(st.booleans()):
+    kind = draw(st.sampled_from(["level", "amount", "total"]))
+    if kind == "total":
         values = np.cumsum(values) % draw(st.sampled_from([50.0, 1e12]))
-        return settings, times_s, values, difference_counter, draw(st.integers(20, count - 1))
-    return settings, times_s, values, average_readings, draw(st.integers(20, count - 1))
+
+    def resample(times_s, values, step_s):
+        return resample_readings(times_s, values, kind, step_s).series
+
+    return settings, times_s, values, resample, draw(st.integers(20, count - 1))
 
 
 def list_training_rows(series, settings):
@@ -66,6 +72,8 @@ def fit_fleet(logs, settings=HOURLY):
 @given(logs())
 def test_appending_readings_alters_no_earlier_training_row(log):
     settings, times_s, values, resample, cut = log
+    # The first days decide whether a device reports on change.
+    assume(len(np.unique(times_s[: cut - 1] // DAY_S)) > MIN_REFERENCE_DAYS)
     before = list_training_rows(resample(times_s[:cut], values[:cut], settings.step), settings)
     after = list_training_rows(resample(times_s, values, settings.step), settings)
     assert before.shape[1] <= after.shape[1]
