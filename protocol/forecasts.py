@@ -64,6 +64,10 @@ class Forecast(Structure):
         return tuple(k + 1 + spare * k**3 // (MAX_LEADS - 1) ** 3 for k in range(MAX_LEADS))
 
 
+# Pickled forecasters may lack the newer fields, which the method that `dataclass` generates would leave unset.
+Forecast.__setstate__ = Structure.__setstate__  # type: ignore[method-assign]
+
+
 def format_span(seconds: float) -> str:
     """Format a duration in the largest unit that it is nearly a multiple of, such as "90 min" or "2 d"."""
     for size, unit in ((DAY_S, "d"), (HOUR_S, "h"), (MINUTE_S, "min")):
