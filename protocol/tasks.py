@@ -67,6 +67,9 @@ UPDATE_POLICIES: Final = ("immediate", PER_SITE, "batched")
 START_TIMEOUT_S: Final = 24 * 3600
 """Seconds for which the first aggregate waits for the expected devices, so that every owner has a working day to answer."""
 
+WAKE_TIMEOUT_S: Final = 300
+"""Seconds for which it waits for an expected device that is offline, if joining later costs that device nothing. A reboot takes less."""
+
 MAX_EXPECTED: Final = 64
 """Maximum number of expected devices, equal to the number of connections that a peer can have."""
 
@@ -412,6 +415,16 @@ class Task(Structure):
     def start_deadline(self) -> int:
         """The Unix time after which the task's first secure aggregation may start without all the devices listed in `expected`."""
         return self.created + START_TIMEOUT_S
+
+    @property
+    def wake_deadline(self) -> int:
+        """The Unix time after which the first secure aggregation may start without the expected devices that are offline.
+
+        A late device needs an approval or new rows under `batched`, and cannot join a differentially private model at all.
+        """
+        if self.updates in (PER_SITE, "immediate") and self.epsilon is None:
+            return self.created + WAKE_TIMEOUT_S
+        return self.start_deadline
 
     @property
     def colluders(self) -> int:

@@ -13,7 +13,7 @@ import click
 
 from ..api_client import Control, ControlError, Exit, check_task_supported, quote_segment
 from ..core.tasks.activity import Activity, ActivityKind
-from ..core.tasks.references import format_reference
+from ..status.references import format_reference
 from ..terminal.output import CommandOutput
 from ..terminal.status_blocks import StatusBlock, format_block, format_commands
 from ..terminal.vertical_tasks import build_vertical_block, format_vertical_card, format_vertical_grant, format_vertical_task

@@ -18,7 +18,7 @@ import click
 from ..client.task_lookup import fetch_list
 from ..core.tasks.activity import Activity, OpenRequest, RequestKind
 from ..core.tasks.activity_kinds import list_activities
-from ..core.tasks.references import SHORT_ID_DIGITS, format_reference
+from ..status.references import SHORT_ID_DIGITS, format_reference
 from ..terminal.output import CommandOutput, get_output, plural
 from .activity_lists import KIND_NAMES
 from .consent.approve import KIND_LABELS

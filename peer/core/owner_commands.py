@@ -10,6 +10,7 @@ from protocol.revocations import MayNotRevoke
 from protocol.tasks import TASK
 
 from ..consent.grants import Grant
+from ..status.wording import NEEDS_UPDATE
 from .connections import ConnectionManager
 from .egress import EgressGate
 from .events import Action, Notify, Persist, Seconds, TaskId, merge_persists
@@ -19,7 +20,6 @@ from .overlay.membership import Membership
 from .overlay.partial_view import View
 from .persisted_records import EraseTask, KeepName, KeepPause, KeepTask
 from .signed_document_sync import CardSync
-from .tasks.summary import NEEDS_UPDATE
 from .tasks.table import TaskTable
 
 

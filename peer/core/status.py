@@ -7,6 +7,8 @@ from typing import Any
 from protocol.identity import PeerId, format_short_id
 
 from ..consent.short_forms import describe_participants
+from ..status.waits import BLOCKED_CAUSES, ROUTINE_CAUSES, choose_wait
+from ..status.wording import Subject, describe_task_wait
 from .connections import ConnectionManager
 from .egress import EgressGate
 from .events import Seconds
@@ -14,10 +16,12 @@ from .exchange_coordinator import ExchangeCoordinator
 from .overlay.connection_table import Links
 from .overlay.membership import Membership
 from .overlay.partial_view import View
+from .release_rule.legacy_task_status import find_legacy_shortage
 from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .secagg.sessions import supports_secagg
 from .secagg.training_status import describe_training
-from .tasks.participation_status import describe_status
+from .tasks.participation import Participation
+from .tasks.participation_status import describe_status, find_state
 from .tasks.stored_coverage import describe_stored_coverage
 from .tasks.table import TaskTable
 from .tasks.unreadable_files import describe_unreadable_files
@@ -48,9 +52,10 @@ class StatusReporter:
             if self._table.lineage.is_superseded(p.task_id):
                 continue
             in_doubt = self._exchanges.in_doubt(p.task_id)
-            task_status = describe_status(p, self._view.count_present(p.task_id), in_doubt, now)
-            task_status |= describe_training(p, self._exchanges.secagg.get_run(p.task_id), task_status)
+            task_status = describe_status(p, in_doubt)
+            task_status |= describe_training(p, task_status)
             task_status = self._exchanges.secagg.describe(p, task_status, now)
+            task_status |= self._describe_state(p, now, needs_approval=task_status["approval"] is not None)
             task_status |= describe_stored_coverage(p, self._me, self._view, now)
             task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
             tasks.append(task_status)
@@ -74,6 +79,23 @@ class StatusReporter:
             "tasks": tasks,
             **self._membership.status(now),
         }
+
+    def _describe_state(self, participation: Participation, now: Seconds, *, needs_approval: bool) -> dict[str, Any]:
+        """Return a task's state and the most important of its waits."""
+        task = participation.task
+        secagg = self._exchanges.secagg
+        state, own_wait = find_state(participation, self._view.count_present(participation.task_id), now)
+        waits = secagg.list_waits(participation, now, is_running=state == "running", needs_approval=needs_approval)
+        if task.has_private_sums and state == "listening" and participation.has_rows:
+            waits.append(find_legacy_shortage(secagg.ledger.context, participation))
+        wait = choose_wait([own_wait, *waits])
+
+        is_contributing = participation.decision == "accepted" and participation.has_rows
+        is_stopped = wait is not None and wait.cause in BLOCKED_CAUSES and wait.cause not in ROUTINE_CAUSES
+        if task.uses_ledger and is_contributing and is_stopped:
+            state = "blocked"
+        subject = Subject(task.name, participation.task_id, self._view.name(self._me))
+        return {"state": state, **describe_task_wait(wait, subject, now, is_contributing=is_contributing)}
 
     def describe_peers(self) -> list[dict[str, Any]]:
         """Return the neighbour list shown by `chinwag peers`, as JSON values."""

@@ -42,6 +42,8 @@ from ..home.declined_tasks import DeclinedRequests
 from ..home.mqtt_settings import load_brokers
 from ..links.join_client import join, parse_link, rejoin
 from ..relay.inviter_connection import connect_to_inviter
+from ..status.waits import Wait, WaitCause
+from ..status.wording import Subject, describe_wait
 from ..tabular.io.source_spec import Source
 from .core_event_loop import MonotonicWallClock
 from .data_sources import DataSources, has_chosen_split, short_id
@@ -62,7 +64,7 @@ log = logging.getLogger(__name__)
 
 STDIN: Final = 0
 
-DECLINED: Final = {"why": "you declined this task; this device does not take part", "next": None}
+DECLINED: Final = describe_wait(Wait(WaitCause.DECLINED), Subject("", b""))
 """Status fields that replace those of an offered task once the owner has declined it."""
 
 

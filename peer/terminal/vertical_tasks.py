@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from shlex import quote
 from typing import Any
 
-from ..core.tasks.references import format_reference
 from ..formatting import format_bytes
+from ..status.references import format_reference
 from .output import CommandOutput, format_duration, plural
 from .status_blocks import StatusBlock, format_block
 

@@ -21,13 +21,15 @@ from ..analytics.titles import format_title
 from ..consent.short_forms import ShortForm, build_question_form, build_study_form
 from ..consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
 from ..core.events import Seconds
-from ..core.studies.analyst import Wait
+from ..core.studies.analyst import Wait as QuestionWait
 from ..core.studies.coordinator import Studies
 from ..core.studies.question_revisions import get_revision
 from ..expressions.local_table import OTHER
 from ..expressions.query_text import format_query
 from ..privacy.accounting import epsilon_to_rho, rho_to_epsilon
-from .study_provenance import add_provenance, join_names
+from ..status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause, choose_wait
+from ..status.wording import Subject, describe_wait
+from .study_provenance import add_provenance
 
 if TYPE_CHECKING:
     from ..analytics.query_builder import Asked
@@ -35,27 +37,19 @@ if TYPE_CHECKING:
 PATIENCE_S: Final = 5.0
 """Seconds without progress after which a question names the devices that it waits for."""
 
-WAITS: Final = {
-    "slow": ("Waiting for {names} (busy, asleep or unable to reach another member).", "on {names}: chinwag doctor"),
-    "loading": ("Waiting for {names} (asleep, disconnected or still reading data).", "on {names}: chinwag status"),
-    "offline": ("Waiting for {names} (offline). The question runs as soon as all are back.", "on {names}: chinwag start"),
-    "paused": ("Waiting for {names}, where sharing is paused.", "on {names}: chinwag resume"),
-    "held": ("Waiting for the owner of {names} to review the question.", "on {names}: chinwag study review {study}"),
-    "unreadable": (
-        "The data file on {names} is short or cannot be read, so no new rows come from there. The study goes on once it can be read.",
-        "on {names}: chinwag study status {study}",
-    ),
-    "left": ("{names} left the study, so its cohort must be formed again.", "chinwag study refresh {study}"),
-    "unapproved": (
-        "The study needs at least {quorum} devices with data, and the owner of {names} has yet to approve a few new or changed rows.",
-        "on {names}: chinwag approve",
-    ),
-    "permit": ("Waiting for {names} to check that the new rows expose nobody.", "if this lasts, on {names}: chinwag study status {study}"),
-    "quorum": ("The study needs at least {quorum} devices with data.", "on another device: chinwag study accept {study} --data FILE"),
+SITE_WAITS: Final = {
+    "slow": (WaitCause.SITE_SLOW, RemedyKind.DIAGNOSE),
+    "loading": (WaitCause.SITE_LOADING, RemedyKind.CHECK_STATUS),
+    "offline": (WaitCause.SITE_OFFLINE, RemedyKind.START_DAEMON),
+    "paused": (WaitCause.SITE_PAUSED, RemedyKind.RESUME),
+    "held": (WaitCause.SITE_REVIEW, RemedyKind.REVIEW_QUESTIONS),
+    "unreadable": (WaitCause.SITE_UNREADABLE, RemedyKind.CHECK_STUDY),
+    "left": (WaitCause.SITE_LEFT, RemedyKind.REFRESH),
+    "unapproved": (WaitCause.SITE_APPROVAL, RemedyKind.APPROVE),
+    "permit": (WaitCause.SITE_PERMIT, RemedyKind.CHECK_STUDY),
+    "quorum": (WaitCause.FEW_SITES, RemedyKind.ACCEPT_STUDY),
 }
-
-Advice = tuple[str | None, str | None]
-"""The reason for a wait and the command that resolves it."""
+"""The cause and the action for each reason why the analyst holds back a question."""
 
 
 class StudyReporter:
@@ -130,7 +124,9 @@ class StudyReporter:
         return min(max(charged, answered) if self.analyst else charged, 1.0)
 
     def describe(self) -> dict[str, Any]:
-        log, card, record, (why, command) = self.log, self.log.card, self.log.record, self._advise()
+        log = self.log
+        card = log.card
+        record = log.record
         spent, enrolment = self.get_spent_share(), record.enrolment
         return {
             "id": log.id.hex(),
@@ -161,8 +157,7 @@ class StudyReporter:
             "epsilon_spent": round(rho_to_epsilon(spent * epsilon_to_rho(card.epsilon)), 4) if card.epsilon else None,
             "budget_left": round(1 - spent, 9) if card.epsilon else None,
             "approval": self._describe_approval(),
-            "why": why,
-            "next": command,
+            **self._advise(),
         }
 
     def describe_question(self, number: int, *, with_answer: bool = True) -> dict[str, Any]:
@@ -172,9 +167,9 @@ class StudyReporter:
         if with_answer and entry.answer and answer is None:
             error = "The answer that the analyst sent cannot be read."
         state = "refused" if error else "answered" if entry.answer else "running" if attempt and attempt.number == number else "waiting"
-        why, command = self._explain_wait(number) if not entry.is_finished else (None, None)
+        advice = self._describe_wait(None if entry.is_finished else self._explain_wait(number))
         title = format_title(self.log.questions[number].query, _read_event(entry.answer or b""))
-        fields = {"at": entry.at, "state": state, "why": why, "next": command, "error": error, "devices": self._list_names(entry.members)}
+        fields = {"at": entry.at, "state": state, **advice, "error": error, "devices": self._list_names(entry.members)}
         fields["title"] = title
         if error is not None and self._was_missed(number):
             # This device knows only when it received the question, and not how the question ended.
@@ -237,110 +232,128 @@ class StudyReporter:
             return None
         return peer in self.analyst.reports
 
-    def _advise(self) -> Advice:
-        log, member, study = self.log, self.member, self.reference
-        if log.record.is_closed or (self.analyst is None and log.record.decision == "left"):
-            return None, None
+    def _advise(self) -> dict[str, Any]:
+        """Return the fields that describe the study's wait. Without a wait, `next` suggests a way to use the study."""
+        record = self.log.record
+        if record.is_closed or (self.analyst is None and record.decision == "left"):
+            return self._describe_wait(None)
+        wait = self._find_study_wait()
+        advice = self._describe_wait(wait)
+        if wait is not None:
+            return advice
+        if self.analyst is not None:
+            advice["next"] = f"chinwag ask describe --study {self.reference}"
+        elif self.member.has_data:
+            advice["next"] = f"chinwag study log {self.reference}"
+        else:
+            advice["next"] = f"chinwag study accept {self.reference} --data FILE"
+        return advice
+
+    def _describe_wait(self, wait: Wait | None) -> dict[str, Any]:
+        return describe_wait(wait, Subject(self.log.card.name, self.log.id, noun="study", reference=self.reference), self._now)
+
+    def _find_study_wait(self) -> Wait | None:
+        log = self.log
+        member = self.member
         if self._context.membership.is_barred(log.analyst):
-            problem = f"Its analyst, {self._context.view.name(log.analyst)}, was revoked, so it gets no further questions."
-            return problem, SUCCESSOR_ADVICE.format(study=study)
-        if member.read_error or (self.analyst is None and not member.has_data):
-            return member.read_error, f"chinwag study accept {study} --data FILE"
+            action = Remedy(RemedyKind.NEW_STUDY, argument=SUCCESSOR_ADVICE.format(study=self.reference))
+            return Wait(WaitCause.ANALYST_REVOKED, self._list_names([log.analyst]), action=action)
+        if member.read_error:
+            return Wait(WaitCause.ERROR, action=Remedy(RemedyKind.ACCEPT_STUDY), detail=member.read_error)
+        if self.analyst is None and not member.has_data:
+            return None
         if self._list_held():
-            return "Questions are waiting for your review.", f"chinwag study review {study}"
-        if waits := [advice for number in sorted(log.unfinished) if (advice := self._explain_wait(number))[0]]:
-            return waits[0]
+            return Wait(WaitCause.OWN_REVIEW, action=Remedy(RemedyKind.REVIEW_QUESTIONS))
+        waits = [self._explain_wait(number) for number in sorted(log.unfinished)]
         if member.session is not None and member.session.failure and not log.entries[member.session.attempt.number].answer:
-            return f"The last attempt was interrupted: {member.session.failure.rstrip('.')}.", None
+            waits.append(Wait(WaitCause.ATTEMPT_FAILED, detail=member.session.failure.rstrip(".")))
         if self._describe_approval() is not None:
-            return "A change to this device's rows is waiting for your approval.", f"chinwag approve {study}"
+            waits.append(Wait(WaitCause.OWN_CHANGE, action=Remedy(RemedyKind.APPROVE)))
+        return choose_wait(waits) or self._find_cohort_wait()
+
+    def _find_cohort_wait(self) -> Wait | None:
+        """Return why the study has no cohort, or one that lacks the current rows of some sites."""
+        log = self.log
         if self.analyst is None:
             is_included = log.record.version and (log.cohort or log.card.epsilon)
-            return (None, f"chinwag study log {study}") if is_included else ("Waiting for the analyst to start or refresh the study.", None)
-        if len(self.analyst.enrolled) < log.card.quorum:
-            return self._format_wait(Wait("quorum"))
-        if len(self.analyst.enrolled) > log.card.site_limit:
-            return self._advise_on_excess(len(self.analyst.enrolled))
-        if log.record.version is None and log.card.is_per_site:
-            return "Start once enough sites have accepted. A refresh adds later ones.", f"chinwag study start {study}"
+            return None if is_included else Wait(WaitCause.ANALYST, self._list_names([log.analyst]))
+        n_enrolled = len(self.analyst.enrolled)
+        if n_enrolled < log.card.quorum:
+            return self._convert_wait(QuestionWait("quorum"))
+        if n_enrolled > log.card.site_limit:
+            action = None
+            if log.card.site_limit < MAX_SITES:
+                action = Remedy(RemedyKind.NEW_STUDY, argument=f"to include all of them: chinwag study new NAME --max-sites {MAX_SITES}")
+            return Wait(WaitCause.MANY_SITES, progress=Progress(n_enrolled, log.card.site_limit), action=action)
         if log.record.version is None:
-            return "Start once every site has accepted. Adding one later may need its owner's approval.", f"chinwag study start {study}"
-        if outdated := self._list_names(peer for peer in self._list_held_back() if peer in log.cohort):
-            names = join_names(outdated)
-            why = f"A change on {names} is still waiting for its owner's approval or for more rows, so answers use the earlier rows."
-            return why, f"on {names}: chinwag approve {study}; then here: chinwag study refresh {study}"
-        if not log.card.epsilon and tuple(self.analyst.enrolled) != log.cohort:
-            return self._explain_outdated_cohort(), f"chinwag study refresh {study}"
-        return None, f"chinwag ask describe --study {study}"
-
-    def _advise_on_excess(self, n_enrolled: int) -> Advice:
-        limit = self.log.card.site_limit
-        why = f"{n_enrolled} devices have accepted, but the study takes only {limit} of them."
-        if limit == MAX_SITES:
-            return why, None
-        return why, f"to include all of them: chinwag study new NAME --max-sites {MAX_SITES}"
+            cause = WaitCause.ENROLLING_PER_SITE if log.card.is_per_site else WaitCause.ENROLLING
+            return Wait(cause, action=Remedy(RemedyKind.START_STUDY))
+        outdated = self._list_names(peer for peer in self._list_held_back() if peer in log.cohort)
+        if outdated:
+            return Wait(WaitCause.HELD_BACK, outdated, action=Remedy(RemedyKind.APPROVE_AND_REFRESH, outdated))
+        if log.card.epsilon or tuple(self.analyst.enrolled) == log.cohort:
+            return None
+        omitted = self._list_names(self._list_held_back())
+        cause = WaitCause.SITE_OMITTED if omitted else WaitCause.COHORT_CHANGED
+        return Wait(cause, omitted, action=Remedy(RemedyKind.REFRESH))
 
     def _list_held_back(self) -> tuple[bytes, ...]:
         """Return the devices whose new or changed rows the last refresh could not use."""
         snapshot = self.log.snapshot
         return () if snapshot is None else self.log.entries[snapshot].held_back
 
-    def _explain_outdated_cohort(self) -> str:
-        names = ", ".join(self._list_names(peer for peer in self._list_held_back() if peer not in self.log.cohort))
-        if names:
-            return f"The study went on without {names}, where a few rows needed the owner's approval. Refresh once they are approved."
-        return "Devices have joined or left since the cohort was formed."
-
-    def _find_wait(self, number: int) -> Wait | None:
+    def _find_wait(self, number: int) -> QuestionWait | None:
         """Return the reason why a question waits. Of the other devices' states, a member learns only whose file is unreadable."""
         if self.analyst is not None:
             return self.analyst.waits.get(number)
         unreadable = self.member.state.unreadable
         if unreadable is not None and self.log.is_discovery(number):
-            return Wait("unreadable", unreadable)
+            return QuestionWait("unreadable", unreadable)
         return None
 
-    def _explain_wait(self, number: int) -> Advice:
+    def _explain_wait(self, number: int) -> Wait | None:
         session = self.member.session
-        wait = self._find_wait(number)
+        held = self._find_wait(number)
         if session is not None and not session.is_over:
             missing = self.member.sums.get_missing(session.id) if self._now > session.progress_at + PATIENCE_S else []
-            if missing or session.attempt.number == number:
-                return self._format_wait(Wait("slow", tuple(missing))) if missing else (None, None)
-        if wait is not None and wait.cause == "loading":  # A sleeping device stays in this state until its connection times out.
-            return self._format_wait(wait) if self._now > self.log.entries[number].at + PATIENCE_S else (None, None)
-        if wait is not None and wait.cause in WAITS:
-            why, command = self._format_wait(wait)
+            if missing:
+                return self._convert_wait(QuestionWait("slow", tuple(missing)))
+            if session.attempt.number == number:
+                return None
+        if held is not None and held.cause == "loading":  # A sleeping device stays in this state until its connection times out.
+            return self._convert_wait(held) if self._now > self.log.entries[number].at + PATIENCE_S else None
+        wait: Wait | None = None
+        if held is not None and held.cause in SITE_WAITS:
+            wait = self._convert_wait(held)
         elif number in self._list_held():
-            return "This question is waiting for your review.", f"chinwag study review {self.reference}"
-        elif wait is not None and wait.cause == "release" and wait.peers:
-            why, command = self._format_wait(Wait("permit", wait.peers))
+            return Wait(WaitCause.OWN_REVIEW, action=Remedy(RemedyKind.REVIEW_QUESTIONS))
+        elif held is not None and held.cause == "release" and held.peers:
+            wait = self._convert_wait(QuestionWait("permit", held.peers))
         elif self.log.is_discovery(number) and self.member.state.is_forming:
-            why, command = self._explain_release()
-        else:
-            return None, None
-        may_skip = self.log.is_discovery(number) or (wait is not None and self.member.may_omit(wait.peers))
-        has_quorum = wait is not None and wait.cause not in ("quorum", "unapproved")
-        if why and self.analyst is not None and has_quorum and may_skip and not self.log.questions[number].is_partial:
-            condition = "" if self.log.card.is_per_site else ", if that exposes nobody"
-            why += f" With --partial, it goes on without waiting{condition}."
-        return why, command
+            wait = self._explain_release()
+        if wait is None or held is None or self.analyst is None or self.log.questions[number].is_partial:
+            return wait
+        may_skip = self.log.is_discovery(number) or self.member.may_omit(held.peers)
+        if not may_skip or held.cause in ("quorum", "unapproved"):
+            return wait
+        return wait._replace(can_skip="always" if self.log.card.is_per_site else "if-safe")
 
-    def _explain_release(self) -> Advice:
-        if not self.member.has_data:
-            return "The devices are checking that the cohort exposes none of them.", "if this lasts, on each device: chinwag approve"
-        blocked = self.member.ledger.describe(self.log.id, self._now)["blocked"]
-        return (f"{blocked['why'][0].upper()}{blocked['why'][1:].rstrip('.')}.", blocked["next"]) if blocked else (None, None)
+    def _explain_release(self) -> Wait | None:
+        if self.member.has_data:
+            return self.member.ledger.find_wait(self.log.id, self._now)
+        return Wait(WaitCause.COHORT_CHECK, action=Remedy(RemedyKind.CHECK_STUDY, None))
 
-    def _format_wait(self, wait: Wait) -> Advice:
-        fields = {"names": join_names(self._list_names(wait.peers)), "study": self.reference, "quorum": self.log.card.quorum}
-        relays = self._list_relays() if wait.cause in ("offline", "loading", "slow") else ()
+    def _convert_wait(self, held: QuestionWait) -> Wait:
+        names = self._list_names(held.peers)
+        relays = self._list_relays() if held.cause in ("offline", "loading", "slow") else ()
         if relays and not any(relay["is_connected"] for relay in relays):
-            relay = relays[0]
-            problem = f"This device cannot reach the broker {relay['url']}: {relay['trouble'] or 'still trying'}."
-            return f"{problem} The question waits for {fields['names']}, and runs once they can be reached.", "chinwag relay"
-        why, command = WAITS[wait.cause]
-        return why.format(**fields), command.format(**fields)
+            detail = f"{relays[0]['url']}: {relays[0]['trouble'] or 'still trying'}"
+            return Wait(WaitCause.BROKER, names, action=Remedy(RemedyKind.CHECK_RELAY), detail=detail)
+        cause, kind = SITE_WAITS[held.cause]
+        action = Remedy(kind, names or None)
+        if kind == RemedyKind.REFRESH:
+            action = Remedy(kind)
+        return Wait(cause, names, action=action, n_devices=self.log.card.quorum)
 
 
 def describe_size(card: StudyCard, n_known: int) -> list[str]:
@@ -389,7 +402,7 @@ def describe_answer(question: Question, answer: Answer | None) -> dict[str, Any]
         "devices": [],
         "absent": [],
         "outdated": [],
-        **dict.fromkeys(("at", "why", "next", "error", "snapshot")),
+        **dict.fromkeys(("at", "wait", "why", "next", "error", "snapshot")),
         "answer": msgspec.to_builtins(answer),
         "display": format_display(answer, question.share) if answer else None,
     }

@@ -10,6 +10,8 @@ decision, so that a device that is switched off stays in the model:
 
 from __future__ import annotations
 
+import copy
+from collections.abc import Set
 from dataclasses import replace
 
 from ..identity import PeerId
@@ -29,6 +31,19 @@ def plan_aggregate(terms: Terms, offers: OffersByScope, graph: WaiverGraph, abse
     if terms.absence.is_surplus:
         return Decision()
     return _AbsencePlanner(terms, terms.absence, offers, graph, absences, now).decide()
+
+
+def plan_without(
+    excluded: Set[PeerId], terms: Terms, offers: OffersByScope, graph: WaiverGraph, absences: Absences, now: float
+) -> Decision | None:
+    """Decide as if the devices `excluded` were switched off. Return None if the others could then neither go on nor wait them out."""
+    reduced = copy.copy(graph)
+    reduced.online = graph.online - excluded
+    expected = tuple(peer for peer in terms.expected if peer not in excluded)
+    decision = plan_aggregate(replace(terms, expected=expected), offers, reduced, absences, now)
+    if decision.cause in (None, Cause.ABSENT):
+        return decision
+    return None
 
 
 def rank_devices(offers: Offers, group: str) -> list[PeerId]:

@@ -106,6 +106,7 @@ class ReleasePlanner:
 
         if not self.latest and now < terms.start_by:
             expected = [PeerId(peer) for peer in terms.expected if peer not in self._left]
+            expected = [peer for peer in expected if now < terms.get_start_deadline(is_online=peer in self._graph.online)]
             absent = tuple(peer for peer in expected if is_in_group(terms.group, peer) and peer not in present)
             if absent:
                 return Decision(cause=Cause.START, peers=absent)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import math
 from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -51,10 +52,18 @@ class Terms:
     """True if the scope also sums over subsets of its members. The inputs must then be all fresh or all waived (SPEC 10.2.6)."""
     is_called: bool = False
     """True if a run over several groups needs this group, so that an aggregate is due even if no input has changed (SPEC 5.11)."""
+    wake_by: float = math.inf
+    """The time after which the first aggregate no longer waits for expected devices that are offline."""
 
     @property
     def is_study(self) -> bool:
         return self.noun == "study"
+
+    def get_start_deadline(self, *, is_online: bool) -> float:
+        """Return the time until which the first aggregate waits for an expected device."""
+        if is_online:
+            return self.start_by
+        return min(self.start_by, self.wake_by)
 
 
 class Role(StrEnum):

@@ -34,12 +34,15 @@ from .cohort_formation import CohortFormation
 from .input_collection import MaskedInputCollector
 from .input_requests import refuse_request
 from .masking import FixedPointVector
-from .session_state import AggregateReady, AggregationContext, CohortReady, Effect, SessionAborted, TaskState
+from .session_state import AggregateReady, AggregationContext, CohortReady, Effect, Holdouts, SessionAborted, TaskState
 
 __all__ = ["SUMS", "AggregateReady", "AggregationContext", "CohortReady", "Effect", "SecureAggregation", "SessionAborted"]
 
 SUMS: Final = "sums"
 """HELLO capability of peers that support secure aggregation."""
+
+REFUSED_BY_POLICY: Final = "refused: policy"
+"""The reason with which a session is aborted if a member's grant forbids its input."""
 
 
 class SecureAggregation:
@@ -179,6 +182,28 @@ class SecureAggregation:
         entries = state.entries[state.joined.roster]
         absent = [m for m in state.joined.roster.members if m not in entries]
         return max(state.participant.colluders + 2 - count_fresh_inputs(entries), 0), absent
+
+    def find_holdouts(self, task: bytes) -> Holdouts | None:
+        """Return the members whose latest ENTRY lacks this peer's permit, or None unless it waits in a session for such members."""
+        state = self._tasks.get(task)
+        if state is None or state.joined is None or state.has_started or state.participant.permit is None:
+            return None
+        participant = state.participant
+        latest: dict[PeerId, Entry] = {}
+        for cohort in sorted(state.entries):
+            if state.collector is None or cohort > state.collector.roster:
+                latest.update(state.entries[cohort])
+        permits = {peer: latest[peer].permit for peer in participant.members if peer in latest}
+        holdouts = Holdouts(
+            permit=state.participant.permit,
+            n_members=len(participant.members),
+            dissenting=frozenset(peer for peer, permit in permits.items() if permit not in (None, participant.permit)),
+            unready=frozenset(peer for peer, permit in permits.items() if permit is None),
+            silent=frozenset(participant.members).difference(permits),
+        )
+        if not holdouts.members:
+            return None
+        return holdouts
 
     # Incoming messages and timers
 

@@ -90,6 +90,25 @@ class JoinedCohort:
     resends: int = 0
 
 
+@dataclass(frozen=True, slots=True)
+class Holdouts:
+    """The members that keep a session from starting: with another permit (`dissenting`), none (`unready`), or no ENTRY (`silent`)."""
+
+    permit: bytes
+    n_members: int
+    dissenting: frozenset[PeerId]
+    unready: frozenset[PeerId]
+    silent: frozenset[PeerId]
+
+    @property
+    def members(self) -> frozenset[PeerId]:
+        return self.dissenting | self.unready | self.silent
+
+    @property
+    def is_minority(self) -> bool:
+        return 2 * len(self.members) < self.n_members
+
+
 @dataclass(slots=True)
 class TaskState:
     """The secure aggregation state of one task."""

@@ -113,7 +113,7 @@ def test_late_device_waits_for_three_fresh_inputs():
     run.queue.run(40.0)
     assert count_contributors(run) == [3] * 5  # The two late devices predict with the others' model.
     status = run.hosts[3].node.status(run.hosts[3].now())["tasks"][0]
-    assert status["why"] == "its 40 rows go in with the next sum; one more device with new rows is needed"
+    assert status["why"] == "its 40 rows go in with the next sum, which needs new rows on 1 more of the devices"
     run.hosts[0].trainer.keep(0.5)
     run.hosts[0].feed(RowsChanged(run.task_id))
     run.queue.run(50.0)

@@ -15,7 +15,7 @@ from click.core import ParameterSource
 from protocol.forecasts import FORECAST_MODEL
 from protocol.identity import PeerId, format_short_id
 from protocol.model_registry import KINDS
-from protocol.tasks import PER_SITE, Settings, Task
+from protocol.tasks import Settings, Task
 from protocol.versions import parse_version
 
 from ...api_client import Control, ControlError, Exit
@@ -225,8 +225,8 @@ def _find_device(network: NetworkView, reference: str) -> str:
 
 def _ask_to_wait(out: CommandOutput, task: Task, options: TaskOptions, network: NetworkView) -> bool:
     """Ask whether the first model should wait for the members that are offline, if there are any and the options leave that open."""
-    if task.updates in (None, PER_SITE) or options.expected is not None or options.min_peers is not None:
-        return False  # Under the per-site policy, a device can join later at no cost.
+    if task.updates is None or task.wake_deadline < task.start_deadline or options.expected is not None or options.min_peers is not None:
+        return False  # Under the other policies, a device can join later at no cost.
     offline = [member.name for member in network.members if member.is_current and not member.is_online]
     if not offline:
         return False
@@ -266,6 +266,8 @@ def _describe_privacy(draft: Draft, network: NetworkView) -> list[str]:
             f"Learning needs {task.thresholds.min_peers} devices, and waits for an answer from {join_names(expected)} for 24 hours or "
             "until you run chinwag task start."
         )
+        if task.wake_deadline < task.start_deadline:
+            sentences.append("A device that is offline is awaited for 5 minutes, and can join later.")
     else:
         sentences.append(f"Learning begins once {task.thresholds.min_peers} devices take part; change this with --min-peers.")
     return [" ".join(sentences)]

@@ -10,7 +10,7 @@ import click
 
 from ...client.sources import resolve_source
 from ...client.vertical import check_all_joint, check_policy
-from ...core.tasks.references import format_reference
+from ...status.references import format_reference
 from ...terminal.output import CommandOutput, get_output, plural
 from ...terminal.short_form import format_request
 from ...terminal.vertical_tasks import describe_cost, format_vertical_card, format_vertical_task

@@ -20,6 +20,7 @@ from protocol.messages import Message
 from protocol.wire import WireError
 
 from ...learning.custom_models.weight_updates import Update
+from ...status.waits import Wait, WaitCause
 from ..events import Action, Persist, Seconds
 from ..overlay.connection_table import Link
 from .aggregation import Aggregation
@@ -83,18 +84,18 @@ class AppProtocol(SynchronousProtocol):
         if is_final:
             self._set_checkpoint(checkpoint)
 
-    def describe_wait(self) -> str | None:
+    def find_wait(self) -> Wait | None:
         if self.conflict is not None:
-            return self.conflict
+            return Wait(WaitCause.ERROR, detail=self.conflict)
         if self._attempt is None and (ahead := [peer for peer, status in self.channel.peers.items() if status.round > self._round + 1]):
             if not any(self.transfers.is_available(peer) for peer in ahead):
-                return f"no device supplies step {self._round + 1}; if the run has outgrown its store, this device cannot catch up"
-            return f"downloading earlier steps from {self.channel.format_names(ahead)}"
+                return Wait(WaitCause.STEP_LOST, detail=self._round_label)
+            return Wait(WaitCause.CATCHING_UP, self.channel.list_names(ahead))
         if self.script == "training":
-            return "running the app"
+            return Wait(WaitCause.APP_RUNNING)
         dissenters = self._list_dissenters()
         if dissenters and self._waiting_for is not None:
-            return f"{self._waiting_for}; the app sends other messages on {self.channel.format_names(dissenters)}"
+            return self._waiting_for._replace(others=self.channel.list_names(dissenters))
         return self._waiting_for
 
     def record_release(self, contributors: list[PeerId]) -> list[Action]:

@@ -19,6 +19,8 @@ from protocol.messages import Message
 
 from ...consent.grants import Grant
 from ...learning.custom_models.weight_updates import Layout, Update, Weights
+from ...status.waits import Progress as WaitProgress
+from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ..events import Action, Notify, Persist, Seconds
 from ..overlay.connection_table import Link
 from ..persisted_records import StoreValue
@@ -59,7 +61,7 @@ class RoundProtocol(ABC):
         self._missed: dict[PeerId, int] = {}
         """The turn in which each straggler missed a deadline."""
         self._deadline: tuple[object, float] | None = None
-        self._waiting_for: str | None = None
+        self._waiting_for: Wait | None = None
         self._announce_training_at = 0.0
         """The time until which the start of a turn is not announced, because the turn is expected to end before."""
 
@@ -134,17 +136,19 @@ class RoundProtocol(ABC):
         self.run.releases += 1
         return [Persist((StoreValue(CUSTOM, f"releases/{self.run.task_id.hex()}", str(self.run.releases).encode()),))]
 
-    def describe_wait(self) -> str | None:
-        """Return a status message that says what training is waiting for, or None if there is nothing to report."""
+    def find_wait(self) -> Wait | None:
+        """Return the reason why training waits, or None if there is nothing to report."""
         if self._too_few_examples_in is not None:
-            return f"the task needs {self.task.thresholds.min_rows:,} examples on a device, so this one only receives the model"
+            return Wait(WaitCause.FEW_EXAMPLES, n_rows=self.task.thresholds.min_rows)
         if self.transfers.downloads:
-            return f"downloading the model from {self.channel.format_names(self.transfers.downloads)}"
+            return Wait(WaitCause.DOWNLOADING, self.channel.list_names(self.transfers.downloads))
         if self.run.checkpoint is None and self.task.author == self.me:
-            return "the initial weights are missing; if no other device has them, run `chinwag task close` and start again"
+            return Wait(WaitCause.WEIGHTS_LOST, action=Remedy(RemedyKind.CLOSE))
         if self.run.checkpoint is None:
-            return f"waiting for the initial weights from {self.channel.format_names([self.task.author])}"
-        return f"training {self._round_label}" if self.script == "training" else self._waiting_for
+            return Wait(WaitCause.INITIAL_WEIGHTS, self.channel.list_names([self.task.author]))
+        if self.script == "training":
+            return Wait(WaitCause.LOCAL_TRAINING, detail=self._round_label)
+        return self._waiting_for
 
     # The network
 
@@ -233,9 +237,9 @@ class RoundProtocol(ABC):
         if self.script != "waiting" or self.run.checkpoint is None or is_busy:
             return []
         if not self._is_sampled:
-            self._waiting_for = f"this device is not in the sample of {self._round_label}"
+            self._waiting_for = Wait(WaitCause.NOT_SAMPLED, detail=self._round_label)
         elif not self._has_reached(self.channel.next_update_at, now):
-            self._waiting_for = "waiting for the minimum interval that your grant sets"
+            self._waiting_for = Wait(WaitCause.GRANT_INTERVAL, deadline=self.channel.next_update_at)
         elif self._take_slot(now):
             self.script, self._turn_started_at = "training", now
             return [self._notify("round.started", round=self._round + 1)]
@@ -282,17 +286,26 @@ class RoundProtocol(ABC):
         return [p for p in active if p not in self._missed or (self._missed[p] != peers[p].turn and peers[p].took_ms <= limit_ms)]
 
     def _explain_wait(self, n_ready: int, outstanding: Iterable[bytes]) -> None:
-        place = f" in cluster {self.run.cluster}" if self.run.cluster else ""
-        reasons = [f"{self._round_label} has {n_ready} of the {self._quorum} devices it needs{place}"] if n_ready < self._quorum else []
-        idle = {peer for peer, status in self.channel.peers.items() if status.phase == "idle"}
-        if busy := set(outstanding) - idle:
-            reasons.append(f"waiting for {self.channel.format_names(busy)}")
-        if idle:
-            reasons.append(f"no script is contributing on {self.channel.format_names(idle)}")
-        absent = self.channel.context.view.neighbours.keys() - self.channel.peers.keys()
-        if absent and len(self.channel.peers) + 1 < self._quorum:
-            reasons.append(f"offline, paused or yet to run `chinwag task accept`{place}: {self.channel.format_names(sorted(absent)[:8])}")
-        self._waiting_for = "; ".join(reasons) or None
+        channel = self.channel
+        idle = {peer for peer, status in channel.peers.items() if status.phase == "idle"}
+        busy = set(outstanding) - idle
+        absent: set[PeerId] = set()
+        if len(channel.peers) + 1 < self._quorum:
+            absent = channel.context.view.neighbours.keys() - channel.peers.keys()
+        progress = None
+        if n_ready < self._quorum:
+            progress = WaitProgress(n_ready, self._quorum)
+        self._waiting_for = None
+        if progress or busy or idle or absent:
+            self._waiting_for = Wait(
+                WaitCause.ROUND,
+                channel.list_names(busy),
+                progress=progress,
+                paused=channel.list_names(idle),
+                offline=channel.list_names(absent),
+                cluster=self.run.cluster or None,
+                detail=self._round_label,
+            )
 
     # Checkpoints
 

@@ -107,4 +107,7 @@ class Channel:
         return self._last_release.get("update", (None, self.context.gate.started_at))[1] + (grant.every_s if grant else 0.0)
 
     def format_names(self, peers: Iterable[bytes]) -> str:
-        return ", ".join(sorted(self.context.view.name(PeerId(peer)) for peer in peers))
+        return ", ".join(self.list_names(peers))
+
+    def list_names(self, peers: Iterable[bytes]) -> list[str]:
+        return sorted(self.context.view.name(PeerId(peer)) for peer in peers)

@@ -16,6 +16,7 @@ from protocol.custom_models.messages import MAX_ROSTER, Roster, RunStatus
 from protocol.identity import PeerId
 
 from ...learning.custom_models.optimizers import apply_outer_step
+from ...status.waits import Wait, WaitCause
 from ..events import Action, Seconds
 from .aggregation import Aggregation
 from .base import RoundProtocol
@@ -193,7 +194,7 @@ class SynchronousProtocol(RoundProtocol):
         ):
             reason = "another roster was proposed at the same time"
         if reason is None:
-            self._waiting_for = f"aggregating {self._round_label} among {len(attempt.members)} devices"
+            self._waiting_for = Wait(WaitCause.AGGREGATING, n_devices=len(attempt.members), detail=self._round_label)
             return []
         if attempt.is_spent:
             self.run.notice = f"{self._round_label} was abandoned, because {reason}"

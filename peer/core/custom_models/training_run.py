@@ -14,7 +14,10 @@ from ...consent.grants import DenialReason
 from ...consent.short_forms import build_custom_form
 from ...formatting import format_bytes
 from ...privacy.device_level import compute_epsilon, compute_rho
+from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
+from ...status.wording import Subject, describe_wait
 from ..events import TaskId
+from ..tasks.participation_status import TaskState, explain_denial
 from ..tasks.summary import build_empty_status, describe_common_fields
 from .checkpoints import Checkpoint
 
@@ -30,8 +33,8 @@ class RoundProgress(Protocol):
     def script(self) -> str:
         """The state of the owner's training script: "absent", "waiting" or "training"."""
 
-    def describe_wait(self) -> str | None:
-        """Return a message that says what training is waiting for, or None."""
+    def find_wait(self) -> Wait | None:
+        """Return the reason why training waits, or None."""
 
 
 @dataclass(slots=True, eq=False)
@@ -118,7 +121,7 @@ class CustomRun:
         """Return the task's run state, current round, traffic and per-round metrics as JSON values."""
         progress = self.checkpoint.progress if self.checkpoint else None
         history = progress.history if progress else ()
-        state, reason, command = self.describe_state()
+        state, wait = self._find_state()
         settings = self.definition.training
         earlier = settings.earlier_rounds or 0
         completed = progress.round if progress else 0
@@ -135,7 +138,7 @@ class CustomRun:
             "stopped": progress.stopped if progress else None,
             "history": [{"round": earlier + s.round, "devices": s.devices, "examples": s.examples, "metrics": s.metrics} for s in history],
         }
-        return build_empty_status(self.task_id, self.task, state, reason, command) | {
+        return build_empty_status(self.task_id, self.task, state, wait) | {
             "notice": self.notice,
             "peers": history[-1].devices if history else None,
             "rows_total": history[-1].examples if history else None,
@@ -148,23 +151,25 @@ class CustomRun:
 
     def describe_state(self) -> tuple[str, str | None, str | None]:
         """Return the task's state for display (such as "running" or "paused"), an explanation and a suggested next command."""
-        name = self.task.name
-        is_plain = name[0].isalnum() and all(character.isalnum() or character in "-_." for character in name)
-        reference = name if is_plain else self.task_id.hex()[:8]
+        state, wait = self._find_state()
+        described = describe_wait(wait, Subject(self.task.name, self.task_id))
+        return state, described["why"], described["next"]
+
+    def _find_state(self) -> TaskState:
         if self.is_closed:
-            return "ended", "its author has closed the task", None
+            return TaskState("ended", Wait(WaitCause.CLOSED))
         if self.decision == "offered":
-            return "offered", "waiting for your consent; this device shares nothing", f"chinwag task accept {reference}"
+            return TaskState("offered", Wait(WaitCause.CONSENT, action=Remedy(RemedyKind.ACCEPT)))
         if self.decision == "left":
-            return "left", "this device has left the task", None
-        if self.checkpoint is not None and (stopped := self.checkpoint.progress.stopped):
-            return "ended", STOP_REASONS[stopped], f"chinwag model export {reference} -o model.safetensors"
+            return TaskState("left", Wait(WaitCause.LEFT))
+        if self.checkpoint is not None and self.checkpoint.progress.stopped:
+            reason = STOP_REASONS[self.checkpoint.progress.stopped]
+            return TaskState("ended", Wait(WaitCause.FINISHED, action=Remedy(RemedyKind.EXPORT), detail=reason))
         if self.denial is not None:
-            command = "chinwag resume" if self.denial is DenialReason.PAUSED else "chinwag grants"
-            return "paused", f"{self.denial.value}: this device shares nothing", command
+            return TaskState("paused", explain_denial(self.denial))
         if self.protocol is None or self.protocol.script == "absent":
-            return "listening", "no training script is running on this device; start yours to take part", None
-        return "running", self.protocol.describe_wait(), None
+            return TaskState("listening", Wait(WaitCause.NO_SCRIPT))
+        return TaskState("running", self.protocol.find_wait())
 
 
 def estimate_memory(task: CustomTask) -> int:

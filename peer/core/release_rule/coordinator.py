@@ -12,15 +12,17 @@ from collections.abc import Collection, Iterable
 from typing import Any, Final, Protocol
 
 from protocol.identity import PeerId
-from protocol.release_rule.absence_planner import plan_aggregate
+from protocol.release_rule.absence_planner import plan_aggregate, plan_without
 from protocol.release_rule.check import ReleaseRefused, may_omit
 from protocol.release_rule.comparison import Comparison
 from protocol.release_rule.log_progress import LogProgress
 from protocol.release_rule.plans import ACTIVE, Cause, Decision, Permit, Terms
 from protocol.release_rule.policies import PER_SITE
 from protocol.release_rule.statements import Account, Offer, Statement, Status, Version, get_scope
+from protocol.secagg.session_state import Holdouts
 
 from ...consent.audit_log import AuditEntry
+from ...status.waits import Wait
 from ..egress import Consent
 from ..events import Action, ExtensionCommand, Notify, Persist, Seconds, TaskId, Train, Trained
 from ..persisted_records import Saved
@@ -172,6 +174,16 @@ class LedgerCoordinator(LedgerState):
     def describe(self, scope: bytes, now: Seconds) -> dict[str, Any]:
         """Return why a task or study is blocked, any approval request and its contributors, as JSON values."""
         return self._reporter.describe(scope, now)
+
+    def find_wait(self, scope: bytes, now: Seconds) -> Wait | None:
+        """Return why a scope's next aggregate cannot run, or None if nothing holds it up."""
+        return self._reporter.find_wait(scope, now)
+
+    def note_holdouts(self, scope: bytes, holdouts: Holdouts | None, now: Seconds) -> None:
+        """Record the members that keep a scope's permitted session from starting, or None if there are none."""
+        stall = self.scopes[scope].stall
+        stall.observe(holdouts, now)
+        self._wake_at(stall.deadline, now)
 
     # Owner commands
 
@@ -347,13 +359,19 @@ class LedgerCoordinator(LedgerState):
         """Run the planner for a scope. Return True if this changes the request in this device's offer."""
         terms = state.terms
         self._declare_offer(state, now)
-        basis = (self.graph, terms, self.absences, now < terms.start_by, *self.offers[terms.scope].values())
+        state.stall.advance(self.graph.online, now)
+        self._wake_at(state.stall.deadline, now)
+        excluded = state.stall.excluded
+        is_early = (now < terms.start_by, now < terms.wake_by)
+        basis = (self.graph, terms, self.absences, is_early, excluded, *self.offers[terms.scope].values())
         if state.basis != basis:
             state.basis = basis
             state.latest, _ = self.get_latest(terms.scope)
             decision = Decision()
             if state.status != Status.FROZEN:
                 decision = plan_aggregate(terms, self.offers, self.graph, self.absences, now)
+            if excluded and decision.plan is not None:
+                decision = plan_without(excluded, terms, self.offers, self.graph, self.absences, now) or decision
             state.set_decision(decision, now)
 
         state.waits_for_rows = state.can_wait_for_rows(self.graph)
@@ -361,6 +379,7 @@ class LedgerCoordinator(LedgerState):
         if state.status in ACTIVE:
             self._wake_at(state.update_request(now), now)
             self._wake_at(terms.start_by, now)
+            self._wake_at(terms.wake_by, now)
         else:
             state.request = None
         return state.request != previous_request and self._declare_offer(state, now)

@@ -2,85 +2,71 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from protocol.identity import PeerId
 
+from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
 from ..secagg.statistics import SecureStatistics
-from ..tasks.activity import Blocker
 from ..tasks.participation import Participation
-from ..tasks.references import format_reference
 from .legacy_tasks import LegacyTasks
 
 if TYPE_CHECKING:
     from ..protocol_extension import NodeContext
 
 
-def describe_legacy_task(
-    context: NodeContext,
-    legacy: LegacyTasks,
-    participation: Participation,
-    status: Mapping[str, Any],
-    shortfall: tuple[int, list[PeerId]] | None,
-) -> dict[str, Any]:
-    """Return the status fields (`why`, `blocked`) that explain what a secure aggregation task in the 0.2.0 format is waiting for.
+def find_legacy_shortage(context: NodeContext, participation: Participation) -> Wait | None:
+    """Return why too few devices are present in a task in the 0.2.0 format."""
+    partners = [neighbour.peer for neighbour in context.view.partners(participation.task_id, with_lost=True)]
+    required = participation.task.thresholds.min_peers
+    if len(partners) + 1 >= required:
+        return _await_offline(context, partners)
+    names = _name(context, [context.me, *partners])
+    action = Remedy(RemedyKind.ACCEPT, None)
+    return Wait(WaitCause.QUORUM, names, progress=Progress(len(names), required), action=action, is_kept=participation.statistics.is_shared)
+
+
+def find_legacy_wait(
+    context: NodeContext, legacy: LegacyTasks, participation: Participation, shortfall: tuple[int, list[PeerId]] | None
+) -> Wait | None:
+    """Return why a running task in the 0.2.0 format lacks this device's current rows, or None if it has them.
 
     `shortfall` holds the number of devices that still need new rows, and the members that have not answered.
     """
-    part, task = participation.statistics, participation.task
-    if not isinstance(part, SecureStatistics):
-        return {}
-    if status["state"] == "listening" and participation.has_rows:
-        return _describe_missing_peers(context, participation, status["why"])
-    if status["why"]:
-        return {}
-    if part.is_left_out:
-        limit = context.grouping.max_cohort_size
-        return {"why": f"the task has reached its limit of {limit} contributing devices: this device only uses their model"}
-    if part.is_aggregated and not part.is_counted:
-        return {"why": f"its {status['rows']:,} rows go in as soon as the other devices have also updated their sums"}
-    if part.is_counted and part.contributions.is_outdated:
-        why = f"the latest changes to its rows go in once {task.thresholds.min_rows} or more rows have changed"
-        return _format_block(context, "new-rows", [context.me], why, None)
-    return {} if shortfall is None or part.is_counted else _describe_pending_session(context, legacy, participation, *shortfall)
-
-
-def _describe_missing_peers(context: NodeContext, participation: Participation, why: str) -> dict[str, Any]:
-    partners = [neighbour.peer for neighbour in context.view.partners(participation.task_id, with_lost=True)]
-    if len(partners) + 1 >= participation.task.thresholds.min_peers:
-        return _describe_offline_peers(context, partners, why)
-    return _format_block(context, "quorum", [context.me, *partners], why, f"on another device: {_format_accept(participation)}")
-
-
-def _describe_pending_session(
-    context: NodeContext, legacy: LegacyTasks, participation: Participation, count: int, silent: list[PeerId]
-) -> dict[str, Any]:
-    why = f"its {participation.facts.get('train_rows', 0):,} rows go in with the next sum"
-    if silent:
-        return _describe_offline_peers(context, silent, f"{why}, for which {' and '.join(map(context.view.name, silent))} must answer")
-    if legacy.shares_protected_rows(participation):
-        why = "its rows were already used in a newer kind of task: update Chinwag on all devices and create this task again"
-        return _format_block(context, "format", [context.me], why, None)
-    if not count:
-        return {"why": why}
-    why += "; one more device with new rows is needed" if count == 1 else f"; {count} more devices with new rows are needed"
     part = participation.statistics
-    may_waive = isinstance(part, SecureStatistics) and not part.has_waiver and not part.has_contributed
-    return _format_block(context, "new-rows", [context.me], why, f"{_format_accept(participation)} --at-once" if may_waive else None)
+    assert isinstance(part, SecureStatistics)
+    me = _name(context, [context.me])
+    if part.is_left_out:
+        return Wait(WaitCause.COHORT_FULL, n_devices=context.grouping.max_cohort_size)
+    if part.is_aggregated and not part.is_counted:
+        return Wait(WaitCause.OTHER_SUMS)
+    if part.is_counted and part.contributions.is_outdated:
+        return Wait(WaitCause.FEW_CHANGES, me, n_rows=participation.task.thresholds.min_rows)
+    if shortfall is None or part.is_counted:
+        return None
+
+    n_lacking, silent = shortfall
+    n_rows = participation.facts.get("train_rows", 0)
+    if silent:
+        names = _name(context, silent)
+        return _await_offline(context, silent) or Wait(WaitCause.NEXT_SUM, names, others=names, n_rows=n_rows)
+    if legacy.shares_protected_rows(participation):
+        return Wait(WaitCause.FORMAT, me)
+    if not n_lacking:
+        return Wait(WaitCause.NEXT_SUM, n_rows=n_rows)
+    action = None
+    if not part.has_waiver and not part.has_contributed:
+        action = Remedy(RemedyKind.ACCEPT_AT_ONCE)
+    return Wait(WaitCause.FEW_FRESH_DEVICES, me, action=action, n_rows=n_rows, n_devices=n_lacking)
 
 
-def _describe_offline_peers(context: NodeContext, awaited: list[PeerId], why: str) -> dict[str, Any]:
-    """Return status fields with the message `why`, marking the task as blocked if any of the `awaited` devices is offline."""
-    offline = [peer for peer in awaited if not context.view.is_linked(peer)]
-    command = f"on {' and '.join(sorted(map(context.view.name, offline)))}: chinwag start"
-    return _format_block(context, "offline", offline, why, command) if offline else {"why": why}
+def _await_offline(context: NodeContext, awaited: list[PeerId]) -> Wait | None:
+    offline = _name(context, (peer for peer in awaited if not context.view.is_linked(peer)))
+    if not offline:
+        return None
+    return Wait(WaitCause.OFFLINE, offline, action=Remedy(RemedyKind.START_DAEMON, offline), offline=offline)
 
 
-def _format_accept(participation: Participation) -> str:
-    return f"chinwag task accept {format_reference(participation.task.name, participation.task_id)}"
-
-
-def _format_block(context: NodeContext, cause: str, peers: Iterable[PeerId], why: str, command: str | None) -> dict[str, Any]:
-    devices = sorted(map(context.view.name, peers))
-    return {"why": why, "blocked": Blocker(cause, why, command, devices).to_json()}
+def _name(context: NodeContext, peers: Iterable[PeerId]) -> list[str]:
+    return sorted(map(context.view.name, peers))

@@ -18,6 +18,7 @@ from protocol.release_rule.waivers import WaiverGraph
 from ..egress import Consent
 from .ledger import DatasetLedger, DatasetTable, ScopeRecord
 from .row_choice import RowChoice, choose_rows
+from .stalled_sessions import StallTracker
 
 SETTLE_S: Final = 0.5
 """Seconds for which a request must be stable before it is sent, so that a statement in flight causes no needless waiver."""
@@ -71,6 +72,7 @@ class ScopeState:
         self.latest = 0
         """The number of the latest aggregate that any member has completed."""
         self.decision = Decision()
+        self.stall = StallTracker()
         self.decided_at = 0.0
         self.basis: object = None
         """The inputs of `decision`, which is recomputed only if they change."""

@@ -13,12 +13,13 @@ from protocol.release_rule.statements import Status
 from protocol.secagg.attendance import AbsenceTerms
 from protocol.secagg.cohort import ParticipantState
 
+from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
 from ..events import Action, Seconds, TaskId
 from ..secagg.absence_tracker import AbsenceTracker
+from ..secagg.absence_waits import refine_absence_wait
 from ..secagg.model_coverage import CoverageReporter
 from ..secagg.statistics import SecureStatistics
 from ..tasks.participation import Participation
-from .blocking_reasons import LocalCause
 
 if TYPE_CHECKING:
     from .coordinator import LedgerCoordinator
@@ -91,6 +92,7 @@ class LedgerTasks:
             absence=absence,
             sums_subsets=task.has_submodels,
             is_called=is_called,
+            wake_by=task.wake_deadline if expected else 0.0,
         )
         state = self._ledger.update(terms, status, participation.facts.get("view"), self._ledger.context.gate.get_consent(participation))
         if state.latest > max(self._announced.get(scope, 0), state.record.number) and state.running is None:
@@ -142,35 +144,34 @@ class LedgerTasks:
         return self._states[scope]
 
     def describe(self, participation: Participation, status: Mapping[str, Any], now: Seconds) -> dict[str, Any]:
-        """Return the status fields that list a task's contributors and explain why its secure aggregation is blocked, if it is."""
+        """Return the status fields that list a task's contributors and any request for approval."""
         report = self._ledger.describe(participation.task_id, now)
-        blocked = report["blocked"]
-        approval = report["approval"]
-        if blocked is not None and blocked["cause"] == LocalCause.NEW_ROWS and status["state"] == "running":
-            report["why"] = blocked["why"]  # This is routine, so the task does not count as blocked.
-        elif blocked is not None:
-            state = status["state"] if participation.decision != "accepted" or not participation.has_rows else "blocked"
-            prefix = "" if state == "blocked" else "this device no longer contributes, but its rows are still in the model: "
-            report |= {"state": state, "why": prefix + blocked["why"], "next": blocked["next"]}
-        elif approval is not None:
-            report |= {"why": "the devices in this task are waiting for your approval", "next": approval["next"]}
-        elif status["state"] == "running" and (report["snapshot"] or {}).get("waiting_rows"):
-            report["why"] = f"new rows wait for more, so that no update reveals single rows: {report['snapshot']['waiting_rows']:,} so far"
-        elif status["state"] == "running" and not status["why"]:
-            report["why"] = self._describe_large_task(participation, report)
-        elif status["state"] == "listening" and participation.has_rows:
-            report |= {"state": "running", "why": None, "next": None}  # Offline devices stay in the model.
-        return report | CoverageReporter(self._ledger, participation, self.get_tracker(participation), now).describe({**status, **report})
+        return report | CoverageReporter(self._ledger, participation, self.get_tracker(participation), now).describe(status)
 
-    def _describe_large_task(self, participation: Participation, report: Mapping[str, Any]) -> str | None:
-        """Return a message if local rows are missing from the model because the task has too many devices for one aggregation, or None."""
+    def find_block(self, participation: Participation, now: Seconds) -> Wait | None:
+        """Return why a task's next aggregate cannot run, or None if nothing holds it up."""
+        wait = self._ledger.find_wait(participation.task_id, now)
+        return refine_absence_wait(wait, self._ledger, participation, self.get_tracker(participation), now)
+
+    def list_routine_waits(self, participation: Participation) -> list[Wait]:
+        """Return the reasons why rows are missing from the model of a running task."""
         state = self._ledger.scopes.get(participation.task_id)
+        if state is None:
+            return []
+        context = self._ledger.context
         part = participation.statistics
-        if state is not None and not report["is_included"] and len(report["contributors"]) >= state.terms.max_members:
-            return f"the task has reached its limit of {state.terms.max_members} contributing devices: this device only uses their model"
+        _, members = self._ledger.get_latest(participation.task_id)
+        waits = []
+        if state.choice.waiting_rows:
+            waits.append(Wait(WaitCause.FEW_NEW_ROWS, progress=Progress(state.choice.waiting_rows)))
+        if context.me not in members and len(members) >= state.terms.max_members:
+            waits.append(Wait(WaitCause.COHORT_FULL, n_devices=state.terms.max_members))
         if isinstance(part, SecureStatistics) and part.is_aggregated and not part.is_counted:
-            return "its rows go in as soon as the other groups of devices have also updated their sums"
-        return None
+            waits.append(Wait(WaitCause.OTHER_SUMS))
+        if state.stall.excluded:
+            names = sorted(map(context.view.name, state.stall.excluded))
+            waits.append(Wait(WaitCause.LEFT_OUT, names, state.stall.retry_at, action=Remedy(RemedyKind.DIAGNOSE, names)))
+        return waits
 
     def delete_unused_copies(self, participation: Participation) -> list[Action]:
         """Delete the stored snapshots of a dataset when the device's owner leaves the last task that reads it."""

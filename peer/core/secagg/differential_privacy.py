@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any
 
 from ...learning.secagg.multi_step_algorithm import Step
 from ...privacy.accounting import epsilon_to_rho
 from ...privacy.mechanism import GaussianMechanism
 from ...privacy.sampler import RandomBytes
+from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ..events import TaskId
 from ..persisted_records import StoreValue
 from ..privacy_budgets import BudgetExceeded, PrivacyBudgets
-from ..tasks.activity import Blocker
 from ..tasks.participation import Participation
-from ..tasks.references import format_reference
 from .trainer_jobs import Failed
 from .training_run import TaskRun
 
@@ -27,20 +25,19 @@ class NoisyTasks:
         self.failures: dict[TaskId, str] = {}
         """The reason why each task's training failed. It is not retried automatically, because every attempt costs budget."""
 
-    def find_block(self, participation: Participation) -> dict[str, Any] | None:
-        """Return an explanation and a suggested command if a differentially private task lacks budget or has failed, or else None."""
+    def find_block(self, participation: Participation) -> Wait | None:
+        """Return the wait of a differentially private task that lacks budget or has failed, or else None."""
         task, dataset = participation.task, participation.facts.get("origin")
         if task.epsilon is None or dataset is None or participation.decision != "accepted":
             return None
 
         if (reason := self.failures.get(participation.task_id)) is not None:
-            command = f"chinwag task close {format_reference(task.name, participation.task_id)}"
-            return Blocker("budget", f"training failed: {reason}", command).to_json()
+            return Wait(WaitCause.NOISY_RUN_FAILED, action=Remedy(RemedyKind.CLOSE), detail=reason)
         try:
             if (remaining := self._get_remaining(participation)) > 1e-9:
                 self._budgets.check(dataset, participation.task_id, remaining)
         except BudgetExceeded as error:
-            return Blocker("budget", str(error), error.next).to_json()
+            return Wait(WaitCause.BUDGET, action=Remedy(RemedyKind.RAISE_BUDGET, argument=error.next), detail=str(error))
         return None
 
     def add_noise(self, participation: Participation, run: TaskRun, step: Step) -> tuple[Step | Failed, tuple[StoreValue, ...]]:

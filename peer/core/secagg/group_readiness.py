@@ -89,7 +89,10 @@ class GroupReadiness:
             return []
         answered = {partner.peer for partner in self._context.view.partners(self._task, with_lost=True)}
         answered |= {self._context.me, *self._participation.excused}
-        return [PeerId(peer) for peer in task.expected or () if peer not in answered]
+        awaited = [PeerId(peer) for peer in task.expected or () if peer not in answered]
+        if now >= task.wake_deadline:
+            return [peer for peer in awaited if peer in self._ledger.graph.online]
+        return awaited
 
     def _is_assembled(self, now: float) -> bool:
         """Return True if every participant in the group is connected and has made an offer, or has had its time to do so."""

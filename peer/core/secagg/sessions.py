@@ -26,22 +26,24 @@ from protocol.tensors import BadTensor
 
 from ...learning.local_statistics import StateRefused
 from ...learning.secagg.multi_step_algorithm import Step, StepFailed
+from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ..egress import EgressGate
 from ..events import Action, LinkId, Notify, Persist, Seconds, Send, TaskId, Trained, merge_persists
 from ..overlay.connection_table import Link, Links
 from ..overlay.partial_view import View
 from ..persisted_records import Saved
-from ..release_rule.legacy_task_status import describe_legacy_task
+from ..release_rule.legacy_task_status import find_legacy_wait
 from ..release_rule.legacy_tasks import LegacyTasks
 from ..release_rule.task_adapter import NO_LEDGER_STATUS, LedgerTasks, get_scope_status
 from ..tasks.participation import CATCH_UP_FETCHES, EPOCH_SLACK_S, Participation
 from .differential_privacy import NoisyTasks
 from .group_assignment import GroupAssigner
-from .group_run_status import describe_group_runs
+from .group_run_status import describe_group_runs, refine_group_wait
 from .session_frames import choose_link, encode_sends, has_capability
 from .statistics import SecureEvaluation, SecureStatistics
 from .trainer_jobs import Failed, Finished
 from .training_run import Roster, TaskRun
+from .training_status import find_training_wait
 
 if TYPE_CHECKING:
     from ..release_rule.coordinator import LedgerCoordinator
@@ -247,13 +249,30 @@ class SecAggCoordinator:
             status |= self._ledger_tasks.describe(participation, status, now)
             schedule = self._get_schedule(participation)
             if schedule is not None:
-                status |= describe_group_runs(self.ledger, schedule, status, now)
-            if not participation.has_ended(now) and (block := self._noisy_tasks.find_block(participation)) is not None:
-                status |= {"state": "blocked", "blocked": block, "why": block["why"], "next": block["next"]}
+                status |= describe_group_runs(self.ledger.context, schedule)
             return status
-        snapshot = self.ledger.describe(participation.task_id, now)["snapshot"]
-        shortfall = self._sums.get_shortfall(participation.task_id)
-        return status | describe_legacy_task(self.ledger.context, self.legacy, participation, status, shortfall) | {"snapshot": snapshot}
+        return status | {"snapshot": self.ledger.describe(participation.task_id, now)["snapshot"]}
+
+    def list_waits(self, participation: Participation, now: Seconds, *, is_running: bool, needs_approval: bool) -> list[Wait | None]:
+        """Return the waits that secure aggregation causes. `is_running` is True if nothing on this device stops the task."""
+        if not participation.task.has_private_sums:
+            return []
+        waits = [find_training_wait(participation, self.get_run(participation.task_id))]
+        if not participation.task.uses_ledger:
+            if is_running:
+                shortfall = self._sums.get_shortfall(participation.task_id)
+                waits.append(find_legacy_wait(self.ledger.context, self.legacy, participation, shortfall))
+            return waits
+
+        block = self._ledger_tasks.find_block(participation, now)
+        schedule = self._get_schedule(participation)
+        if needs_approval:
+            waits.append(Wait(WaitCause.OWN_APPROVAL, action=Remedy(RemedyKind.APPROVE)))
+        elif schedule is not None and is_running:
+            block = refine_group_wait(block, self.ledger, schedule, now)
+        if not participation.has_ended(now):
+            waits.append(self._noisy_tasks.find_block(participation))
+        return [*waits, block, *self._ledger_tasks.list_routine_waits(participation)]
 
     # Callbacks for protocol.secagg.session.AggregationContext
 
@@ -288,6 +307,8 @@ class SecAggCoordinator:
         if state is not None and state.permit is not None and not self._may_form_session(participation, now):
             state = replace(state, permit=None, is_owed=False)
         actions += self._apply_effects(self._sums.update_participant(task, state, now), now)
+        if self._get_schedule(participation) is None:  # A run over groups has its own deadline for a group that does not form.
+            self.ledger.note_holdouts(task, self._sums.find_holdouts(task), now)
         return actions + self._submit_scores(participation, part, now)
 
     def _get_schedule(self, participation: Participation) -> RunSchedule | None:

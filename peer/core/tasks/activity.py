@@ -11,7 +11,7 @@ from typing import Any, Final, Literal, Protocol
 
 from protocol.light_dataclasses import dataclass
 
-from .references import format_reference
+from ...status.references import format_reference
 
 ActivityKind = Literal["task", "custom", "vertical", "study"]
 

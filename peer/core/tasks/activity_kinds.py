@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from protocol.light_dataclasses import dataclass
 
+from ...status.references import SHORT_ID_DIGITS, format_reference
 from .activity import PAUSE, Activity, ActivityKind, Blocker, Decision, OpenRequest, is_paused
-from .references import SHORT_ID_DIGITS, format_reference
 
 Json = Mapping[str, Any]
 

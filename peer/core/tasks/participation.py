@@ -6,6 +6,7 @@ that only predicts with its neighbours' results. This module sends and logs noth
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from random import Random
 from typing import Any, Final
@@ -40,6 +41,9 @@ MAX_FETCH_INTERVAL_S: Final = 10.0
 
 The backoff matters because, before the first convergence, every peer asks and none can answer.
 """
+
+LOCAL_MODEL_AFTER_S: Final = 10.0
+"""Seconds after which a device serves its local model while a secure task has no joint one. Fitting it sooner would delay that one."""
 
 CATCH_UP_FETCHES: Final = 6
 MAX_CATCH_UP_INTERVAL_S: Final = 3600.0
@@ -104,6 +108,8 @@ class Participation:
         self._asked = 0
         """Number of consecutive result fetches."""
         self.is_alone = True
+        self._unshared_since = math.inf
+        """The time at which this device was first ready for a secure task that has no joint model."""
         self.denial: DenialReason | None = None
         """Reason why all disclosures for this task are currently denied, if they are."""
         self.is_started = False
@@ -373,6 +379,9 @@ class Participation:
 
     def _publish(self, partners: int, now: float) -> list[Action]:
         part, is_lone = self.statistics, partners == 0 and self.is_alone
+        if self.task.has_private_sums and not part.is_shared:
+            self._unshared_since = min(self._unshared_since, now)
+            is_lone = is_lone or now >= self._unshared_since + LOCAL_MODEL_AFTER_S
         if is_lone and part.exchanges_in_epoch == 0:
             result = part.publish(is_alone=True)
         elif part.exchanges_in_epoch > 0 and (part.rounds.is_settled or now >= self.scoring.not_before):

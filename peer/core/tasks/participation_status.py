@@ -7,82 +7,75 @@ from typing import Any, NamedTuple
 from ...consent.grants import DenialReason
 from ...learning.models import kind_of
 from ...learning.stats.sufficient_statistics import pooled_rows
+from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
 from .participation import Participation
-from .references import format_reference
 
 
 class TaskState(NamedTuple):
-    """The name of a task's state, with an explanation for the owner and a suggested command."""
+    """The name of a task's state, and the wait that explains it."""
 
     name: str
-    reason: str | None = None
-    command: str | None = None
+    wait: Wait | None = None
 
 
-def describe_state(participation: Participation, partners: int, now: float) -> TaskState:
-    """Return the state of a task in which `partners` other devices currently take part."""
+def find_state(participation: Participation, partners: int, now: float) -> TaskState:
+    """Return the state of a task in which `partners` other devices currently take part, apart from its secure aggregation."""
     thresholds = participation.task.thresholds
-    reference = format_reference(participation.task.name, participation.task_id)
     if participation.decision == "left":
         if participation.is_unlearned:
-            return TaskState("left", "this device has left the task, and the others' model is free of its rows")
-        return TaskState("left", "this device has left the task")
+            return TaskState("left", Wait(WaitCause.FORGOTTEN))
+        return TaskState("left", Wait(WaitCause.LEFT))
     if participation.is_closed:
-        return TaskState("ended", "its author has closed the task; a model that this device has stays usable")
+        return TaskState("ended", Wait(WaitCause.CLOSED))
     if participation.decision == "offered":
-        return TaskState("offered", "waiting for your consent; this device shares nothing", f"chinwag task show {reference}")
+        return TaskState("offered", Wait(WaitCause.CONSENT, action=Remedy(RemedyKind.REVIEW)))
     if participation.denial is not None:
-        reason = f"{participation.denial.value}: this device shares nothing, but its model still predicts"
-        return TaskState("paused", reason, suggest_remedy(participation.denial, reference))
+        return TaskState("paused", explain_denial(participation.denial)._replace(is_kept=True))
     if participation.problem:
-        return TaskState("failed", participation.problem, participation.problem_next)
+        return TaskState("failed", Wait.from_error(participation.problem, participation.problem_next))
     if not participation.facts:
-        return TaskState("preparing", "reading the rows")
+        return TaskState("preparing", Wait(WaitCause.READING))
     if participation.has_ended(now):
-        return TaskState("ended", "the task's end date has passed; the model stays usable")
+        return TaskState("ended", Wait(WaitCause.EXPIRED))
     if not participation.has_rows:
-        rows = participation.facts.get("train_rows", 0)
-        return TaskState("listening", f"{rows} training rows here, but the task needs {thresholds.min_rows}: this device only predicts")
+        progress = Progress(participation.facts.get("train_rows", 0), thresholds.min_rows)
+        return TaskState("listening", Wait(WaitCause.FEW_ROWS, progress=progress))
+    if participation.task.uses_ledger:
+        return TaskState("running")  # Offline devices stay in the model, and the release rule knows whether any are needed.
     if partners + 1 < thresholds.min_peers:
-        return _describe_missing_peers(participation, partners + 1)
+        return TaskState("listening", _await_peers(participation, partners + 1))
     if not partners:
-        return TaskState("running", "no neighbour takes part yet")
+        return TaskState("running", Wait(WaitCause.ALONE))
     return TaskState("running")
 
 
-def suggest_remedy(denial: DenialReason, reference: str) -> str:
-    """Return the command that shows or removes the reason why the owner's terms forbid sharing for the task `reference`."""
+def explain_denial(denial: DenialReason) -> Wait:
+    """Return the wait of a task for which the owner's terms forbid sharing."""
+    kind = RemedyKind.CHECK_GRANTS
     if denial is DenialReason.PAUSED:
-        return "chinwag resume"
-    if denial is DenialReason.DAMAGED:
-        return f"chinwag grant {reference} --no-terms"
-    return "chinwag grants"
+        kind = RemedyKind.RESUME
+    elif denial is DenialReason.DAMAGED:
+        kind = RemedyKind.RESET_GRANT
+    return Wait(WaitCause.PAUSED, action=Remedy(kind), detail=denial.value)
 
 
-def _describe_missing_peers(participation: Participation, devices: int) -> TaskState:
+def _await_peers(participation: Participation, devices: int) -> Wait:
     task = participation.task
-    present = f"{devices} of {task.thresholds.min_peers} peers are here"
+    progress = Progress(devices, task.thresholds.min_peers)
     if not (task.has_private_sums and participation.statistics.is_shared):
-        return TaskState("listening", f"{present}: this device contributes nothing until there are enough")
-    command = None
-    if devices < task.quorum:
-        command = f"chinwag task new {format_reference(f'{task.name}-open', participation.task_id)} --privacy open"
-    return TaskState("listening", f"{present}: until there are more, the model stays as it is, including departed devices' data", command)
+        return Wait(WaitCause.FEW_PEERS, progress=progress)
+    return Wait(WaitCause.FROZEN, progress=progress)
 
 
-def describe_status(participation: Participation, partners: int, in_doubt: int, now: float) -> dict[str, Any]:
-    """Return a task's state, progress and scores as JSON values. `in_doubt` is the number of exchanges with an unknown outcome."""
+def describe_status(participation: Participation, in_doubt: int) -> dict[str, Any]:
+    """Return a task's progress and scores as JSON values. `in_doubt` is the number of exchanges with an unknown outcome."""
     task = participation.task
     facts = participation.facts
     scoring = participation.scoring
-    state = describe_state(participation, partners, now)
     status = {
         "id": participation.task_id.hex(),
         "name": task.name,
         "model": task.model,
-        "state": state.name,
-        "why": state.reason,
-        "next": state.command,
         "rows": facts.get("train_rows"),
         "test_rows": facts.get("test_rows"),
         "epoch": participation.statistics.number,

@@ -6,8 +6,8 @@ from typing import Any
 
 from protocol.identity import PeerId
 
+from ...status.wording import format_duration
 from ..overlay.partial_view import View
-from ..secagg.model_coverage import format_duration
 from .consent_text import join_names
 from .participation import Participation
 

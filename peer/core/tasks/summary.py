@@ -16,12 +16,10 @@ from ...consent.task_disclosures import derive_task_record
 from ...expressions.definition_text import list_definition_lines
 from ...learning.local_statistics import layout
 from ...learning.multi_model_tasks.consent_text import describe_structure
+from ...status.waits import Wait, WaitCause
+from ...status.wording import NEEDS_UPDATE, Subject, describe_wait
 from ..events import TaskId
 from .consent_text import WAIVER_SCOPE, describe_removal, describe_withdrawal, disclosure_summary
-
-NEEDS_UPDATE: Final = "made with a newer Chinwag; update to take part"
-"""Message shown for a task that this version does not support."""
-
 
 UNLIMITED_ROWS: Final = 2**40
 """The `max_rows` reported for a secure aggregation task without a row limit. It is the largest value that a task can declare."""
@@ -60,7 +58,7 @@ class UnsupportedTaskOffer:
         If accepted, it is reported as failed so that callers do not wait forever.
         """
         state = "failed" if self.decision == "accepted" else self.decision
-        return build_empty_status(self.task_id, self.task, state, NEEDS_UPDATE, None)
+        return build_empty_status(self.task_id, self.task, state, Wait(WaitCause.UNSUPPORTED))
 
 
 def describe_common_fields(task_id: TaskId, task: UnsupportedTask, decision: str) -> dict[str, Any]:
@@ -103,15 +101,14 @@ def describe_common_fields(task_id: TaskId, task: UnsupportedTask, decision: str
     }
 
 
-def build_empty_status(task_id: TaskId, task: UnsupportedTask, state: str, reason: str | None, command: str | None) -> dict[str, Any]:
+def build_empty_status(task_id: TaskId, task: UnsupportedTask, state: str, wait: Wait | None) -> dict[str, Any]:
     """Return the status of a task without a built-in model as JSON values. Its progress and scores are present but empty."""
     return {
         "id": task_id.hex(),
         "name": task.name,
         "model": task.model,
         "state": state,
-        "why": reason,
-        "next": command,
+        **describe_wait(wait, Subject(task.name, task_id)),
         "epoch": 0,
         "exchanges": 0,
         "bytes_sent": 0,

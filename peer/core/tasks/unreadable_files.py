@@ -33,10 +33,4 @@ def describe_unreadable_files(participation: Participation, status: Mapping[str,
     if coverage is not None:
         held = {device["name"] for device in coverage["devices"]}
         changes["coverage"] = {**coverage, "missing": sorted({*coverage["missing"], *names} - held)}
-    blocked = status["blocked"]
-    if blocked is not None and blocked["cause"] == "offline" and blocked["devices"] and set(blocked["devices"]) <= set(others):
-        # A device without a stored snapshot appears as paused, but `chinwag resume` would not help it.
-        command = f"on {join_names(blocked['devices'])}: chinwag status"
-        changes["blocked"] = {**blocked, "next": command}
-        changes["next"] = command
     return changes

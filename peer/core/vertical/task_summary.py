@@ -11,7 +11,8 @@ from protocol.vertical import VerticalCard, count_blocks
 
 from ...consent.short_forms import build_scores_form, build_vertical_form
 from ...consent.vertical_disclosures import WARNING, derive_vertical_record
-from ..tasks.references import format_reference
+from ...status.waits import Remedy, RemedyKind, Wait, WaitCause, choose_wait
+from ...status.wording import Subject, describe_wait
 from .stored_state import VerticalTask
 
 REUSE_WARNING: Final = "If identifiers are reused, anyone who has the results of both tasks can compute the rows in which they differ."
@@ -22,10 +23,10 @@ OFFER_DISCLOSURE: Final = (
 )
 
 WAITING_REASONS: Final = {
-    "offline": "{} is offline.",
-    "offered": "The owner of {} has not accepted the task yet.",
-    "paused": "{} has paused sharing.",
-    "left": "{} does not take part.",
+    "offline": WaitCause.PARTY_OFFLINE,
+    "offered": WaitCause.PARTY_CONSENT,
+    "paused": WaitCause.PARTY_PAUSED,
+    "left": WaitCause.PARTY_LEFT,
 }
 
 # Approximate costs on one laptop core. `benchmarks/vertical.py` compares the resulting estimate with a real run.
@@ -54,18 +55,30 @@ def _reveals_values(task: VerticalTask) -> bool:
     return task.has_too_few_columns(columns) or bool(task.report.get("determined_columns"))
 
 
+def _find_wait(task: VerticalTask, names: Sequence[str], states: Mapping[int, str]) -> Wait | None:
+    if task.decision == "offered":
+        return Wait(WaitCause.CONSENT, action=Remedy(RemedyKind.ACCEPT))
+    if task.decision != "accepted":
+        return None
+    if task.error:
+        return Wait.from_error(*task.error)
+    parties: dict[WaitCause, list[str]] = {}
+    for position, state in states.items():
+        if state != "accepted":
+            parties.setdefault(WAITING_REASONS[state], []).append(names[position])
+    return choose_wait(Wait(cause, devices) for cause, devices in parties.items())
+
+
 def describe_task(
     task: VerticalTask, names: Sequence[str], states: Mapping[int, str], progress: tuple[str, float] | None = None
 ) -> dict[str, Any]:
     """Return a vertical learning task's definition and status as JSON values. `states` maps each party's index to its consent status."""
     card = task.card
     seconds, size = estimate_cost(card)
-    waiting = " ".join(WAITING_REASONS[state].format(names[position]) for position, state in states.items() if state != "accepted")
-    why, remedy = task.error or (waiting or None, None)
+    advice = describe_wait(_find_wait(task, names, states), Subject(card.name, task.id))
     if task.decision != "accepted":
         state = task.decision
-        why = None
-        remedy = f"chinwag task accept {format_reference(card.name, task.id)}" if task.decision == "offered" else None
+        advice["why"] = None
     elif progress is not None:
         state = "training"
     elif task.report.get("batches") and not task.is_training_due:
@@ -104,7 +117,6 @@ def describe_task(
         "state": state,
         "stage": progress[0] if progress else None,
         "progress": progress[1] if progress else None,
-        "why": why,
-        "next": remedy,
+        **advice,
         "report": task.report,
     }

@@ -8,6 +8,7 @@ from msgspec import UNSET, UnsetType
 
 from ...learning.forecasting.report import ForecastSummary
 from .base import Number, ResponseModel
+from .waits import WaitStatus
 
 
 class Tenth(ResponseModel, frozen=True):
@@ -203,6 +204,7 @@ class TaskStatus(ResponseModel, frozen=True):
     name: str
     model: str
     state: str
+    wait: WaitStatus | None
     why: str | None
     next: str | None
     rows: int | None

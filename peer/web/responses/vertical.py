@@ -8,6 +8,7 @@ from msgspec import UNSET, UnsetType
 
 from ...consent.short_forms import ShortForm
 from .base import ResponseModel
+from .waits import WaitStatus
 
 
 class DeviceColumns(ResponseModel, frozen=True):
@@ -91,6 +92,7 @@ class VerticalTaskStatus(ResponseModel, frozen=True):
     state: Literal["offered", "waiting", "training", "ready", "failed", "left"]
     stage: str | None
     progress: float | None
+    wait: WaitStatus | None
     why: str | None
     next: str | None
     report: VerticalReport

@@ -22,6 +22,7 @@ from ...core.events import TaskId
 from ...core.tasks.consent_text import join_names
 from ...daemon.data_sources import has_chosen_split
 from ...home.config import TaskTable
+from ...status.waits import WaitCause
 from ..responses.validation import ValidationStatus
 from ..routing import json_route, resolve_task
 from ..static import HEADERS
@@ -84,7 +85,7 @@ def describe_validation(daemon: Daemon, task_id: TaskId, summary: Mapping[str, A
         why = f"This device has not accepted {task.name} with its validation."
         return msgspec.structs.replace(status, why=why, next=shlex.join(["chinwag", "task", "accept", task.name]))
     why = progress.get("why") or ""
-    if not why or why.startswith("training"):  # The task's own text changes with every step.
+    if not why or progress["wait"]["cause"] == WaitCause.TRAINING:  # The task's own text changes with every step.
         why = "training the model, and one more without each site"
     return msgspec.structs.replace(status, state="waiting", why=f"{why[:1].upper()}{why[1:].rstrip('.')}.", next=progress.get("next"))
 

@@ -11,6 +11,7 @@ from ...analytics.request_schemas import QuestionRequest, StudyOptions
 from ...consent.short_forms import ShortForm
 from ..requests import RequestModel
 from ..responses import ResponseModel
+from ..responses.waits import WaitStatus
 
 Decision = Literal["offered", "accepted", "optional", "left"]
 
@@ -158,6 +159,7 @@ class StudySummary(StudyProposal, frozen=True):
     epsilon_spent: float | None
     budget_left: float | None
     approval: dict[str, Any] | None
+    wait: WaitStatus | None
     why: str | None
     next: str | None
 
@@ -208,6 +210,7 @@ class StudyQuestion(ResponseModel, frozen=True):
     at: float | None
     state: Literal["waiting", "running", "answered", "refused", "missed"]
     """A question is "missed" if it ran without this device, for example before it joined. `at` is then null."""
+    wait: WaitStatus | None
     why: str | None
     next: str | None
     error: str | None

@@ -13,7 +13,7 @@ from peer.core import events as ev
 from peer.core.events import Seconds, TaskId
 from peer.core.node import Node, NodeConfig
 from peer.core.persisted_records import KeepSequence, KeepTask, Saved
-from peer.core.tasks.summary import NEEDS_UPDATE
+from peer.status.wording import NEEDS_UPDATE
 from protocol.backward_compat import LATER_CARDS
 from protocol.frames import FrameReader, message_frame
 from protocol.identity import Identity

@@ -545,7 +545,7 @@ def test_garbage_from_a_neighbour_ends_that_link_only() -> None:
     group.run(10.0)
     link = next(link.id for link in group.network.links.values() if set(link.ends) == {0, 1} and all(link.is_open))
     reported = group.tell(group.hosts[0], ev.Received(link, Random(1).randbytes(5000)))
-    assert [(n["kind"], n["facts"]["name"]) for n in reported] == [("peer.disconnected", "host-1")]
+    assert [(n["kind"], n["facts"]["name"]) for n in reported] == [("frame.refused", "host-1"), ("peer.disconnected", "host-1")]
     group.run(60.0)
     assert group.agree(group.hosts)
 

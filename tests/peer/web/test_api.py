@@ -32,12 +32,12 @@ from peer.core.events import (
     SetGrant,
     TaskId,
 )
-from peer.core.tasks.summary import NEEDS_UPDATE
 from peer.daemon.core_event_loop import MonotonicWallClock
 from peer.daemon.event_stream import EventRing
 from peer.home.audit_log import read_audit_log
 from peer.home.config import Home, TaskTable
 from peer.home.store import Store
+from peer.status.wording import NEEDS_UPDATE
 from peer.web.api import Api
 from peer.web.auth import MAX_BODY_BYTES
 from peer.web.server import WebServer

@@ -6,9 +6,10 @@ import { renderPlot, withTableToggle } from "./charts.js";
 import { renderFold } from "./controls.js";
 import { h } from "./dom.js";
 import { formatBytes, formatNumber, formatTitle, pluralize } from "./format.js";
-import { nameControls, renderNextStep } from "./next-steps.js";
+import { nameControls } from "./next-steps.js";
 import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { capitalize } from "./task-summary.js";
+import { renderAction } from "./waits.js";
 
 const CLUSTER_ADVICE = "Devices that name the same cluster train a model of their own.";
 
@@ -36,7 +37,8 @@ function renderProgress(task) {
 		place = task.custom.cluster ? ` in cluster ${task.custom.cluster}` : "",
 		traffic = task.bytes_sent ? ` ${formatBytes(task.bytes_sent)} sent.` : "";
 	return [
-		...[task.why, task.notice].map((text) => text && h("p", {}, `${capitalize(nameControls(text))}.`)),
+		task.wait && h("p", {}, task.wait.text),
+		task.notice && h("p", {}, `${capitalize(nameControls(task.notice))}.`),
 		task.custom.epsilon != null && h("p", {}, `Privacy spent so far: ε ${task.custom.epsilon.toFixed(2)}.`),
 		latest && h("p", { class: "soft" }, `Last round: ${pluralize(latest.devices, "device")}${place}, ${pluralize(latest.examples, "example")}.${traffic}`),
 	];
@@ -61,7 +63,7 @@ export function renderCustomLearning(task, card) {
 	curves.push(["Devices in the round", history.map((entry) => [entry.round, entry.devices])]);
 	return [
 		h("h1", {}, h("span", { class: "asked" }, card.about || formatTitle(task.name)), `${describeRounds(task.custom)}.`),
-		h("div", { class: "origin" }, renderProgress(task), task.next && renderNextStep(task.next)),
+		h("div", { class: "origin" }, renderProgress(task), task.wait?.action && renderAction(task.wait.action)),
 		history.length > 0 && h("section", {}, h("h2", {}, "Averages over the devices"), h("div", { class: "plots" }, curves.map(renderCurve))),
 		h("section", {}, h("h2", {}, "The task"), h("div", {}, renderTerms(card))),
 	];

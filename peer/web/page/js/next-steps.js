@@ -1,4 +1,4 @@
-// Translation of the daemon's advice, which is written for the terminal, into the names of the page's own controls.
+// Translation of the advice in errors and notes, which is written for the terminal, into the names of the page's own controls.
 
 import { h, renderCommand } from "./dom.js";
 
@@ -33,11 +33,8 @@ const COMMANDS = [
 
 /** The page's wording for commands and options that appear in the middle of a sentence. */
 const OPTIONS = [
-	[/yet to run `chinwag task accept`/g, "yet to accept"],
-	[/run `chinwag task close`/g, "choose “Close for everyone” under Sharing"],
 	[/with `chinwag leave TASK --erase`/g, "with “Stop” under Sharing"],
 	[/--updates (batched|per-site|immediate)/g, "$1 updates"],
-	[/With --partial, it goes/g, "With “Go on without absent devices”, it goes"],
 	[/(with|under) --epsilon\b(?! \d)/g, "$1 differential privacy"],
 	[/ \(--[a-z-]+\)/g, ""],
 	[/a larger --spend/g, "a larger share of the budget"],

@@ -69,7 +69,7 @@ function renderEntry(question, path, { isOpen, form, dataset, mayCancel }) {
 		];
 		const review = (approve) => () => post(`${path}/review`, { approve });
 		if (form) body.append(renderRequestCard(renderRequestTitle(form), renderShortForm(form, dataset), renderAnswerButtons(review(true), review(false))));
-		body.append(h("p", { role: "status" }, nameControls(question.why ?? "Waiting for the devices …")), h("div", { class: "acts" }, actions));
+		body.append(h("p", { role: "status" }, question.wait?.text ?? "Waiting for the devices …"), h("div", { class: "acts" }, actions));
 	}
 	const ontoggle = async ({ target }) => {
 		if (!target.open || question.state !== "answered" || body.querySelector("table")) return;

@@ -5,17 +5,17 @@ import { post } from "./api.js";
 import { renderFold } from "./controls.js";
 import { h } from "./dom.js";
 import { formatList, formatTitle } from "./format.js";
-import { removeCommands, renderNextStep } from "./next-steps.js";
 import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { declineApproval, findMappingOf, state } from "./state.js";
 import { capitalize } from "./task-summary.js";
+import { renderAction } from "./waits.js";
 
 export const toSentence = (text) => capitalize(text).replace(/[^.!?]$/, "$&.");
 
 /** Render a bar for a task whose status reports the current boosting round. */
-export function renderProgressBar({ why }) {
-	const [, value, max] = why?.match(/round (\d+) of at most (\d+)/) ?? [];
-	return max && h("progress", { max, value, "aria-label": "Training progress" });
+export function renderProgressBar({ wait }) {
+	if (wait?.cause !== "training" || wait.progress.total === null) return null;
+	return h("progress", { max: wait.progress.total, value: wait.progress.done, "aria-label": "Training progress" });
 }
 
 /** Explain why a task waits, who has accepted it, and what resolves the wait. */
@@ -24,17 +24,17 @@ export function renderBlock(task) {
 	return h(
 		"div",
 		{ class: "trouble" },
-		h("p", {}, toSentence(removeCommands(task.blocked.why))),
+		h("p", {}, task.wait.text),
 		h("p", {}, `Taking part: ${formatList(["this device", ...accepted])}.`),
 		renderRemedy(task),
 	);
 }
 
 function renderRemedy(task) {
-	const { next } = task.blocked;
+	const { action } = task.wait;
 	if (task.approval) return h("p", {}, h("a", { href: "#/sharing" }, "See what you are asked to approve"));
-	if (task.blocked.cause === "budget" && next?.startsWith("chinwag budget")) return h("p", {}, h("a", { href: "#/studies" }, "See your privacy budgets"));
-	if (!next?.startsWith("chinwag task start")) return next && renderNextStep(next);
+	if (action?.kind === "raise-budget") return h("p", {}, h("a", { href: "#/studies" }, "See your privacy budgets"));
+	if (action?.kind !== "start-without" || action.place) return action && renderAction(action);
 	const start = () => post(`/tasks/${task.id}/start`);
 	return h("div", { class: "acts" }, actionButton("Start without them", "The task no longer waits.", start, { class: "button plain" }));
 }
@@ -50,7 +50,7 @@ export function renderApproval(approval) {
 	];
 	return renderRequestCard(
 		renderRequestTitle(form),
-		renderShortForm(nameOwnColumns(form, findMappingOf(id)), approval.dataset, approval.why && h("p", {}, toSentence(removeCommands(approval.why)))),
+		renderShortForm(nameOwnColumns(form, findMappingOf(id)), approval.dataset, approval.why && h("p", {}, toSentence(approval.why))),
 		waive && renderFold("More options", ...waive),
 		renderAnswerButtons(approve(Boolean(perSiteForm)), () => declineApproval(approval)),
 	);

@@ -1,9 +1,8 @@
 // Plain-language descriptions of a task's score and state, for every model family.
 
 import { describeForecast } from "./forecast-view.js";
-import { spellCount, formatList, formatDate, formatNumber, toPercent, pluralize } from "./format.js";
+import { spellCount, formatList, formatNumber, toPercent, pluralize } from "./format.js";
 import { getReport } from "./model-api.js";
-import { nameControls } from "./next-steps.js";
 import { listTargets } from "./submodels.js";
 
 const digits = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
@@ -146,27 +145,6 @@ export function describeScoreBasis(task) {
 	]
 		.filter(Boolean)
 		.join(" ");
-}
-
-/** Explain why the task is not progressing on this device, or return null if it is. */
-export function describeBlocker(task, card) {
-	const { min_rows, min_peers } = card.thresholds;
-	switch (task.state) {
-		case "preparing":
-			return "Reading this device’s rows.";
-		case "ended":
-			if (card.is_closed) return `${card.author_name} has closed this task. The model stays.`;
-			return `Ended on ${formatDate(card.ends)}. The model stays.`;
-		case "listening":
-			if (task.rows < min_rows)
-				return `${spellCount(task.rows, "row")} to learn from on this device, but the task needs ${formatNumber(min_rows)}. Until then this device adds nothing, and uses what the others know.`;
-			return `${min_peers > 2 ? `Waiting until ${min_peers} devices take part.` : "Waiting for a second device to accept."} Until then this device sends nothing.`;
-		case "running":
-			if (card.privacy === "sums") return task.why && `${capitalize(nameControls(task.why))}.`;
-			return isShared(task) || task.why == null ? null : "No other device takes part at the moment.";
-		default: // Paused. Give only the reason, since a banner explains the consequences.
-			return task.why && `${capitalize(task.why.split(":")[0])}.`;
-	}
 }
 
 /** Return chart annotations [[time, text]] for devices that joined, grouping those close in time. */

@@ -13,7 +13,7 @@ import pytest
 from peer.api_client import Exit
 from peer.cli.datasets import profile_cache as data_profile_cache
 from peer.cli.tasks.display import MODEL_TITLES, describe_source_columns
-from peer.core.tasks.summary import NEEDS_UPDATE
+from peer.status.wording import NEEDS_UPDATE
 from peer.tabular.dates import DateFormat
 from peer.tabular.encoders import compute_date_feature
 from peer.tabular.new_task_request import MAX_NULLABLE_COLUMNS

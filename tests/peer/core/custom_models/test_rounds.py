@@ -126,8 +126,10 @@ def test_invariant_detects_a_reused_update(monkeypatch):
 def test_nothing_leaves_below_the_quorum():
     run = simulate([make_training_script(1), make_training_script(1), make_training_script(1, examples=5)], min_examples=10)
     assert not [entry for host in run.hosts for entry in host.disk.sent if entry.part == "update"]
-    assert run.get_protocol(run.hosts[0]).describe_wait() == "round 1 has 2 of the 3 devices it needs; no script is contributing on peer-2"
-    assert "needs 10 examples" in run.get_protocol(run.hosts[2]).describe_wait()
+    assert (
+        run.get_protocol(run.hosts[0]).run.status()["why"] == "round 1 has 2 of the 3 devices it needs; no script is contributing on peer-2"
+    )
+    assert run.get_protocol(run.hosts[2]).find_wait().cause == "few-examples"
 
 
 @pytest.mark.slow

@@ -145,7 +145,7 @@ def test_study_goes_on_without_a_site_that_has_no_approved_rows():
 def test_two_site_study_names_the_approval_that_it_cannot_do_without():
     world, study, start = start_after_a_task_and_a_correction(2)
     assert study.wait(start, 3.0) is None
-    assert describe(study, start)["next"] == "on b: chinwag approve"
+    assert describe(study, start)["next"] == "on b: chinwag approve study"
     approve(study, world.devices[1])
     assert study.wait(start).devices == 2
 

@@ -7,7 +7,6 @@ import { createCheckbox, renderCheckbox, renderSection } from "../controls.js";
 import { h } from "../dom.js";
 import { pluralize } from "../format.js";
 import { renderNewStudyForm } from "../new-study-form.js";
-import { removeCommands } from "../next-steps.js";
 import { renderRequestCard, renderRequestTitle } from "../request-card.js";
 import { renderRemainingConsent, renderStandingOffer } from "../standing-consent.js";
 import { findMappingOf, getApprovals, needsOwner, state } from "../state.js";
@@ -103,7 +102,7 @@ function createStudyPage(path, update) {
 			h("h1", {}, study.name),
 			study.about && h("p", {}, study.about),
 			h("p", { class: "soft" }, summarize(study)),
-			study.why && h("p", { role: "status" }, removeCommands(study.why)),
+			study.why && h("p", { role: "status" }, study.wait?.text ?? study.why),
 			...renderAcceptanceNotes(study),
 			hasAnswers && renderReportLinks(`${path}/report`, "report"),
 			approval && renderApproval(approval),

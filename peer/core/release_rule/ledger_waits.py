@@ -1,0 +1,231 @@
+"""The reason why the release rule holds up the next aggregate of a task or study."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from typing import Final
+
+from protocol.identity import PeerId
+from protocol.release_rule.plans import Cause
+from protocol.release_rule.statements import Status, get_owner
+from protocol.secagg.attendance import ABSENT_DEVICES
+from protocol.secagg.session import REFUSED_BY_POLICY
+
+from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
+from ..events import TaskId
+from .exposure_text import describe_change
+from .ledger_state import LedgerState
+from .scope_state import ScopeState
+
+PATIENCE_S: Final = 10.0
+"""Seconds for which loading rows or agreeing on an aggregate may take before the scope is reported as blocked."""
+
+
+class WaitFinder:
+    """Translates the state of one scope and the planner's decision into a wait."""
+
+    def __init__(self, ledger: LedgerState, state: ScopeState, now: float) -> None:
+        self._ledger = ledger
+        self._context = ledger.context
+        self._state = state
+        self._terms = state.terms
+        self._decision = state.decision
+        self._offers = ledger.offers.get(state.terms.scope, {})
+        self._participation = ledger.context.table.supported.get(TaskId(state.terms.scope))
+        self._now = now
+
+    def find(self) -> Wait | None:
+        """Return why the scope cannot aggregate, or None if its model is current or about to be."""
+        state = self._state
+        if state.error:
+            action = Remedy(RemedyKind.REPAIR, argument=state.advice) if state.advice else None
+            return Wait(WaitCause.STORAGE, self._name([self._context.me]), action=action, detail=state.error)
+        if state.asks_owner:
+            return self._await_own_approval()
+        if state.turn is not None:
+            return Wait(WaitCause.TURN, deadline=state.turn.until, detail=state.turn.name)
+        if self._is_waiting_for_rows():
+            return self._add_batch(Wait(WaitCause.NEW_ROWS))
+
+        match self._decision.cause:
+            case Cause.APPROVAL:
+                return self._await_others_approval()
+            case Cause.START:
+                return self._await_start()
+            case Cause.QUORUM:
+                return self._await_corrections() or self._await_quorum()
+            case Cause.OFFLINE:
+                return self._await_corrections() or self._await_return()
+            case Cause.ABSENT:
+                return Wait(WaitCause.ABSENT, self._name(self._decision.peers), action=Remedy(RemedyKind.START_WITHOUT))
+            case Cause.LOADING | Cause.WAIVING | None:
+                return self._find_slow_step()
+
+    def _is_waiting_for_rows(self) -> bool:
+        """Return True if only waivers or fresh rows would allow the update, and no member asks for the waivers."""
+        request = self._decision.request
+        if not self._state.waits_for_rows or request is None or not (request.waivers or request.lost):
+            return False
+        return not self._ledger.is_waiver_requested(self._terms.scope)
+
+    def _find_slow_step(self) -> Wait | None:
+        """Return the step that normally takes a moment, but has not finished."""
+        decision = self._decision
+        if self._now < self._state.decided_at + PATIENCE_S:
+            return None
+        if decision.cause == Cause.LOADING:
+            loading = [peer for peer in decision.peers if self._offers[peer].status == Status.LOADING]
+            if not loading:
+                return None
+            return Wait(WaitCause.LOADING, self._name(loading))
+        if decision.cause == Cause.WAIVING:
+            return Wait(WaitCause.WAIVING, self._name(decision.peers), action=Remedy(RemedyKind.CHECK_PEERS))
+        if decision.plan is None:
+            return None
+
+        others = self._name(peer for peer in decision.plan.roles if peer != self._context.me)
+        holdouts = self._state.stall.holdouts
+        failure = self._state.failure
+        if holdouts is not None and holdouts.dissenting:
+            names = self._name(holdouts.dissenting)
+            return Wait(WaitCause.DISAGREEMENT, names, action=Remedy(RemedyKind.DIAGNOSE, names), others=self._name(holdouts.silent))
+        if failure == REFUSED_BY_POLICY:
+            members = self._name(decision.plan.members)
+            return Wait(WaitCause.FAILED, others, action=Remedy(RemedyKind.CHECK_GRANTS, members), detail=failure)
+        if holdouts is not None:
+            names = self._name(holdouts.members)
+            return Wait(WaitCause.NO_ENTRY, names, action=Remedy(RemedyKind.CHECK_STATUS, names))
+        if failure:
+            return Wait(WaitCause.FAILED, others, action=Remedy(RemedyKind.DIAGNOSE), detail=failure)
+        return Wait(WaitCause.FORMING, others)
+
+    # Approvals
+
+    def _asks_itself(self, peer: PeerId) -> bool:
+        """Return True if a device's offer says that its own owner is asked to approve a correction."""
+        request = self._offers[peer].request
+        return request is not None and peer in map(get_owner, request.corrections)
+
+    def _await_own_approval(self) -> Wait:
+        choice = self._state.choice
+        if choice.change is None:
+            return self._await_approval([self._context.me])
+        names = self._name([self._context.me])
+        return Wait(WaitCause.OWN_CORRECTION, names, detail=describe_change(choice.change), is_kept=choice.view is not None)
+
+    def _await_others_approval(self) -> Wait | None:
+        state = self._state
+        request = self._decision.request
+        asked = set(self._decision.peers)
+        if request is not None and not request.lost:
+            # A device whose added rows wait for more does not ask its owner.
+            asked -= {peer for peer in map(get_owner, request.corrections) if not self._asks_itself(peer)}
+        is_settled = state.status != Status.READY or state.request == state.wanted_request
+        if not is_settled or not asked:
+            return None
+        return self._await_approval(list(asked))
+
+    def _await_approval(self, peers: list[PeerId]) -> Wait:
+        names = self._name(peers)
+        uninformed = self._name(filter(self._is_uninformed, peers))
+        wait = Wait(WaitCause.APPROVAL, names, action=Remedy(RemedyKind.APPROVE, names), others=uninformed)
+        if self._decision.can_use_fresh_rows:
+            return self._add_batch(wait)
+        return wait
+
+    def _is_uninformed(self, peer: PeerId) -> bool:
+        """Return True if this device's offer is withheld from a connected device, because release 0.3.0 cannot decode it."""
+        offer = self._offers.get(self._context.me)
+        if offer is None or offer.attendance is None:
+            return False
+        links = self._context.links.get_established(peer)
+        return any(link.hello is not None and ABSENT_DEVICES not in link.hello.capabilities for link in links)
+
+    def _await_corrections(self) -> Wait | None:
+        """Return the wait for online devices that sit out until their owners approve, or None if there are none."""
+        inactive = [peer for peer, offer in self._offers.items() if offer.status in (Status.LEFT, Status.PAUSED)]
+        sitting_out = set(filter(self._asks_itself, inactive))
+        if not sitting_out or not sitting_out <= self._ledger.graph.online:
+            return None
+        names = self._name(sitting_out)
+        return Wait(WaitCause.CORRECTIONS, names, action=Remedy(RemedyKind.APPROVE, names))
+
+    # Missing devices
+
+    def _await_quorum(self) -> Wait:
+        terms = self._terms
+        participation = self._participation
+        number, _ = self._ledger.get_latest(terms.scope)
+        progress = Progress(len(self._decision.peers), terms.floor)
+        wait = Wait(WaitCause.QUORUM, self._name(self._decision.peers), progress=progress, is_kept=number > 0)
+        if not terms.is_study and terms.min_rows > 1:
+            wait = wait._replace(n_rows=terms.min_rows)
+        if participation is not None and participation.task.cluster:
+            cluster = participation.task.cluster
+            return wait._replace(cluster=cluster, action=Remedy(RemedyKind.ACCEPT_IN_CLUSTER, None, cluster))
+        if participation is not None and participation.other_clusters:
+            return wait._replace(cluster="", action=Remedy(RemedyKind.ACCEPT_IN_CLUSTER))
+        return wait._replace(action=Remedy(RemedyKind.ACCEPT, None))
+
+    def _await_return(self) -> Wait:
+        peers = set(self._decision.peers)
+        names = self._name(peers)
+        offline = peers - self._ledger.graph.online
+        if not offline:
+            # A device without a stored snapshot offers to be paused, but resuming would not help it.
+            if self._participation is not None and peers <= set(self._participation.unreadable):
+                return Wait(WaitCause.UNREADABLE, names, action=Remedy(RemedyKind.CHECK_STATUS, names))
+            return Wait(WaitCause.PEER_PAUSED, names, action=Remedy(RemedyKind.RESUME, names))
+        offline -= self._ledger.absences.revoked
+        if not offline:
+            return Wait(WaitCause.REVOKED, names)
+        awaited = self._name(offline)
+        # A device that is connected but takes no part in the ledger runs a release without it.
+        outdated = self._name(filter(self._context.view.is_linked, offline))
+        if outdated:
+            return Wait(WaitCause.OUTDATED, names, action=Remedy(RemedyKind.UPDATE, outdated), offline=awaited)
+        wait = Wait(WaitCause.OFFLINE, names, action=Remedy(RemedyKind.START_DAEMON, awaited), offline=awaited)
+        if self._decision.can_use_fresh_rows:
+            return self._add_batch(wait)
+        return wait._replace(is_kept=True)
+
+    def _await_start(self) -> Wait:
+        peers = set(self._decision.peers)
+        online = self._ledger.graph.online
+        accepted = peers & self._offers.keys()
+        wait = Wait(
+            WaitCause.START,
+            self._name(peers),
+            others=self._name(peers - accepted),
+            offline=self._name(accepted - online),
+            paused=self._name(accepted & online),
+        )
+        deadline = max(self._terms.get_start_deadline(is_online=peer in online) for peer in peers)
+        if math.isfinite(deadline):
+            wait = wait._replace(deadline=deadline)
+        ready = [peer for peer, offer in self._offers.items() if offer.status == Status.READY and peer not in accepted]
+        return wait._replace(action=self._choose_start_remedy(wait, len(ready)))
+
+    def _choose_start_remedy(self, wait: Wait, n_ready: int) -> Remedy:
+        task = self._participation.task if self._participation is not None else None
+        if n_ready >= self._terms.floor:
+            if task is None or task.author == self._context.me:
+                return Remedy(RemedyKind.START_WITHOUT)
+            return Remedy(RemedyKind.START_WITHOUT, self._name([PeerId(task.author)]))
+        if wait.others and task is not None and task.cluster:
+            return Remedy(RemedyKind.ACCEPT_IN_CLUSTER, wait.others)
+        if wait.others:
+            return Remedy(RemedyKind.ACCEPT, wait.others)
+        if wait.offline:
+            return Remedy(RemedyKind.START_DAEMON, wait.offline)
+        return Remedy(RemedyKind.RESUME, wait.paused)
+
+    def _add_batch(self, wait: Wait) -> Wait:
+        """Add the numbers of fresh rows and devices that would start a new version."""
+        if self._terms.sums_subsets:
+            return wait._replace(n_rows=self._terms.min_rows)
+        return wait._replace(n_rows=self._terms.min_rows, n_devices=self._terms.quorum)
+
+    def _name(self, peers: Iterable[PeerId]) -> list[str]:
+        return sorted(map(self._context.view.name, peers))

@@ -1,0 +1,253 @@
+"""The reasons why a task or study does not advance, and the actions that help.
+
+Each component reports the waits that it knows of. `choose_wait` picks the one to show, and `wording.py` turns it into sentences.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from enum import StrEnum
+from typing import Final, Literal, NamedTuple
+
+
+class WaitCause(StrEnum):
+    """The cause of a wait. If several apply, the one that is listed first is shown."""
+
+    # A secure aggregate cannot run. These also concern a device that has left while its rows are still in the model.
+    BUDGET = "budget"
+    NOISY_RUN_FAILED = "noisy-run-failed"
+    STORAGE = "storage"
+    OWN_CORRECTION = "own-correction"
+    APPROVAL = "approval"
+    CORRECTIONS = "corrections"
+    DISAGREEMENT = "disagreement"
+    NO_ENTRY = "no-entry"
+    START = "start"
+    QUORUM = "quorum"
+    GROUP_QUORUM = "group-quorum"
+    REVOKED = "revoked"
+    OUTDATED = "outdated"
+    UNREADABLE = "unreadable"
+    PEER_PAUSED = "peer-paused"
+    INTERRUPTED = "interrupted"
+    OFFLINE = "offline"
+    RESTORED = "restored"
+    ABSENT = "absent"
+    ABSENT_AND_PAUSED = "absent-and-paused"
+    ABSENT_TOTAL = "absent-total"
+    LOADING = "loading"
+    WAIVING = "waiving"
+    FAILED = "failed"
+    FORMING = "forming"
+    TURN = "turn"
+    NEW_ROWS = "new-rows"
+    OWN_APPROVAL = "own-approval"
+
+    # This device does not contribute.
+    LEFT = "left"
+    FORGOTTEN = "forgotten"
+    CLOSED = "closed"
+    EXPIRED = "expired"
+    UNSUPPORTED = "unsupported"
+    DECLINED = "declined"
+    CONSENT = "consent"
+    PAUSED = "paused"
+    ERROR = "error"
+    READING = "reading"
+    FEW_ROWS = "few-rows"
+    FEW_PEERS = "few-peers"
+    FROZEN = "frozen"
+    ALONE = "alone"
+
+    # The task is running.
+    TRAINING = "training"
+    TRAINED_ONCE = "trained-once"
+    GROUPS_FORMING = "groups-forming"
+    GROUPS_TRAINING = "groups-training"
+    FEW_NEW_ROWS = "few-new-rows"
+    COHORT_FULL = "cohort-full"
+    OTHER_SUMS = "other-sums"
+    LEFT_OUT = "left-out"
+
+    # The task has the format of release 0.2.0.
+    FORMAT = "format"
+    FEW_CHANGES = "few-changes"
+    FEW_FRESH_DEVICES = "few-fresh-devices"
+    NEXT_SUM = "next-sum"
+
+    # A custom model is trained in rounds.
+    FINISHED = "finished"
+    NO_SCRIPT = "no-script"
+    FEW_EXAMPLES = "few-examples"
+    DOWNLOADING = "downloading"
+    CATCHING_UP = "catching-up"
+    STEP_LOST = "step-lost"
+    WEIGHTS_LOST = "weights-lost"
+    INITIAL_WEIGHTS = "initial-weights"
+    LOCAL_TRAINING = "local-training"
+    APP_RUNNING = "app-running"
+    NOT_SAMPLED = "not-sampled"
+    GRANT_INTERVAL = "grant-interval"
+    ROUND = "round"
+    AGGREGATING = "aggregating"
+    FINAL_MODEL = "final-model"
+
+    # A vertical task needs all its parties.
+    PARTY_LEFT = "party-left"
+    PARTY_CONSENT = "party-consent"
+    PARTY_PAUSED = "party-paused"
+    PARTY_OFFLINE = "party-offline"
+
+    # A study or one of its questions waits.
+    ANALYST_REVOKED = "analyst-revoked"
+    OWN_REVIEW = "own-review"
+    BROKER = "broker"
+    SITE_SLOW = "site-slow"
+    SITE_LOADING = "site-loading"
+    SITE_OFFLINE = "site-offline"
+    SITE_PAUSED = "site-paused"
+    SITE_REVIEW = "site-review"
+    SITE_UNREADABLE = "site-unreadable"
+    SITE_LEFT = "site-left"
+    SITE_APPROVAL = "site-approval"
+    SITE_PERMIT = "site-permit"
+    COHORT_CHECK = "cohort-check"
+    FEW_SITES = "few-sites"
+    ATTEMPT_FAILED = "attempt-failed"
+    OWN_CHANGE = "own-change"
+    ANALYST = "analyst"
+    MANY_SITES = "many-sites"
+    ENROLLING = "enrolling"
+    ENROLLING_PER_SITE = "enrolling-per-site"
+    HELD_BACK = "held-back"
+    SITE_OMITTED = "site-omitted"
+    COHORT_CHANGED = "cohort-changed"
+
+
+BLOCKED_CAUSES: Final[Mapping[WaitCause, str]] = {
+    WaitCause.BUDGET: "budget",
+    WaitCause.NOISY_RUN_FAILED: "budget",
+    WaitCause.STORAGE: "storage",
+    WaitCause.OWN_CORRECTION: "approval",
+    WaitCause.APPROVAL: "approval",
+    WaitCause.CORRECTIONS: "own-approval",
+    WaitCause.DISAGREEMENT: "unreachable",
+    WaitCause.NO_ENTRY: "unreachable",
+    WaitCause.FORMING: "unreachable",
+    WaitCause.START: "start",
+    WaitCause.QUORUM: "quorum",
+    WaitCause.GROUP_QUORUM: "quorum",
+    WaitCause.REVOKED: "offline",
+    WaitCause.OUTDATED: "offline",
+    WaitCause.UNREADABLE: "offline",
+    WaitCause.PEER_PAUSED: "offline",
+    WaitCause.INTERRUPTED: "offline",
+    WaitCause.OFFLINE: "offline",
+    WaitCause.RESTORED: "absent",
+    WaitCause.ABSENT: "absent",
+    WaitCause.ABSENT_AND_PAUSED: "absent",
+    WaitCause.ABSENT_TOTAL: "absent",
+    WaitCause.LOADING: "loading",
+    WaitCause.WAIVING: "waiving",
+    WaitCause.FAILED: "failed",
+    WaitCause.TURN: "new-rows",
+    WaitCause.NEW_ROWS: "new-rows",
+    WaitCause.FEW_CHANGES: "new-rows",
+    WaitCause.FEW_FRESH_DEVICES: "new-rows",
+    WaitCause.FORMAT: "format",
+}
+"""The causes that hold up an aggregate, each with the coarser keyword that a status gives as `blocked.cause`."""
+
+ROUTINE_CAUSES: Final = (WaitCause.TURN, WaitCause.NEW_ROWS, WaitCause.RESTORED)
+"""The causes among those that clear up as rows arrive, so that the task still counts as running."""
+
+
+class RemedyKind(StrEnum):
+    """An action with which an owner ends a wait, or finds out more about it."""
+
+    REVIEW = "review"
+    ACCEPT = "accept"
+    ACCEPT_IN_CLUSTER = "accept-in-cluster"
+    ACCEPT_AT_ONCE = "accept-at-once"
+    APPROVE = "approve"
+    START_WITHOUT = "start-without"
+    START_DAEMON = "start-daemon"
+    RESUME = "resume"
+    CLOSE = "close"
+    RESET_GRANT = "reset-grant"
+    RAISE_BUDGET = "raise-budget"
+    UPDATE = "update"
+    CHECK_GRANTS = "check-grants"
+    CHECK_PEERS = "check-peers"
+    CHECK_STATUS = "check-status"
+    DIAGNOSE = "diagnose"
+    REPAIR = "repair"
+    EXPORT = "export"
+    ACCEPT_STUDY = "accept-study"
+    REVIEW_QUESTIONS = "review-questions"
+    START_STUDY = "start-study"
+    REFRESH = "refresh"
+    APPROVE_AND_REFRESH = "approve-and-refresh"
+    NEW_STUDY = "new-study"
+    CHECK_STUDY = "check-study"
+    CHECK_RELAY = "check-relay"
+
+
+class Remedy(NamedTuple):
+    """An action and the place to take it."""
+
+    kind: RemedyKind
+    devices: Sequence[str] | None = ()
+    """The devices whose owners must act. An empty list means this device, and None means any further one."""
+    argument: str | None = None
+    """The name of a cluster, or the advice that came with an error."""
+
+
+class Progress(NamedTuple):
+    """A count of rounds, steps, rows or devices, and the count that ends the wait if that is known."""
+
+    done: int
+    total: int | None = None
+
+
+class Wait(NamedTuple):
+    """A reason why a task or study does not advance. The fields after `action` are set only for the causes that mention them."""
+
+    cause: WaitCause
+    devices: Sequence[str] = ()
+    deadline: float | None = None
+    """The Unix time at which the wait ends by itself."""
+    progress: Progress | None = None
+    action: Remedy | None = None
+    offline: Sequence[str] = ()
+    paused: Sequence[str] = ()
+    others: Sequence[str] = ()
+    """Further devices in the role that the cause implies, such as the restored ones."""
+    tasks: Sequence[str] = ()
+    """The earlier tasks and studies that used the same rows."""
+    n_rows: int | None = None
+    n_devices: int | None = None
+    cluster: str | None = None
+    """The declared cluster that the wait concerns, or "" for the devices outside all clusters."""
+    is_kept: bool = False
+    """True if earlier rows or an earlier model stay in use meanwhile."""
+    can_skip: Literal["always", "if-safe"] | None = None
+    """The condition under which a question could go on without the devices, if it can."""
+    detail: str | None = None
+    """A name, or the message of the underlying error."""
+
+    @classmethod
+    def from_error(cls, message: str, advice: str | None) -> Wait:
+        """Return the wait for the owner to repair an error."""
+        if advice is None:
+            return cls(WaitCause.ERROR, detail=message)
+        return cls(WaitCause.ERROR, action=Remedy(RemedyKind.REPAIR, argument=advice), detail=message)
+
+
+_RANKS: Final = {cause: rank for rank, cause in enumerate(WaitCause)}
+
+
+def choose_wait(waits: Iterable[Wait | None]) -> Wait | None:
+    """Return the wait that the owner should see, or None if nothing waits."""
+    present = [wait for wait in waits if wait is not None]
+    return min(present, key=lambda wait: _RANKS[wait.cause], default=None)

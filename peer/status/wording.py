@@ -1,0 +1,356 @@
+"""The sentences for each cause of a wait and each action, for the terminal and the page.
+
+A cause is worded as a template whose placeholders name fields of `Wait`. A clause in square brackets is left out unless all its fields are
+set. No sentence about a cause names a command, so that the page can show it as it is.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from .references import format_reference
+from .waits import BLOCKED_CAUSES, Remedy, RemedyKind, Wait, WaitCause
+
+MAX_NAMED: Final = 5
+"""Number of devices that one sentence names. The fields of the status list all of them."""
+
+NEEDS_UPDATE: Final = "made with a newer Chinwag; update to take part"
+
+_BOUNDED: Final = "[, so it waits for up to {remaining} more]"
+
+_PARTIAL_ADVICE: Final = {
+    "always": " With --partial, it goes on without waiting.",
+    "if-safe": " With --partial, it goes on without waiting, if that exposes nobody.",
+}
+
+CAUSES: Final[Mapping[WaitCause, str]] = {
+    WaitCause.BUDGET: "{detail}",
+    WaitCause.NOISY_RUN_FAILED: "training failed: {detail}",
+    WaitCause.STORAGE: "the rows cannot be compared with earlier releases: {detail}",
+    WaitCause.OWN_CORRECTION: "{detail}, so this device [{if_kept}contributes its earlier rows][{unless_kept}sits out] until you approve",
+    WaitCause.APPROVAL: (
+        "comparing the next total with earlier ones could reveal data, so it needs approval on {devices}[, or {batch}]"
+        "[; update Chinwag on {others}, where the request cannot appear until then]"
+    ),
+    WaitCause.CORRECTIONS: "too few devices can contribute while {devices} must approve a small difference from rows released earlier",
+    WaitCause.DISAGREEMENT: "the session cannot start, because the plan for it differs on {devices}[; no answer has come from {others}]",
+    WaitCause.NO_ENTRY: "the session cannot start, because it is waiting for {devices} to enter it[, for up to {remaining} more]",
+    WaitCause.START: "the first aggregate is waiting {steps}[, for up to {remaining} more]",
+    WaitCause.QUORUM: (
+        "{done} of the {total} devices that an aggregate needs can contribute[ {cluster}][ (each needs {n_rows} training rows)]"
+        "[{if_kept}; until there are more, the model stays as it is]"
+    ),
+    WaitCause.GROUP_QUORUM: "fewer than {n_devices} devices are in groups that can train now",
+    WaitCause.REVOKED: (
+        "an aggregate without {devices} (revoked) could expose its data and needs new rows; "
+        "after 30 days of absence, the other owners can agree to go on without a device"
+    ),
+    WaitCause.OUTDATED: "{offline} must approve the next aggregate",
+    WaitCause.UNREADABLE: "the next aggregate is waiting for {devices} (unable to read its rows)",
+    WaitCause.PEER_PAUSED: "the next aggregate is waiting for {devices} (paused, or unable to read its rows)",
+    WaitCause.INTERRUPTED: (
+        "training was interrupted and continues when {devices} (offline) is back. Sums without it could expose its data, "
+        "so until then no task can use these rows, unless {n_devices} devices each add {n_rows} new ones"
+    ),
+    WaitCause.OFFLINE: (
+        "the next aggregate is waiting for {offline} (offline)[, or for {batch}]"
+        "[{if_kept}; after 30 days of absence, the other owners can agree to go on without a device]"
+    ),
+    WaitCause.RESTORED: (
+        "adding the new rows of {others} (restored from a backup) would lose the rows of {devices} (offline)"
+        "[, so they wait for up to {remaining} more]"
+    ),
+    WaitCause.ABSENT: "the next update would lose the rows of {devices} (offline)" + _BOUNDED,
+    WaitCause.ABSENT_AND_PAUSED: "an update without {paused} (paused) would also lose the rows of {devices} (offline)" + _BOUNDED,
+    WaitCause.ABSENT_TOTAL: "the next update needs the latest total, which is on {devices} (offline)" + _BOUNDED,
+    WaitCause.LOADING: "the rows are still being read on {devices}",
+    WaitCause.WAIVING: "the waiver of {devices} is not yet confirmed by the other members of the earlier aggregates",
+    WaitCause.FAILED: "the last attempt to aggregate[ with {devices}] failed and will be repeated: {detail}",
+    WaitCause.FORMING: "an aggregate with {devices} is planned, but its session has not started yet",
+    WaitCause.TURN: "the new rows go to {detail} first, which reads the same rows and has missed their last update",
+    WaitCause.NEW_ROWS: "the next update waits for {batch}, so that it reveals no device's rows",
+    WaitCause.OWN_APPROVAL: "the devices in this task are waiting for your approval",
+    WaitCause.LEFT: "this device has left the task",
+    WaitCause.FORGOTTEN: "this device has left the task, and the others' model is free of its rows",
+    WaitCause.CLOSED: "its author has closed the task; a model that this device has stays usable",
+    WaitCause.EXPIRED: "the task's end date has passed; the model stays usable",
+    WaitCause.UNSUPPORTED: NEEDS_UPDATE,
+    WaitCause.DECLINED: "you declined this task; this device does not take part",
+    WaitCause.CONSENT: "waiting for your consent; this device shares nothing",
+    WaitCause.PAUSED: "{detail}: this device shares nothing[{if_kept}, but its model still predicts]",
+    WaitCause.ERROR: "{detail}",
+    WaitCause.READING: "reading the rows",
+    WaitCause.FEW_ROWS: "{done} training rows here, but the task needs {total}: this device only predicts",
+    WaitCause.FEW_PEERS: "{done} of {total} peers are here: this device contributes nothing until there are enough",
+    WaitCause.FROZEN: "{done} of {total} peers are here: until there are more, the model stays as it is, including departed devices' data",
+    WaitCause.ALONE: "no neighbour takes part yet",
+    WaitCause.TRAINING: "training with {n_devices} devices: [round {done} of at most {total}][{unless_total}step {done}]",
+    WaitCause.TRAINED_ONCE: "the private model was trained once, without this device: this device only uses it",
+    WaitCause.GROUPS_FORMING: "the groups of devices are getting ready to train",
+    WaitCause.GROUPS_TRAINING: "its rows go in after the other groups of devices have finished training",
+    WaitCause.FEW_NEW_ROWS: "new rows wait for more, so that no update reveals single rows: {done} so far",
+    WaitCause.COHORT_FULL: "the task has reached its limit of {n_devices} contributing devices: this device only uses their model",
+    WaitCause.OTHER_SUMS: "its rows go in as soon as the other groups of devices have also updated their sums",
+    WaitCause.LEFT_OUT: "the task goes on without {devices}, which did not enter the planned session; the next attempt is in {remaining}",
+    WaitCause.FORMAT: "its rows were already used in a newer kind of task: update Chinwag on all devices and create this task again",
+    WaitCause.FEW_CHANGES: "the latest changes to its rows go in once {n_rows} or more rows have changed",
+    WaitCause.FEW_FRESH_DEVICES: "its {n_rows} rows go in with the next sum, which needs new rows on {n_devices} more of the devices",
+    WaitCause.NEXT_SUM: "its {n_rows} rows go in with the next sum[, for which {others} must answer]",
+    WaitCause.FINISHED: "{detail}",
+    WaitCause.NO_SCRIPT: "no training script is running on this device; start yours to take part",
+    WaitCause.FEW_EXAMPLES: "the task needs {n_rows} examples on a device, so this one only receives the model",
+    WaitCause.DOWNLOADING: "downloading the model from {devices}",
+    WaitCause.CATCHING_UP: "downloading earlier steps from {devices}",
+    WaitCause.STEP_LOST: "no device supplies {detail}; if the run has outgrown its store, this device cannot catch up",
+    WaitCause.WEIGHTS_LOST: "the initial weights are missing; if no other device has them, close the task and start again",
+    WaitCause.INITIAL_WEIGHTS: "waiting for the initial weights from {devices}",
+    WaitCause.LOCAL_TRAINING: "training {detail}",
+    WaitCause.APP_RUNNING: "running the app",
+    WaitCause.NOT_SAMPLED: "this device is not in the sample of {detail}",
+    WaitCause.GRANT_INTERVAL: "waiting for the minimum interval that your grant sets",
+    WaitCause.ROUND: (
+        "[{detail} has {done} of the {total} devices it needs][{unless_total}{detail} is under way][ {cluster}][; waiting for {devices}]"
+        "[; no script is contributing on {paused}][; offline, paused or yet to accept: {offline}]"
+        "[; the app sends other messages on {others}]"
+    ),
+    WaitCause.AGGREGATING: "aggregating {detail} among {n_devices} devices[; the app sends other messages on {others}]",
+    WaitCause.FINAL_MODEL: "the stated privacy loss is used up; waiting for {n_devices} devices to agree on the final model",
+    WaitCause.PARTY_LEFT: "The task lacks the columns of {devices}, which left it.",
+    WaitCause.PARTY_CONSENT: "The owner of {devices} has not accepted the task yet.",
+    WaitCause.PARTY_PAUSED: "Sharing is paused on {devices}.",
+    WaitCause.PARTY_OFFLINE: "Waiting for {devices} (offline).",
+    WaitCause.ANALYST_REVOKED: "Its analyst, {devices}, was revoked, so it gets no further questions.",
+    WaitCause.OWN_REVIEW: "A question is waiting for your review.",
+    WaitCause.BROKER: (
+        "This device cannot reach the broker {detail}. The question waits for {devices}, and runs once they can be reached."
+    ),
+    WaitCause.SITE_SLOW: "Waiting for {devices} (busy, asleep or unable to reach another member).",
+    WaitCause.SITE_LOADING: "Waiting for {devices} (asleep, disconnected or still reading data).",
+    WaitCause.SITE_OFFLINE: "Waiting for {devices} (offline). The question runs as soon as all are back.",
+    WaitCause.SITE_PAUSED: "Waiting for {devices}, where sharing is paused.",
+    WaitCause.SITE_REVIEW: "Waiting for the owner of {devices} to review the question.",
+    WaitCause.SITE_UNREADABLE: (
+        "The data file on {devices} is short or cannot be read, so no new rows come from there. The study goes on once it can be read."
+    ),
+    WaitCause.SITE_LEFT: "{devices} left the study, so its cohort must be formed again.",
+    WaitCause.SITE_APPROVAL: (
+        "The study needs at least {n_devices} devices with data, and the owner of {devices} has yet to approve a few new or changed rows."
+    ),
+    WaitCause.SITE_PERMIT: "Waiting for {devices} to check that the new rows expose nobody.",
+    WaitCause.COHORT_CHECK: "The devices are checking that the cohort exposes none of them.",
+    WaitCause.FEW_SITES: "The study needs at least {n_devices} devices with data.",
+    WaitCause.ATTEMPT_FAILED: "The last attempt was interrupted: {detail}.",
+    WaitCause.OWN_CHANGE: "A change to this device's rows is waiting for your approval.",
+    WaitCause.ANALYST: "Waiting for the analyst to start or refresh the study.",
+    WaitCause.MANY_SITES: "{done} devices have accepted, but the study takes only {total} of them.",
+    WaitCause.ENROLLING: "Start once every site has accepted. Adding one later may need its owner's approval.",
+    WaitCause.ENROLLING_PER_SITE: "Start once enough sites have accepted. A refresh adds later ones.",
+    WaitCause.HELD_BACK: (
+        "A change on {devices} is still waiting for its owner's approval or for more rows, so answers use the earlier rows."
+    ),
+    WaitCause.SITE_OMITTED: (
+        "The study went on without {devices}, where a few rows needed the owner's approval. Refresh once they are approved."
+    ),
+    WaitCause.COHORT_CHANGED: "Devices have joined or left since the cohort was formed.",
+}
+
+
+class Instruction(NamedTuple):
+    """The way to take an action in a terminal, and on the page if it has a control for it."""
+
+    command: str
+    control: str | None = None
+
+
+REMEDIES: Final[Mapping[RemedyKind, Instruction]] = {
+    RemedyKind.REVIEW: Instruction("chinwag task show {reference}", "answer the request under Sharing"),
+    RemedyKind.ACCEPT: Instruction("chinwag {noun} accept {reference}", "answer the request under Sharing"),
+    RemedyKind.ACCEPT_IN_CLUSTER: Instruction("chinwag task accept {reference} --cluster {cluster}", "answer the request under Sharing"),
+    RemedyKind.ACCEPT_AT_ONCE: Instruction("chinwag task accept {reference} --at-once"),
+    RemedyKind.APPROVE: Instruction("chinwag approve {reference}", "answer the request under Sharing"),
+    RemedyKind.START_WITHOUT: Instruction("chinwag {noun} start {reference}", "choose “Start without them” on Home"),
+    RemedyKind.START_DAEMON: Instruction("chinwag start", "switch the device on"),
+    RemedyKind.RESUME: Instruction("chinwag resume", "choose “Resume sharing” under Sharing"),
+    RemedyKind.CLOSE: Instruction("chinwag task close {reference}", "choose “Close for everyone” under Sharing"),
+    RemedyKind.RESET_GRANT: Instruction("chinwag grant {reference} --no-terms", "check the limits under Sharing"),
+    RemedyKind.RAISE_BUDGET: Instruction("{advice}", "change the privacy budget under Studies"),
+    RemedyKind.UPDATE: Instruction("update Chinwag", "update Chinwag"),
+    RemedyKind.CHECK_GRANTS: Instruction("chinwag grants", "check the limits under Sharing"),
+    RemedyKind.CHECK_PEERS: Instruction("chinwag peers", "see who is online under Devices"),
+    RemedyKind.CHECK_STATUS: Instruction("chinwag status", "see the task on Home"),
+    RemedyKind.DIAGNOSE: Instruction("chinwag doctor"),
+    RemedyKind.REPAIR: Instruction("{advice}"),
+    RemedyKind.EXPORT: Instruction("chinwag model export {reference} -o model.safetensors"),
+    RemedyKind.ACCEPT_STUDY: Instruction("chinwag study accept {reference} --data FILE", "answer the request under Studies"),
+    RemedyKind.REVIEW_QUESTIONS: Instruction("chinwag study review {reference}", "answer the request under Studies"),
+    RemedyKind.START_STUDY: Instruction("chinwag study start {reference}", "choose “Start the study” under Studies"),
+    RemedyKind.REFRESH: Instruction("chinwag study refresh {reference}", "choose “Include new rows and devices” under Studies"),
+    RemedyKind.APPROVE_AND_REFRESH: Instruction(
+        "chinwag approve {reference}; then here: chinwag study refresh {reference}", "answer the request under Sharing"
+    ),
+    RemedyKind.NEW_STUDY: Instruction("{advice}", "fill in “New study” under Studies"),
+    RemedyKind.CHECK_STUDY: Instruction("chinwag study status {reference}", "open the study under Studies"),
+    RemedyKind.CHECK_RELAY: Instruction("chinwag relay"),
+}
+
+
+class Subject(NamedTuple):
+    """The task or study that waits, and the name of the device whose owner reads about it."""
+
+    name: str
+    id: bytes
+    device: str | None = None
+    noun: str = "task"
+    reference: str | None = None
+    """The argument that identifies it in a command, if its name does not."""
+
+
+def describe_wait(wait: Wait | None, subject: Subject, now: float | None = None) -> dict[str, Any]:
+    """Return the fields `wait`, `why` and `next` of a status, as JSON values. With `now`, `why` says how long the wait can last."""
+    if wait is None:
+        return {"wait": None, "why": None, "next": None}
+    fields: dict[str, Any] = {"cause": wait.cause.value, "devices": list(wait.devices), "deadline": wait.deadline}
+    fields["progress"] = None
+    if wait.progress is not None:
+        fields["progress"] = wait.progress._asdict()
+    fields["action"] = None
+    next_step = None
+    if wait.action is not None:
+        action = _describe_remedy(wait.action, subject)
+        fields["action"] = action
+        next_step = action["command"]
+        if action["place"] is not None:
+            next_step = f"{action['place']}: {next_step}"
+    why = _format_cause(wait, subject, now)
+    fields["text"] = why
+    if not why.endswith("."):
+        fields["text"] = f"{why[:1].upper()}{why[1:]}."
+    if subject.noun == "study" and wait.cause in BLOCKED_CAUSES:
+        why = fields["text"]
+    if wait.can_skip is not None:
+        why += _PARTIAL_ADVICE[wait.can_skip]
+    return {"wait": fields, "why": why, "next": next_step}
+
+
+def describe_block(wait: Wait | None, subject: Subject, now: float) -> dict[str, Any] | None:
+    """Return the field `blocked` of a status, which is None unless the wait holds up an aggregate."""
+    if wait is None or wait.cause not in BLOCKED_CAUSES:
+        return None
+    described = describe_wait(wait, subject, now)
+    return {
+        "cause": BLOCKED_CAUSES[wait.cause],
+        "devices": list(wait.devices),
+        "tasks": list(wait.tasks),
+        "why": _format_cause(wait, subject, now),
+        "next": described["next"],
+    }
+
+
+def describe_task_wait(wait: Wait | None, subject: Subject, now: float, *, is_contributing: bool) -> dict[str, Any]:
+    """Return the fields `wait`, `why`, `next` and `blocked` of a task's status."""
+    fields = describe_wait(wait, subject, now)
+    fields["blocked"] = describe_block(wait, subject, now)
+    if fields["blocked"] is not None and not is_contributing:
+        fields["why"] = f"this device no longer contributes, but its rows are still in the model: {fields['why']}"
+    return fields
+
+
+def join_names(names: Sequence[str]) -> str:
+    """Join names for a sentence, and count those beyond the first few."""
+    if len(names) > MAX_NAMED:
+        names = [*names[: MAX_NAMED - 1], f"{len(names) - MAX_NAMED + 1} others"]
+    if len(names) < 2:
+        return "".join(names)
+    return f"{', '.join(names[:-1])} and {names[-1]}"
+
+
+def format_duration(seconds: float) -> str:
+    """Format a duration in whole minutes, hours or days, rounded up to the minute."""
+    minutes = max(math.ceil(seconds / 60), 1)
+    if minutes < 120:
+        return f"{minutes} min"
+    if minutes < 48 * 60:
+        return f"{round(minutes / 60)} h"
+    return f"{round(minutes / 1440)} days"
+
+
+def _describe_remedy(remedy: Remedy, subject: Subject) -> dict[str, Any]:
+    instruction = REMEDIES[remedy.kind]
+    command = instruction.command.format(
+        noun=subject.noun,
+        reference=subject.reference or format_reference(subject.name, subject.id),
+        cluster=shlex.quote(remedy.argument or "NAME"),
+        advice=remedy.argument,
+    )
+    place = None
+    if remedy.devices is None:
+        place = "on another device"
+    elif remedy.devices:
+        place = f"on {_name_devices(remedy.devices, subject)}"
+    devices = list(remedy.devices or ())
+    return {"kind": remedy.kind.value, "devices": devices, "place": place, "command": command, "control": instruction.control}
+
+
+def _format_cause(wait: Wait, subject: Subject, now: float | None) -> str:
+    values = _format_fields(wait, subject, now)
+    text = ""
+    clauses = re.split(r"[\[\]]", CAUSES[wait.cause] + "[ (the same rows were used in {tasks})]")
+    for index, clause in enumerate(clauses):
+        is_optional = index % 2 == 1
+        if not is_optional:
+            text += clause.format_map({"devices": "other devices", **values})
+        elif all(name in values for name in re.findall(r"{(\w+)}", clause)):
+            text += clause.format_map(values)
+    return text
+
+
+def _format_fields(wait: Wait, subject: Subject, now: float | None) -> dict[str, str]:
+    """Return the text of each placeholder whose field is set. The conditions `if_…` and `unless_…` have no text."""
+    values = {"steps": _format_steps(wait, subject)}
+    groups = {"devices": wait.devices, "offline": wait.offline, "paused": wait.paused, "others": wait.others}
+    for name, devices in groups.items():
+        if devices:
+            values[name] = _name_devices(devices, subject)
+    counts = {"n_rows": wait.n_rows, "n_devices": wait.n_devices}
+    if wait.progress is not None:
+        counts.update(wait.progress._asdict())
+    for name, count in counts.items():
+        if count is not None:
+            values[name] = f"{count:,}"
+
+    if wait.tasks:
+        values["tasks"] = join_names(wait.tasks)
+    if wait.detail is not None:
+        values["detail"] = wait.detail
+    if wait.deadline is not None and now is not None:
+        values["remaining"] = format_duration(wait.deadline - now)
+    if wait.n_rows is not None and wait.n_devices is not None:
+        values["batch"] = f"{wait.n_rows} new rows on each of {wait.n_devices} devices"
+    elif wait.n_rows is not None:
+        values["batch"] = f"{wait.n_rows} new rows on every device"
+    if wait.cluster:
+        values["cluster"] = f"in cluster {wait.cluster}"
+    elif wait.cluster is not None:
+        values["cluster"] = "outside the declared clusters"
+    if "total" not in values:
+        values["unless_total"] = ""
+    values["if_kept" if wait.is_kept else "unless_kept"] = ""
+    return values
+
+
+def _format_steps(wait: Wait, subject: Subject) -> str:
+    """Say what each awaited device must do before a task can begin."""
+    steps = {"accept and be online": wait.others, "come back online": wait.offline, "resume": wait.paused}
+    return " and ".join(f"for {_name_devices(devices, subject)} to {step}" for step, devices in steps.items() if devices)
+
+
+def _name_devices(devices: Sequence[str], subject: Subject) -> str:
+    names = list(devices)
+    if subject.device in names:
+        names.remove(subject.device)
+        names.append("this device")
+    return join_names(names)
