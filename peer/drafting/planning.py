@@ -167,14 +167,16 @@ def _plan_secure_task(
 ) -> TaskPlan:
     request = replace(request, privacy="sums")
     older = [member for member in members if member.is_capable and not member.is_current]
-    needs_policy = options.updates is not None or options.expected is not None or propose or request.has_submodels
+    chosen_updates = options.updates or network.default_updates
+    needs_policy = chosen_updates is not None or options.expected is not None or propose or request.has_submodels
     needs_policy = needs_policy or request.forecast is not None
     needs_policy = needs_policy or request.definitions is not None
     if older and not needs_policy and request.wait_for_absent is None:
         return _plan_task_without_policy(request, options.min_peers, members)
 
     current = [member for member in members if member.is_current]
-    updates, warnings = _choose_updates(options.updates, network.default_updates, current)
+    updates = chosen_updates or DEFAULT_UPDATES
+    warnings = []
     if updates == "batched" and options.min_peers is None:
         request, cluster_warnings = _drop_impossible_clusters(request, len(current) + 1)
         warnings += cluster_warnings
@@ -246,20 +248,6 @@ def _propose_auto_bins(request: NewTask, members: Sequence[Member]) -> NewTask:
     if settings.auto_bins is not None or not all(AUTO_BINS in member.capabilities for member in members):
         return request
     return replace(request, settings=replace(settings, auto_bins=True))
-
-
-def _choose_updates(chosen: str | None, default: str | None, members: Sequence[Member]) -> tuple[str, list[str]]:
-    """Return a task's update policy, with a warning if the owner's default would exclude members and was therefore not applied."""
-    if chosen is not None:
-        return chosen, []
-    lacking = [member for member in members if not member.supports(PER_SITE)]
-    if default == PER_SITE and lacking:
-        warning = (
-            f"The task uses batched updates instead of your default, per-site, so that {_join(lacking)} can take part without updating "
-            "Chinwag. To leave them out, choose per-site explicitly."
-        )
-        return DEFAULT_UPDATES, [warning]
-    return default or DEFAULT_UPDATES, []
 
 
 def _plan_task_without_policy(request: NewTask, min_peers: int | None, members: Sequence[Member]) -> TaskPlan:

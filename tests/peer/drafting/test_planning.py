@@ -68,13 +68,12 @@ def test_default_update_policy_applies_unless_an_option_needs_another():
     assert plan("online", default_updates="per-site").request.privacy == "open"
 
 
-def test_only_an_explicit_per_site_policy_excludes_older_members():
-    by_default = plan("online", "online", "0.3", default_updates="per-site")
-    assert (by_default.request.updates, by_default.request.expected) == ("batched", tuple("ABCD"))
-    assert "so that D can take part" in by_default.warnings[0]
-    explicit = plan("online", "online", "0.3", updates="per-site")
-    assert (explicit.request.updates, explicit.request.expected) == ("per-site", tuple("ABC"))
-    assert explicit.warnings[-1] == "Too old to take part in this task until Chinwag is updated there: D."
+@pytest.mark.parametrize("option", ["updates", "default_updates"])
+@pytest.mark.parametrize(("member", "policy"), [("0.3", "per-site"), ("0.2", "per-site"), ("0.2", "immediate"), ("0.2", "batched")])
+def test_chosen_policy_leaves_out_a_member_that_lacks_it(option, member, policy):
+    planned = plan("online", "online", member, **{option: policy})
+    assert (planned.request.updates, planned.request.expected) == (policy, tuple("ABC"))
+    assert planned.warnings[-1] == "Too old to take part in this task until Chinwag is updated there: D."
 
 
 def test_absent_devices_are_kept_by_default_if_every_member_can():
