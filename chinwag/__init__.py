@@ -9,6 +9,9 @@ from collections.abc import Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from .shadowed_packages import check_packages
+
+# isort: split
 from peer import __version__
 
 if TYPE_CHECKING:
@@ -58,9 +61,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 def __getattr__(name: str) -> Any:
     """Import a public name on first access."""
-    if name in __all__:
-        return getattr(import_module(_LAZY_MODULES.get(name, "chinwag.networks")), name)
-    raise AttributeError(f"module 'chinwag' has no attribute {name!r}")
+    if name not in __all__:
+        raise AttributeError(f"module 'chinwag' has no attribute {name!r}")
+    try:
+        module = import_module(_LAZY_MODULES.get(name, "chinwag.networks"))
+    except ImportError:
+        check_packages("scenarios")
+        raise
+    return getattr(module, name)
 
 
 def __dir__() -> list[str]:

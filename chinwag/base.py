@@ -366,7 +366,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
 
     def _store_result(self, model: Model | CustomEstimator, card: Task | None, result: TrainingResult, *, is_own: bool) -> None:
         self.model_ = model
-        for name in ("site_scores_", "site_models_", "site_clusters_", "target_models_"):
+        for name in ("site_scores_", "site_models_", "site_clusters_", "target_models_", "_raw_encoder"):
             self.__dict__.pop(name, None)
         self._learned, self._is_own = result, is_own
         if card is not None:

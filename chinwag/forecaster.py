@@ -17,7 +17,7 @@ from peer.learning.errors import DataError
 from peer.learning.forecasting.methods import count_training_periods
 from peer.learning.forecasting.outlook import Outlook
 from peer.learning.forecasting.regression import FleetModel
-from peer.learning.models.forecast import fit_pooled, get_settings, to_rows
+from peer.learning.models.forecast import ForecastModel, fit_pooled, get_settings, to_rows
 from peer.shell_quoting import append_next_step
 from peer.tabular.encoders import DAYS_TO_2000, YEAR_DAYS
 from peer.tabular.forecast_proposal import ForecastChoices, build_columns, choose_settings
@@ -237,6 +237,14 @@ class GossipForecaster(BaseEstimator):
         if result.warning is not None:
             warn_caller(result.warning)
         return fit_fleet_model(self.task_, result.statistics)
+
+    def _load_exported(self, model: ForecastModel) -> GossipForecaster:
+        """Take the model from an exported file, which holds no readings."""
+        self.task_ = model.task
+        self._set_model(model.fleet_model)
+        self._layout = FrameLayout(model.task.columns[0].origin, model.task.columns[1].name, None)
+        self._readings = {}
+        return self
 
     def _load(self, stored: StoredForecastTask, home: Path) -> GossipForecaster:
         """Take the model from a device's store, and the default readings from its data file. Raises DataError."""

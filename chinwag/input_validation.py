@@ -8,6 +8,9 @@ import numpy as np
 from sklearn.utils import check_array, check_X_y
 from sklearn.utils.validation import check_is_fitted, validate_data
 
+from peer.client.raw_rows import AMBIGUOUS_COLUMNS, RawRowEncoder
+from peer.learning.errors import DataError
+from peer.shell_quoting import append_next_step
 from peer.tabular.column_types import IDENTIFIER_NAME, accepts_encoded_features
 from peer.tabular.outliers import find_column_outliers
 from protocol.model_registry import KINDS, ModelKind
@@ -15,7 +18,7 @@ from protocol.tasks import Column
 
 from . import task_from_arrays as inmemory
 from .caller_warnings import warn_caller
-from .dataframe_encoding import FrameReader, build_frame_reader, find_non_numeric_column
+from .dataframe_encoding import FrameReader, _to_cells, build_frame_reader, find_non_numeric_column
 from .parameter_checks import check_parameters, get_model_kind
 from .site_simulation import pop_site_column
 from .sklearn_model_wrapper import describe_estimator
@@ -101,10 +104,36 @@ class InputValidationMixin:
     def _validate_for_predict(self, X: Any) -> Any:
         """Validate and encode rows for prediction. Missing values are accepted if the model family allows them in training."""
         check_is_fitted(self, "model_")
+        features = self._encode_raw_rows(X)
+        if features is not None:
+            return features
         if self._selects_columns:
             X = self._select_columns(X)
         X = self._validate_input(pop_site_column(X, getattr(self, "_site_column", None))[0], is_first=False)
         return inmemory.encode_categories(X, self.model_.words()) if self._is_categorical() else X
+
+    def _encode_raw_rows(self, X: Any) -> Any:
+        """Map and derive the columns of a frame for a model from `load_model`. Return None if X has the model's inputs as they are."""
+        encoder: RawRowEncoder | None = getattr(self, "_raw_encoder", None)
+        if encoder is None or not hasattr(X, "columns"):
+            return None
+        names = set(map(str, X.columns))
+        has_inputs = names.issuperset(self.feature_names_in_)
+        must_derive = encoder.model.task.definitions is not None and encoder.has_sources(names)
+        if has_inputs and not must_derive and not encoder.has_mapping:
+            return None
+        columns = {str(name): _to_cells(X[name]) for name in X.columns}
+        if encoder.is_ambiguous(columns):
+            warn_caller(AMBIGUOUS_COLUMNS, UserWarning)
+        if has_inputs and not must_derive:
+            return None
+        try:
+            features, notes = encoder.encode(columns)
+        except DataError as error:
+            raise ValueError(append_next_step(error.sentence, error.next)) from None
+        for note in notes:
+            warn_caller(note, UserWarning)
+        return features
 
     def _select_columns(self, X: Any) -> Any:
         """Return the columns of a data frame that the model reads, in its order. Raises ValueError if one is absent."""

@@ -9,15 +9,20 @@ import numpy as np
 
 from peer.api_client import ControlError
 from peer.cell_text import parse_float
+from peer.client import models
 from peer.client.forecast_tasks import load_forecast_task
-from peer.client.models import VARIANTS, StoredModel, load_served_model
-from peer.client.task_lookup import describe_model_caveat, load_saved_task
-from peer.client.training_rows import load_conventions
+from peer.client.models import VARIANTS, ExportedModel, StoredModel, load_served_model
+from peer.client.raw_rows import RawRowEncoder
+from peer.client.task_lookup import describe_model_caveat, has_saved_task, load_saved_task
+from peer.client.training_rows import load_conventions, load_date_conventions
 from peer.home.config import ConfigError, Home
 from peer.home.store import StoreError
 from peer.learning.errors import DataError
+from peer.learning.export.formats import EXPORT_FORMATS
 from peer.learning.fitted_models import Model
+from peer.learning.models.forecast import ForecastModel
 from peer.shell_quoting import append_next_step
+from peer.tabular.encoders import add_conventions
 
 from .backend_interface import TrainingResult
 from .caller_warnings import warn_caller
@@ -33,13 +38,13 @@ ESTIMATORS: Final = {
 }
 
 
-def load_model(task: str, *, home: str | Path | None = None, use: str | None = None) -> Any:
+def load_model(task: str | Path, *, home: str | Path | None = None, use: str | None = None) -> Any:
     """Return the model that this device serves for a task, as a fitted estimator. Nothing is sent, and the daemon need not run.
 
     Parameters
     ----------
-    task : str
-        The task's name, or a prefix of its id.
+    task : str or Path
+        The task's name, a prefix of its id, or a file from `chinwag model export`.
     home : str or Path, optional
         The device's home folder, if it is not the default one.
     use : {"shared", "personalized", "local", "best"}, optional
@@ -49,7 +54,8 @@ def load_model(task: str, *, home: str | Path | None = None, use: str | None = N
     -------
     estimator
         A `GossipClassifier`, `GossipRegressor`, `GossipTransformer`, `GossipClusterer` or `GossipForecaster`. It takes data frames with
-        the task's column names and units, or arrays in the order of the task's columns. Call this function again for a newer model.
+        the task's column names and units, or arrays in the order of the task's columns. Derived columns are computed from their sources,
+        and a frame with the device's own column names is mapped. Call this function again for a newer model.
 
     Raises
     ------
@@ -59,8 +65,10 @@ def load_model(task: str, *, home: str | Path | None = None, use: str | None = N
     if use not in (None, *VARIANTS):
         raise ValueError(f"use is None or one of {', '.join(VARIANTS)}, not {use!r}")
     folder = Home.find(None if home is None else str(home)).path
-    network = Network.task(task, home)
     try:
+        if isinstance(task, Path) or _names_file(task, folder):
+            return _wrap(models.load_model(folder, None, Path(task), use), None)
+        network = Network.task(task, home)
         if load_saved_task(folder, task)[1].forecast is None:
             return _wrap(load_served_model(folder, task, use), network)
         if use not in (None, "shared"):
@@ -70,27 +78,45 @@ def load_model(task: str, *, home: str | Path | None = None, use: str | None = N
         raise ValueError(append_next_step(error.sentence, error.next)) from None
 
 
-def _wrap(stored: StoredModel, network: Any) -> Any:
+def _names_file(reference: str, home: Path) -> bool:
+    """Return True if `reference` has the suffix of a model file, and no task has that name."""
+    if Path(reference).suffix.removeprefix(".") not in EXPORT_FORMATS:
+        return False
+    return not (Home(home).config.exists() and has_saved_task(home, reference))
+
+
+def _wrap(stored: StoredModel | ExportedModel, network: Any) -> Any:
     model = stored.model
     task = model.task
+    if isinstance(model, ForecastModel):
+        return GossipForecaster()._load_exported(model)
+    dates = load_date_conventions(stored)
+    conventions = dates
+    peers = model.about.get("peers") or 1
+    targets = []
+    if isinstance(stored, StoredModel):
+        conventions = load_conventions(stored)
+        peers = stored.result.facts["peers"]
+        targets = [each for each in stored.per_target if each.task.does == task.does]
+        caveat = describe_model_caveat(stored.saved, stored.task_id, stored.task)
+        if caveat is not None:
+            warn_caller(caveat)
+
     estimator = ESTIMATORS[task.does](task.model, network=network)
-    estimator._store_result(model, stored.task, TrainingResult({}, None, peers=float(stored.result.facts["peers"])), is_own=False)
+    estimator._store_result(model, stored.task, TrainingResult({}, None, peers=float(peers)), is_own=False)
     names = list(dict.fromkeys(column.origin for column in task.columns))
     estimator.feature_names_in_ = np.array(names, dtype=object)
     estimator.n_features_in_ = len(names)
     estimator._selects_columns = True
     estimator._reader = None
     if any(column.source is not None for column in task.columns):
-        estimator._reader = FrameReader(task.columns, {}, conventions=load_conventions(stored))
+        estimator._reader = FrameReader(task.columns, {}, conventions=conventions)
+    estimator._raw_encoder = RawRowEncoder(model, add_conventions({}, dates), add_conventions(stored.mapping, dates))
 
-    models = [each for each in stored.per_target if each.task.does == task.does]
-    if len(models) > 1:
-        estimator.target_models_ = models
+    if len(targets) > 1:
+        estimator.target_models_ = targets
     if task.is_classification:
-        estimator.classes_ = list(map(_list_classes, models)) if len(models) > 1 else _list_classes(model)
-    caveat = describe_model_caveat(stored.saved, stored.task_id, stored.task)
-    if caveat is not None:
-        warn_caller(caveat)
+        estimator.classes_ = list(map(_list_classes, targets)) if len(targets) > 1 else _list_classes(model)
     return estimator
 
 

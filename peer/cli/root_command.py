@@ -149,6 +149,9 @@ class Command(click.Command):
     def __init__(self, *arguments: Any, **more: Any) -> None:
         super().__init__(*arguments, **more)
         self.params = [*self.params, *_make_global_options(is_root=False)]
+        if not any("--yes" in parameter.opts for parameter in self.params):
+            # A script can pass --yes to every command. One that asks for no confirmation has nothing to skip.
+            self.params.append(click.Option(["--yes"], is_flag=True, expose_value=False, hidden=True))
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         flags = short_help.find_everyday_options(ctx)

@@ -55,9 +55,14 @@ def load_conventions(stored: StoredModel) -> InputConventions | None:
 
 def build_input_mapping(loaded: StoredModel | ExportedModel) -> dict[str, str]:
     """Return the column mapping for new rows, which also states the time zones and the range of dates of the training rows."""
+    return add_conventions(loaded.mapping, load_date_conventions(loaded))
+
+
+def load_date_conventions(loaded: StoredModel | ExportedModel) -> InputConventions | None:
+    """Return the time zones and the range of dates of a model's training rows, or None if they are unknown or not needed."""
     if isinstance(loaded, ExportedModel):
         about = loaded.model.about
-        return add_conventions(loaded.mapping, InputConventions({}, about.get("time_zones", {}), about.get("date_ranges", {})))
+        return InputConventions({}, about.get("time_zones", {}), about.get("date_ranges", {}))
     has_dates = any(column.part is not None for column in loaded.task.columns)
     conventions = load_conventions(loaded) if has_dates else None
     updated_at = ModelUpdateTimes(loaded.saved).get(loaded.task_id.hex())
@@ -65,7 +70,7 @@ def build_input_mapping(loaded: StoredModel | ExportedModel) -> dict[str, str]:
         now = time.time()
         ranges = {name: str(DateRange.parse(text).end_at_update(updated_at, now)) for name, text in conventions.date_ranges.items()}
         conventions = conventions._replace(date_ranges=ranges)
-    return add_conventions(loaded.mapping, conventions)
+    return conventions
 
 
 def count_training_rows(home: Path, loaded: StoredModel | ExportedModel, rows: Rows, source: str) -> int:

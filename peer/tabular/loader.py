@@ -260,6 +260,13 @@ def read_to_predict(
     names = request_task_columns(task, needs_target=False, has_population=False).names
     only_column = mapping.get(names[0], names[0]) if len(names) == 1 else None
     table = read_table(source, is_growing=is_growing, only_column=only_column)
+    return encode_for_prediction(task, table, mapping, words)
+
+
+def encode_for_prediction(
+    task: Task, table: Table, mapping: Mapping[str, str], words: Sequence[Sequence[str]] = ()
+) -> tuple[NDArray[np.float64], Table]:
+    """Map, derive and encode the features of an open table, and return them with the table and its parsing notes."""
     prepared = prepare_table(task, table, mapping, purpose="prediction")
     mapped = prepared.mapped
     features = FeatureBuilder(prepared.task, mapped, words, allow_missing=True)

@@ -5,11 +5,13 @@ from __future__ import annotations
 import inspect
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import unquote
 
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
+from starlette.routing import Match, Route
+from starlette.types import Scope
 
 from ..api_client import API, ControlError, Exit, match_tasks
 from ..core.events import Event, TaskId
@@ -49,6 +51,18 @@ class ApiRoute(Route):
         super().__init__(API + path, respond, methods=[method])
         self.method, self.description = method, inspect.getdoc(endpoint) or ""
         self.answer, self.command, self.takes, self.query = answer, command, takes, query
+
+    def matches(self, scope: Scope) -> tuple[Match, Scope]:
+        """Match a request. A percent-encoded slash belongs to its parameter, as in the name of the task `kWh/day`."""
+        raw_path = (scope.get("raw_path") or b"").decode("latin-1")
+        if "%2f" not in raw_path.lower():
+            return super().matches(scope)
+        match, child_scope = super().matches({**scope, "path": raw_path})
+        parameters = child_scope.get("path_params", {})
+        for name, value in parameters.items():
+            if isinstance(value, str):
+                parameters[name] = unquote(value)
+        return match, child_scope
 
     def build_response(self, result: Mapping[str, Any] | Response) -> Response:
         """Wrap an endpoint's result in a JSON response, unless it is already an HTTP response."""

@@ -58,7 +58,8 @@ def publish(task: str | None, topic: str | None, broker: str | None, listen: boo
             f"chinwag publish {shlex.quote(task)} --broker {shlex.quote(brokers[0])}",
             Exit.USAGE,
         )
-    topic = topic or (before["publish"] or {}).get("topic") or f"chinwag/{before['name']}/{status['peer'][:8]}"
+    level = before["name"].replace("+", "_").replace("#", "_")  # MQTT reserves these as wildcards.
+    topic = topic or (before["publish"] or {}).get("topic") or f"chinwag/{level}/{status['peer'][:8]}"
     publisher = {"broker": url or brokers[0] if brokers else "", "topic": topic, "is_asked": listen}
     control.post(f"/tasks/{quote_segment(task)}/grant", extract_terms(before) | {"publish": None if stop else publisher})
     if stop:

@@ -1,0 +1,64 @@
+"""Encoding of rows in memory for a loaded model, with the reader that `chinwag predict` uses for files."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+
+from ..learning.errors import DataError
+from ..learning.fitted_models import Model
+from ..learning.stats.sufficient_statistics import Floats
+from ..tabular.column_request import request_task_columns
+from ..tabular.io.memory_source import MemorySource
+from ..tabular.loader import encode_for_prediction
+
+AMBIGUOUS_COLUMNS: Final = (
+    "X has the task's column names, so it was read in the task's units and categories. "
+    "chinwag predict would apply this device's mapping to the same columns, and predict otherwise."
+)
+
+
+@dataclass(frozen=True)
+class RawRowEncoder:
+    """Turns named columns into a model's features.
+
+    `conventions` states the time zones and dates of the training rows, and `mapping` adds the device's own column names and units.
+    """
+
+    model: Model
+    conventions: Mapping[str, str]
+    mapping: Mapping[str, str]
+
+    @property
+    def has_mapping(self) -> bool:
+        return self.mapping != self.conventions
+
+    def has_sources(self, names: Collection[str]) -> bool:
+        """Return True if `names` includes every column that the task reads or derives another from."""
+        request = request_task_columns(self.model.task, needs_target=False, has_population=False)
+        return all(name in names for name in request.names)
+
+    def encode(self, columns: Mapping[str, Sequence[str]]) -> tuple[Floats, list[str]]:
+        """Return the features of rows with the task's or the device's column names, and notes. Raises DataError."""
+        if not self.has_sources(columns):
+            return self._read(columns, self.mapping)
+        return self._read(columns, self.conventions)
+
+    def is_ambiguous(self, columns: Mapping[str, Sequence[str]]) -> bool:
+        """Return True if the columns fit both the task and the device's mapping, and the two readings differ."""
+        if not self.has_mapping or not self.has_sources(columns):
+            return False
+        try:
+            mapped, _ = self._read(columns, self.mapping)
+            plain, _ = self._read(columns, self.conventions)
+        except DataError:
+            return False
+        return not np.array_equal(mapped, plain, equal_nan=True)
+
+    def _read(self, columns: Mapping[str, Sequence[str]], mapping: Mapping[str, str]) -> tuple[Floats, list[str]]:
+        table = MemorySource("X", columns=columns).open()
+        features, table = encode_for_prediction(self.model.task, table, mapping, self.model.words())
+        return features, list(table.notes)
