@@ -150,8 +150,10 @@ class Command(click.Command):
         super().__init__(*arguments, **more)
         self.params = [*self.params, *_make_global_options(is_root=False)]
         if not any("--yes" in parameter.opts for parameter in self.params):
-            # A script can pass --yes to every command. One that asks for no confirmation has nothing to skip.
-            self.params.append(click.Option(["--yes"], is_flag=True, expose_value=False, hidden=True))
+            # A script can pass --yes to every command. One that needs no confirmation then skips its optional prompts.
+            self.params.append(
+                click.Option(["--yes", "is_unattended"], is_flag=True, callback=_store_global_option, expose_value=False, hidden=True)
+            )
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         flags = short_help.find_everyday_options(ctx)

@@ -44,6 +44,8 @@ class GlobalOptions:
     """The original command-line arguments, used to suggest a corrected command."""
     more: Mapping[str, str] = field(default_factory=dict)
     """Extra commands registered by higher-level packages, as a mapping from name to "package.module:object"."""
+    is_unattended: bool = False
+    """True if --yes was given to a command that has no such option of its own."""
 
     def extend_command(self, *more: str) -> str:
         """Return the original command line with the arguments in `more` appended."""
@@ -76,7 +78,7 @@ class CommandOutput:
     @property
     def is_terminal(self) -> bool:
         """True if the user can be prompted: stdin and stdout are terminals and --json is off."""
-        return sys.stdin.isatty() and sys.stdout.isatty() and not self.is_json
+        return sys.stdin.isatty() and sys.stdout.isatty() and not self.is_json and not self.settings.is_unattended
 
     @property
     def has_colour(self) -> bool:

@@ -294,8 +294,9 @@ class StudyReporter:
         if log.card.epsilon or tuple(self.analyst.enrolled) == log.cohort:
             return None
         omitted = self._list_names(self._list_held_back())
-        cause = WaitCause.SITE_OMITTED if omitted else WaitCause.COHORT_CHANGED
-        return Wait(cause, omitted, action=Remedy(RemedyKind.REFRESH))
+        if omitted:
+            return Wait(WaitCause.SITE_OMITTED, omitted, action=Remedy(RemedyKind.APPROVE_AND_REFRESH, omitted))
+        return Wait(WaitCause.COHORT_CHANGED, action=Remedy(RemedyKind.REFRESH))
 
     def _list_held_back(self) -> tuple[bytes, ...]:
         """Return the devices whose new or changed rows the last refresh could not use."""

@@ -1,0 +1,92 @@
+"""Members that keep a session from starting, and the first model of a task whose expected device sleeps."""
+
+from dataclasses import replace
+
+import pytest
+
+from protocol.tasks import WAKE_TIMEOUT_S
+from scenarios.sim.secagg_test_network import DAY_S, Consortium
+
+
+def break_entries(device, fault):
+    """Make a device announce another permit, or send no ENTRY, until it restarts."""
+    sums = device.node._exchanges.secagg._sums
+    update = sums.update_participant
+
+    def update_wrongly(task, participant, now):
+        if fault == "silent":
+            return []
+        if participant is not None and participant.permit is not None:
+            participant = replace(participant, permit=bytes(32))
+        return update(task, participant, now)
+
+    sums.update_participant = update_wrongly
+
+
+def start_with_holdout(size, updates, fault):
+    world = Consortium(size)
+    break_entries(world.devices[-1], fault)
+    return world, world.create_task(world.devices, updates, wait_for_absent=int(DAY_S))
+
+
+def get_wait(device, task):
+    wait = device.get_status(task)["wait"]
+    return wait and (wait["cause"], "".join(wait["devices"]))
+
+
+@pytest.mark.parametrize("updates", ["batched", "per-site", "immediate"])
+@pytest.mark.parametrize(("fault", "cause"), [("other permit", "disagreement"), ("silent", "no-entry")])
+def test_holdout_is_named_and_the_others_go_on(updates, fault, cause):
+    world, task = start_with_holdout(4, updates, fault)
+    world.run(15)
+    assert [get_wait(device, task) for device in world.devices[:3]] == [(cause, "d")] * 3
+    world.run(25)
+    assert [device.get_status(task)["rows_total"] for device in world.devices[:3]] == [60] * 3
+    assert (world.exposure.find_leak(consenting=() if updates == "batched" else range(4)), world.list_refusals()) == (None, [])
+
+
+@pytest.mark.slow
+def test_holdout_stays_in_a_carried_total_and_returns_when_it_is_repaired():
+    world = Consortium(4)
+    a, *_, d = world.devices
+    task = world.create_task(world.devices, "immediate", wait_for_absent=int(DAY_S))
+    world.run()
+    break_entries(d, "other permit")
+    for device in world.devices:
+        world.edit(device, add=10)
+    world.run(60)
+    assert (a.get_status(task)["rows_total"], get_wait(a, task)) == (110, ("left-out", "d"))
+
+    del d.node._exchanges.secagg._sums.update_participant
+    world.run(620)
+    assert (a.get_status(task)["rows_total"], get_wait(a, task)) == (120, None)
+
+
+@pytest.mark.slow
+def test_others_do_not_go_on_if_that_would_expose_the_holdout():
+    world = Consortium(4)
+    world.create_task(world.devices)
+    world.run()
+    break_entries(world.devices[3], "other permit")
+    second = world.create_task(world.devices)
+    world.run(100)
+    assert get_wait(world.devices[0], second) == ("disagreement", "d")
+    assert (world.devices[0].get_status(second)["contributors"], world.exposure.find_leak()) == ([], None)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("updates", "is_asleep", "n_peers"), [("per-site", True, 3), ("immediate", True, 3), ("batched", True, 1), ("per-site", False, 1)]
+)
+def test_first_model_waits_minutes_for_a_sleeper_that_can_join_later(updates, is_asleep, n_peers):
+    world = Consortium(4)
+    *present, late = world.devices
+    for device in present:
+        device.readable_at = world.queue.now + 2  # Each knows of its partners before it has read its rows.
+    task = world.create_task(present, updates, expected=world.devices)
+    if is_asleep:
+        late.power_off(is_silent=False)
+    world.run(30)
+    assert [device.get_status(task)["rows_total"] for device in present] == [20] * 3
+    world.run(WAKE_TIMEOUT_S)
+    assert [device.get_status(task)["peers"] for device in present] == [n_peers] * 3

@@ -1,0 +1,330 @@
+"""Each wait is produced among real cores, and ends when its action is taken on the devices that it names."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import pytest
+
+from peer.core import events as ev
+from peer.core.studies.coordinator import Studies
+from peer.web.study_reports import StudyReporter
+from protocol.task_notices import NOTICES
+from scenarios.sim.secagg_test_network import Consortium, Device
+from scenarios.sim.studies import SimulatedStudy
+from tests.peer.core.release_rule.test_lifecycle import change_first_rows, start
+from tests.peer.core.release_rule.test_stalled_sessions import start_with_holdout
+from tests.peer.core.release_rule.test_unattended_updates import restore_while_another_sleeps
+from tests.peer.core.secagg import test_absent_devices as fleet
+from tests.peer.core.studies.test_coordinator import MEAN, start_study
+from tests.peer.core.studies.test_per_site import start_after_a_task_and_a_correction
+
+SITUATIONS = {}
+
+
+@dataclass
+class Situation:
+    world: Consortium
+    subject: bytes | SimulatedStudy
+    viewer: Device
+    repair: Callable | None = None
+    """The repair to which an action leads that only shows the problem, such as `chinwag doctor`. It is run on each named device."""
+
+    def get_wait(self):
+        if isinstance(self.subject, SimulatedStudy):
+            studies = self.viewer.node.extensions.get(Studies)
+            return StudyReporter(studies, self.subject.id, self.viewer.now()).describe()["wait"]
+        return self.viewer.get_status(self.subject)["wait"]
+
+    def take(self, action):
+        devices = [device for device in self.world.devices if device.config.name in action["devices"]]
+        if not devices:
+            devices = [self.world.devices[-1] if action["place"] else self.viewer]
+        for device in devices:
+            self._take_on(device, action["kind"], action["command"].split()[-1])
+
+    def _take_on(self, device, kind, last_argument):
+        subject = self.subject
+        scope = getattr(subject, "id", subject)
+        match kind:
+            case "accept" | "review":
+                device.feed(ev.AcceptTask(scope))
+            case "accept-at-once":
+                device.feed(ev.AcceptTask(scope, at_once=True))
+            case "accept-in-cluster":
+                device.join_cluster(scope, last_argument)
+            case "approve":
+                device.feed(ev.Approve(scope))
+            case "start-without":
+                device.feed(ev.ExtensionCommand(NOTICES, "start", {"task": scope}))
+            case "close":
+                device.feed(ev.ExtensionCommand(NOTICES, "close", {"task": scope}))
+            case "start-daemon":
+                self.world.wake(device)
+            case "resume":
+                device.feed(ev.ResumeSharing())
+            case "raise-budget":
+                device.feed(ev.SetBudgetCap("rows", float(last_argument), ""))
+            case "accept-study":
+                subject.accept([device])
+            case "start-study" | "refresh":
+                subject.start()
+            case "approve-and-refresh":
+                device.feed(ev.Approve(scope))
+                self.world.run(1)
+                subject.start()
+            case "review-questions":
+                for number in list(subject.get_member(device).log.unfinished):
+                    subject.command(device, "review", number=number, is_approved=True)
+            case _:
+                self.repair(device)
+
+
+def produces(cause, kind, then=None, **arguments):
+    """Register a situation with its cause, its action, and the different wait that rightly follows, if any."""
+
+    def register(function):
+        SITUATIONS[cause, kind] = (function, arguments, then)
+        return function
+
+    return register
+
+
+# Tasks
+
+
+@produces("consent", "review")
+def offer_task():
+    world, task, *_, d = start(4, 3, "immediate")
+    return Situation(world, task, d)
+
+
+@produces("paused", "resume")
+def pause_here():
+    world, task, a, *_ = start(3)
+    a.feed(ev.PauseSharing())
+    return Situation(world, task, a)
+
+
+@produces("start", "start-without", size=4)
+@produces("start", "accept", size=3)
+def expect_undecided_device(size):
+    world = Consortium(size)
+    task = world.create_task(world.devices[:-1], expected=world.devices)
+    return Situation(world, task, world.devices[0])
+
+
+@produces("start", "start-daemon", is_paused=False)
+@produces("start", "resume", is_paused=True)
+def expect_device_that_has_accepted(is_paused):
+    world = Consortium(3)
+    a, b, c = world.devices
+    task = world.create_task([a, b], expected=world.devices)
+    world.run()
+    withdraw(b, is_paused)
+    world.run()
+    c.feed(ev.AcceptTask(task))
+    return Situation(world, task, a)
+
+
+def withdraw(device, is_paused):
+    if is_paused:
+        device.feed(ev.PauseSharing())
+    else:
+        device.power_off(is_silent=False)
+
+
+@produces("quorum", "accept", cluster=None)
+@produces("quorum", "accept-in-cluster", cluster="north")
+def lack_quorum(cluster):
+    world = Consortium(3)
+    members = world.devices[:2]
+    task = world.create_task(members, clusters=cluster and dict.fromkeys(members, cluster))
+    return Situation(world, task, members[0])
+
+
+@produces("approval", "approve", updates="batched", viewer=0)
+@produces("few-fresh-devices", "accept-at-once", updates=None, viewer=3)
+def join_late(updates, viewer):
+    world, task, *devices = start(4, 3, updates)
+    devices[3].feed(ev.AcceptTask(task))
+    return Situation(world, task, devices[viewer])
+
+
+@produces("own-correction", "approve", viewer=1)
+@produces("corrections", "approve", viewer=0)
+def remove_one_row(viewer):
+    world, _, *devices = start(3, updates="per-site")
+    world.edit(devices[1], remove=1)
+    world.run(1)
+    return Situation(world, world.create_task(devices, "per-site"), devices[viewer])
+
+
+@produces("own-approval", "approve", then="consent")
+def leave_out_member_of_earlier_task():
+    world, _, *devices = start(4)
+    return Situation(world, world.create_task(devices[:3]), devices[3])
+
+
+@produces("offline", "start-daemon", is_paused=False)
+@produces("peer-paused", "resume", is_paused=True)
+def lose_needed_device(is_paused):
+    world, task, a, _, c = start(3, updates="immediate")
+    withdraw(c, is_paused)
+    fleet.append(world, a)
+    return Situation(world, task, a)
+
+
+@produces("absent", "start-without")
+def update_without_sleeper():
+    world, task, a, _, _, d = fleet.start(4, "immediate", "linear-sgd")
+    fleet.switch_off(world, d)
+    fleet.append(world, a)
+    return Situation(world, task, a)
+
+
+@produces("absent-and-paused", "start-without")
+def update_without_sleeper_and_paused_device():
+    world, task, a, _, _, d, e = fleet.start(5, "immediate")
+    fleet.switch_off(world, e)
+    d.feed(ev.PauseSharing())
+    fleet.append(world, a)
+    return Situation(world, task, a)
+
+
+@produces("absent-total", "start-without")
+def update_without_holders_of_total():
+    world, task, a, b, c, d, e, f = fleet.start(6, "immediate")
+    fleet.switch_off(world, d, e, f)
+    fleet.append(world, a)
+    fleet.switch_off(world, b, c)
+    fleet.wake(world, d)
+    fleet.switch_off(world, a)
+    fleet.wake(world, e, f)
+    fleet.append(world, d)
+    return Situation(world, task, d)
+
+
+@produces("restored", "start-without")
+def restore_backup():
+    world, task = restore_while_another_sleeps("immediate")
+    fleet.append(world, *world.online)
+    return Situation(world, task, world.devices[0])
+
+
+@produces("interrupted", "start-daemon")
+def interrupt_training():
+    world, task, a, _ = fleet.interrupt_training("batched", "linear-sgd", 6)
+    world.run(30)
+    return Situation(world, task, a)
+
+
+@produces("disagreement", "diagnose", fault="other permit", size=3)
+@produces("no-entry", "check-status", fault="silent", size=3)
+@produces("left-out", "diagnose", fault="other permit", size=4)
+def stall_session(fault, size):
+    world, task = start_with_holdout(size, "immediate", fault)
+    world.run(30)
+
+    def restart(device):
+        fleet.switch_off(world, device)
+        world.wake(device)
+
+    return Situation(world, task, world.devices[0], restart)
+
+
+@produces("error", "repair", job="open")
+@produces("storage", "repair", job="ledger.compare")
+def fail_job(job):
+    world = Consortium(3)
+    a = world.devices[0]
+    run = a.trainer.run
+
+    def fail(request, now):
+        if request.job == job:
+            return ev.Trained(request.task, job, error="The disk is full.", facts={"next": "free some space"})
+        return run(request, now)
+
+    def free_space(device):
+        device.trainer.run = run
+        world.edit(device)
+
+    a.trainer.run = fail
+    return Situation(world, world.create_task(world.devices), a, free_space)
+
+
+# Studies
+
+
+@produces("few-sites", "accept-study", then="enrolling", n_sites=2)
+@produces("enrolling", "start-study", n_sites=3)
+@produces("enrolling-per-site", "start-study", n_sites=3, updates="per-site")
+def enrol(n_sites, **terms):
+    world = Consortium(3)
+    study = SimulatedStudy(world, **terms)
+    study.accept(world.devices[:n_sites])
+    return Situation(world, study, study.analyst)
+
+
+@produces("site-offline", "start-daemon", is_paused=False)
+@produces("site-paused", "resume", is_paused=True)
+def ask_without_site(is_paused):
+    world, study = start_study(3)
+    withdraw(world.devices[2], is_paused)
+    world.run(1)
+    study.ask(**MEAN)
+    return Situation(world, study, study.analyst)
+
+
+@produces("site-review", "review-questions", viewer=0)
+@produces("own-review", "review-questions", viewer=2)
+def ask_reviewing_site(viewer):
+    world, study = start_study(3)
+    study.accept(world.devices[2:], is_reviewed=True)
+    study.ask(**MEAN)
+    return Situation(world, study, world.devices[viewer])
+
+
+@produces("site-left", "refresh", is_asked=True)
+@produces("cohort-changed", "refresh", is_asked=False)
+def leave_study(is_asked):
+    world, study = start_study(4, updates="per-site")
+    study.command(world.devices[3], "leave")
+    world.run(1)
+    if is_asked:
+        study.ask(**MEAN)
+    return Situation(world, study, study.analyst)
+
+
+@produces("site-approval", "approve")
+def start_study_after_correction():
+    world, study, _ = start_after_a_task_and_a_correction(2)
+    return Situation(world, study, study.analyst)
+
+
+@produces("site-omitted", "approve-and-refresh")
+def start_study_without_corrected_site():
+    world, study, _ = start_after_a_task_and_a_correction(3)
+    return Situation(world, study, study.analyst)
+
+
+@produces("held-back", "approve-and-refresh", viewer=0)
+@produces("own-change", "approve", viewer=2)
+def refresh_after_correction(viewer):
+    world, study = start_study(3, updates="per-site")
+    change_first_rows(world, world.devices[2], 1)
+    study.start()
+    return Situation(world, study, world.devices[viewer])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("cause", "kind"), SITUATIONS)
+def test_action_ends_its_wait(cause, kind):
+    produce, arguments, following = SITUATIONS[cause, kind]
+    situation = produce(**arguments)
+    situation.world.run(12)
+    wait = situation.get_wait()
+    assert (wait["cause"], wait["action"]["kind"]) == (cause, kind)
+
+    situation.take(wait["action"])
+    situation.world.run(35)
+    assert (situation.get_wait() or {}).get("cause") == following
