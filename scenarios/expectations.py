@@ -12,8 +12,11 @@ A peer without a model scores 0. An offline peer is scored with its persisted mo
 
 from __future__ import annotations
 
+import dataclasses
 from statistics import fmean, median
 from typing import Final
+
+import msgspec
 
 from .results import HOLDS, NOT_OBSERVED, CellResult, Sample
 from .scenario import Cell, assign_peer_roles
@@ -50,6 +53,8 @@ def _evaluate(expectation: Expectation, cell: Cell, result: CellResult) -> str:
         return f"This cell has no {absent[0]} baseline."
     if expectation.measure in ("devices", "rows") and not result.coverage:
         return f"{NOT_OBSERVED}only the simulator measures the share of {expectation.measure} in the model."
+    if expectation.among == "woken":
+        result = _omit_sleepers(cell, result)
     value = compute_measure(expectation.measure, samples, expectation, result)
     if expectation.minus is not None:
         value -= compute_measure(expectation.minus, samples, expectation, result)
@@ -59,6 +64,30 @@ def _evaluate(expectation: Expectation, cell: Cell, result: CellResult) -> str:
     if expectation.at_most is not None and not value <= expectation.at_most:
         return f"{name} is {value:.4g}; at most {expectation.at_most:g} was expected."
     return HOLDS
+
+
+def _omit_sleepers(cell: Cell, result: CellResult) -> CellResult:
+    """Restate the pooled baseline and the share of devices over the peers that were online at some time."""
+    from .baselines import score_pooled_baseline
+    from .scenario import partition_dataset
+
+    end = max(sample[0] for sample in result.samples)
+    sleepers: set[int] = set()
+    for fault in result.faults:
+        is_lasting = fault["until"] is None or fault["until"] >= end
+        if fault["kind"] in OFFLINE_FAULTS and fault["at"] == 0 and is_lasting:
+            sleepers.update(fault["peers"])
+    split = partition_dataset(cell, result.seed)
+    woken = tuple(share for peer, share in enumerate(split.shares) if share is not None and peer not in sleepers)
+    if not sleepers or not woken:
+        return result
+
+    factor = sum(share is not None for share in split.shares) / len(woken)
+    coverage = tuple((at, devices * factor, rows) for at, devices, rows in result.coverage)
+    baselines = dict(result.baselines)
+    if "pooled" in baselines:
+        baselines["pooled"] = score_pooled_baseline(dataclasses.replace(split, shares=woken))
+    return msgspec.structs.replace(result, coverage=coverage, baselines=baselines)
 
 
 def select_samples(expectation: Expectation, cell: Cell, result: CellResult) -> list[Sample]:

@@ -292,8 +292,11 @@ class Expectation(Table, frozen=True):
     at_s: Annotated[Annotated[float, Meta(ge=0)] | None, Meta(description="evaluate at this time")] = None
     peers: Annotated[Literal["all", "late", "slow", "others", "present"], Meta(description="peers to evaluate")] = "all"
     when: Annotated[dict[str, Any], Meta(description="only in cells with these settings")] = msgspec.field(default_factory=dict)
+    among: Annotated[Literal["all", "woken"], Meta(description="peers that `devices` and `pooled` refer to")] = "all"
 
     def __post_init__(self) -> None:
+        if self.among != "all" and not {self.measure, self.minus} & {"devices", "pooled"}:
+            raise ValueError("has among, which applies only to devices and pooled")
         if self.at_least is None and self.at_most is None:
             raise ValueError("needs at_least or at_most")
 

@@ -149,11 +149,16 @@ class Command(click.Command):
     def __init__(self, *arguments: Any, **more: Any) -> None:
         super().__init__(*arguments, **more)
         self.params = [*self.params, *_make_global_options(is_root=False)]
-        if not any("--yes" in parameter.opts for parameter in self.params):
-            # A script can pass --yes to every command. One that needs no confirmation then skips its optional prompts.
-            self.params.append(
-                click.Option(["--yes", "is_unattended"], is_flag=True, callback=_store_global_option, expose_value=False, hidden=True)
-            )
+        self._yes_option = click.Option(
+            ["--yes", "is_unattended"], is_flag=True, callback=_store_global_option, expose_value=False, hidden=True
+        )
+
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        """Return the parameters. Every command takes --yes, and one that needs no confirmation then skips its optional prompts."""
+        parameters = super().get_params(ctx)
+        if any("--yes" in parameter.opts for parameter in parameters):
+            return parameters
+        return [*parameters, self._yes_option]
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         flags = short_help.find_everyday_options(ctx)

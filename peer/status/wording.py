@@ -209,7 +209,7 @@ class Subject(NamedTuple):
     """The argument that identifies it in a command, if its name does not."""
 
 
-def describe_wait(wait: Wait | None, subject: Subject, now: float | None = None) -> dict[str, Any]:
+def describe_wait(wait: Wait | None, subject: Subject, now: float | None = None, *, as_sentence: bool = False) -> dict[str, Any]:
     """Return the fields `wait`, `why` and `next` of a status, as JSON values. With `now`, `why` says how long the wait can last."""
     if wait is None:
         return {"wait": None, "why": None, "next": None}
@@ -229,7 +229,7 @@ def describe_wait(wait: Wait | None, subject: Subject, now: float | None = None)
     fields["text"] = why
     if not why.endswith("."):
         fields["text"] = f"{why[:1].upper()}{why[1:]}."
-    if subject.noun == "study" and wait.cause in BLOCKED_CAUSES:
+    if as_sentence:
         why = fields["text"]
     if wait.can_skip is not None:
         why += _PARTIAL_ADVICE[wait.can_skip]

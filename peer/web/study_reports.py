@@ -250,7 +250,8 @@ class StudyReporter:
         return advice
 
     def _describe_wait(self, wait: Wait | None) -> dict[str, Any]:
-        return describe_wait(wait, Subject(self.log.card.name, self.log.id, noun="study", reference=self.reference), self._now)
+        subject = Subject(self.log.card.name, self.log.id, noun="study", reference=self.reference)
+        return describe_wait(wait, subject, self._now, as_sentence=wait is not None and wait.cause != WaitCause.ERROR)
 
     def _find_study_wait(self) -> Wait | None:
         log = self.log

@@ -8,9 +8,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import click
 import pytest
 
-from peer.cli.root_command import COMMANDS
+from peer.cli.root_command import COMMANDS, Root
 
 ROOT = Path(__file__).parents[3]
 HEAVY = ("numpy", "sklearn", "scipy", "rich", "starlette", "uvicorn", "zeroconf", "safetensors", "segno")
@@ -117,3 +118,15 @@ def test_json_error_includes_next_command(tmp_path: Path) -> None:
     ran = run("status", "--json", home=tmp_path)
     assert ran.returncode == 3
     assert json.loads(ran.stdout)["next"] == "chinwag init"
+
+
+def test_every_command_accepts_yes_once():
+    def check(command):
+        context = click.Context(command)
+        if isinstance(command, click.Group):
+            for name in command.list_commands(context):
+                check(command.get_command(context, name))
+        else:
+            assert sum("--yes" in parameter.opts for parameter in command.get_params(context)) == 1, command.name
+
+    check(Root("chinwag"))

@@ -1,15 +1,20 @@
 """Each wait is produced among real cores, and ends when its action is taken on the devices that it names."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 import pytest
 
+from peer.consent.grants import Grant
 from peer.core import events as ev
 from peer.core.studies.coordinator import Studies
 from peer.web.study_reports import StudyReporter
+from protocol.signed_envelopes import card_id, sign_card
+from protocol.task_drafts import draft_private_task
 from protocol.task_notices import NOTICES
-from scenarios.sim.secagg_test_network import Consortium, Device
+from protocol.tasks import Thresholds
+from scenarios.sim.network import Barrier
+from scenarios.sim.secagg_test_network import Consortium, Device, _draft_card
 from scenarios.sim.studies import SimulatedStudy
 from tests.peer.core.release_rule.test_lifecycle import change_first_rows, start
 from tests.peer.core.release_rule.test_stalled_sessions import start_with_holdout
@@ -17,6 +22,7 @@ from tests.peer.core.release_rule.test_unattended_updates import restore_while_a
 from tests.peer.core.secagg import test_absent_devices as fleet
 from tests.peer.core.studies.test_coordinator import MEAN, start_study
 from tests.peer.core.studies.test_per_site import start_after_a_task_and_a_correction
+from tests.peer.core.tasks import test_unreadable_files as files
 
 SITUATIONS = {}
 
@@ -28,11 +34,12 @@ class Situation:
     viewer: Device
     repair: Callable | None = None
     """The repair to which an action leads that only shows the problem, such as `chinwag doctor`. It is run on each named device."""
+    relays: list = field(default_factory=list)
 
     def get_wait(self):
         if isinstance(self.subject, SimulatedStudy):
             studies = self.viewer.node.extensions.get(Studies)
-            return StudyReporter(studies, self.subject.id, self.viewer.now()).describe()["wait"]
+            return StudyReporter(studies, self.subject.id, self.viewer.now(), lambda: self.relays).describe()["wait"]
         return self.viewer.get_status(self.subject)["wait"]
 
     def take(self, action):
@@ -64,6 +71,8 @@ class Situation:
                 device.feed(ev.ResumeSharing())
             case "raise-budget":
                 device.feed(ev.SetBudgetCap("rows", float(last_argument), ""))
+            case "reset-grant" | "check-grants":
+                device.feed(ev.SetGrant(scope, Grant()))
             case "accept-study":
                 subject.accept([device])
             case "start-study" | "refresh":
@@ -237,22 +246,158 @@ def stall_session(fault, size):
 def fail_job(job):
     world = Consortium(3)
     a = world.devices[0]
-    run = a.trainer.run
+    repair = break_job(a, job)
+
+    def free_space(device):
+        repair(device)
+        world.edit(device)
+
+    return Situation(world, world.create_task(world.devices), a, free_space)
+
+
+def break_job(device, job):
+    """Make one kind of job fail on a device, and return the function that repairs it."""
+    run = device.trainer.run
 
     def fail(request, now):
         if request.job == job:
             return ev.Trained(request.task, job, error="The disk is full.", facts={"next": "free some space"})
         return run(request, now)
 
-    def free_space(device):
-        device.trainer.run = run
+    device.trainer.run = fail
+    return lambda device: setattr(device.trainer, "run", run)
+
+
+@produces("paused", "check-grants", grant=Grant(until=1.0))
+@produces("paused", "reset-grant", grant=Grant(is_whole=False))
+def restrict_grant(grant):
+    world, task, a, *_ = start(3)
+    a.feed(ev.SetGrant(task, grant))
+    return Situation(world, task, a)
+
+
+@produces("failed", "diagnose")
+def fail_every_session():
+    world = Consortium(3)
+    sums = world.devices[2].node._exchanges.secagg._sums
+    sums.contribute = lambda task, *arguments: sums.abort(task, "a fault", arguments[-1])
+    task = world.create_task(world.devices, "immediate")
+    world.queue.run(600, lambda: world.devices[0].node.ledger.find_wait(task, world.devices[0].now()) and world.queue.now > 20)
+    return Situation(world, task, world.devices[0], lambda device: world.skip_days(0))
+
+
+@produces("budget", "raise-budget")
+def exceed_budget():
+    world = Consortium(3)
+    world.devices[0].feed(ev.SetBudgetCap("rows", 0.5, ""))
+    return Situation(world, create_noisy_task(world), world.devices[0])
+
+
+@produces("noisy-run-failed", "close", then="closed")
+def fail_noisy_training():
+    world = Consortium(3)
+    a = world.devices[0]
+    break_job(a, "aggregate")
+    return Situation(world, create_noisy_task(world), a)
+
+
+def create_noisy_task(world):
+    author = world.devices[0]
+    header = {"name": "noisy", "network": author.identity.network, "author": author.peer, "created": int(author.now())}
+    task = draft_private_task(replace(_draft_card(None, **header), thresholds=Thresholds(1, 3)), 2.0)
+    card = sign_card("task", task.encode(), author.identity.key)
+    world.tasks[card_id(card)] = task
+    for device in world.devices:
+        device.accept(card, card_id(card))
+    return card_id(card)
+
+
+@produces("unreadable", "check-status")
+def restart_without_file():
+    world, task, a, _, c = start(3, updates="immediate")
+    fleet.switch_off(world, c)
+    repair = break_job(c, "open")
+    world.wake(c)
+    fleet.append(world, a)
+
+    def restore_file(device):
+        repair(device)
         world.edit(device)
 
-    a.trainer.run = fail
-    return Situation(world, world.create_task(world.devices), a, free_space)
+    return Situation(world, task, a, restore_file)
+
+
+@produces("outdated", "update")
+def reconnect_without_ledger():
+    world, task, a, _, c = start(3, updates="immediate")
+    connections = c.node._connections
+    connections.extension_capabilities = tuple(set(connections.extension_capabilities) - {"ledger"})
+    fleet.switch_off(world, a)
+    world.wake(a)
+    fleet.append(world, a)
+    return Situation(world, task, a, lambda device: world.skip_days(0))
+
+
+@produces("waiving", "check-peers")
+def waive_while_a_witness_is_cut_off():
+    world, task, a, b, *_, e = start(5)
+    barrier = Barrier(frozenset({b.number, b.number + 1}), is_both=True)
+    world.network.raise_barrier(barrier)
+    e.feed(ev.LeaveTask(task, erase=False, at_once=True))
+    return Situation(world, task, a, lambda device: world.network.lift_barrier(barrier))
 
 
 # Studies
+
+
+@produces("site-loading", "check-status")
+def ask_sleeping_site():
+    world, study = start_study(4)
+    barrier = Barrier(frozenset({3}), is_both=True)
+    world.network.raise_barrier(barrier)
+    study.ask(**MEAN)
+    return Situation(world, study, study.analyst, lambda device: world.network.lift_barrier(barrier))
+
+
+@produces("site-slow", "diagnose", job="studies.step")
+@produces("site-permit", "check-study", job="ledger.compare", max_sites=64)
+@produces("cohort-check", "check-study", job="ledger.compare")
+def start_with_slow_site(job, **terms):
+    world = Consortium(4)
+    study = SimulatedStudy(world, updates="per-site", **terms)
+    site = world.devices[3]
+    delayed = []
+    train = site._train
+    site._train = lambda request, boots: delayed.append((request, boots)) if request.job == job else train(request, boots)
+
+    def finish_jobs(device):
+        site._train = train
+        while delayed:
+            train(*delayed.pop())
+
+    study.accept(world.devices[1:])
+    study.start()
+    return Situation(world, study, world.devices[1] if job == "studies.step" else study.analyst, finish_jobs)
+
+
+@produces("site-unreadable", "check-study")
+def refresh_with_locked_file():
+    world, study = start_study(3, updates="per-site")
+    run = files.lock_study_file(world.devices[2])
+    study.start()
+    return Situation(world, study, study.analyst, lambda device: setattr(device.trainer, "run", run))
+
+
+@produces("broker", "check-relay")
+def lose_broker():
+    situation = ask_without_site(is_paused=False)
+    relay = {"url": "mqtt://broker.example", "is_connected": False, "trouble": None}
+
+    def reconnect(device):
+        relay["is_connected"] = True
+        situation.world.wake(situation.world.devices[2])
+
+    return replace(situation, relays=[relay], repair=reconnect)
 
 
 @produces("few-sites", "accept-study", then="enrolling", n_sites=2)
@@ -321,7 +466,8 @@ def refresh_after_correction(viewer):
 def test_action_ends_its_wait(cause, kind):
     produce, arguments, following = SITUATIONS[cause, kind]
     situation = produce(**arguments)
-    situation.world.run(12)
+    if cause != "failed":  # That wait shows only between two attempts.
+        situation.world.run(12)
     wait = situation.get_wait()
     assert (wait["cause"], wait["action"]["kind"]) == (cause, kind)
 
