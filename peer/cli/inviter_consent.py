@@ -47,7 +47,7 @@ def allow_inviter(
     from ..api_client import READ_TIMEOUT_S
 
     with out.busy("connecting …"):
-        _wait_for_name(control, inviter)
+        wait_for_name(control, inviter)
     body = {"device": inviter, "trees": trees, "exact_answers": exact_answers, "exact_times": exact_times, "until": None}
     draft = control.post("/standing-grants", body | {"dry_run": True}, READ_TIMEOUT_S)
     out.print_info(*format_request(out, draft, dataset=draft["terms"]["dataset_name"], details="afterwards, chinwag grants --details"), "")
@@ -61,7 +61,8 @@ def format_grant(grant: dict[str, Any]) -> str:
     return f"{grant['terms']['device_name']} has standing consent for {grant['terms']['dataset_name']}, until you revoke it."
 
 
-def _wait_for_name(control: Control, peer_id: str) -> None:
+def wait_for_name(control: Control, peer_id: str) -> None:
+    """Wait until the device that made a link has announced its name. Raises ControlError on timeout."""
     from ..api_client import ControlError, Exit
 
     deadline = time.monotonic() + CONNECT_TIMEOUT_S

@@ -64,6 +64,13 @@ class StandingRevocation(RequestModel, frozen=True):
     leave: bool = False
 
 
+class StandingMove(RequestModel, frozen=True):
+    """A request to move a standing grant to another device. With `dry_run`, the consent text is returned and nothing is moved."""
+
+    device: str
+    dry_run: bool = False
+
+
 class SuggestionQuery(RequestModel, frozen=True):
     """A request for the standing grant that would cover requests like the accepted task or study with this id."""
 
@@ -115,6 +122,7 @@ def routes(daemon: Daemon, acceptor: StandingAcceptor) -> list[Route]:
         json_route("POST", path, api.create, summary, takes=NewStandingGrant, command="chinwag allow"),
         json_route("POST", path + "/suggest", api.suggest, StandingSuggestion, takes=SuggestionQuery, command="chinwag task accept"),
         json_route("POST", path + "/{id}/revoke", api.revoke, summary, takes=StandingRevocation, command="chinwag disallow"),
+        json_route("POST", path + "/{id}/move", api.move, summary, takes=StandingMove, command="chinwag recover LINK --move-consent"),
     ]
 
 
@@ -138,7 +146,27 @@ class StandingGrantApi:
             return self._describe(grant) | {"id": ""}
 
         await self._daemon.datasets.keep(self._daemon.datasets.require(terms.dataset).source)
+        return await self._add(grant, self._acceptor.load())
+
+    async def move(self, request: Request) -> Mapping[str, Any]:
+        """Revoke a standing grant and give another device one with the same limits, as after a recovery. Accepted tasks go on."""
+        params = await read_json_body(request, StandingMove)
+        if request.path_params["id"] not in [grant.id for grant in self._acceptor.list_active()]:
+            raise RequestRefused(404, "No such standing grant is in force.", "chinwag grants", Exit.USAGE)
         grants = self._acceptor.load()
+        earlier = next(grant for grant in grants if grant.id == request.path_params["id"])
+        peer = resolve_peer(self._daemon, params.device).hex()
+        names = {known["id"]: known["name"] for known in self._daemon.peers()}
+        grant = self._sign(msgspec.structs.replace(earlier.statement.terms, device=peer, device_name=names[peer]))
+        if params.dry_run:
+            return self._describe(grant) | {"id": ""}
+        grant.refused_names = list(earlier.refused_names)
+        earlier.revoked_at = grant.statement.at
+        return await self._add(grant, grants)
+
+    async def _add(self, grant: StandingGrant, grants: list[StandingGrant]) -> Mapping[str, Any]:
+        """Store a new grant after the earlier `grants`, and accept the requests that it covers."""
+        terms = grant.statement.terms
         for earlier in grants:
             before = earlier.statement.terms
             if (before.device, before.dataset) == (terms.device, terms.dataset) and earlier.revoked_at is None:

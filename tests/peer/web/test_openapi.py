@@ -79,6 +79,7 @@ def test_every_route_is_documented_and_matches_its_schema(tmp_path: Path, called
                 assert (await post(pi, "/standing-grants/suggest", {"id": task}))["draft"] is None
                 standing = await post(pi, "/standing-grants", {"device": "laptop", "source": rows[1]})
                 assert (await get(pi, "/standing-grants"))["grants"]
+                standing = await post(pi, f"/standing-grants/{standing['id']}/move", {"device": "laptop"})
                 await post(pi, f"/standing-grants/{standing['id']}/revoke")
                 assert (await get(pi, f"/predict/{task}"))["columns"]
                 await post(pi, f"/predict/{task}", {"values": {"temp": 20}})
