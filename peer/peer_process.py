@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+from starlette.types import ASGIApp, Receive, Scope, Send
+
 from .daemon.process_lifecycle import Daemon
 from .home.config import Config, Home
 from .web.api import Api
@@ -22,7 +24,8 @@ class RestServer:
     async def start(self, daemon: Daemon) -> str:
         """Start serving the daemon's API and return its loopback URL."""
         self._api = Api(daemon)
-        await self._web.start(self._api.app(self._web.token, self._web.sessions))
+        app = self._api.app(self._web.token, self._web.sessions)
+        await self._web.start(_hold_during_restarts(app, daemon))
         self._api.standing_acceptor.start()
         return self._web.url
 
@@ -31,6 +34,16 @@ class RestServer:
         if self._api is not None:
             self._api.standing_acceptor.stop()
         await self._web.stop()
+
+
+def _hold_during_restarts(app: ASGIApp, daemon: Daemon) -> ASGIApp:
+    """Make requests wait while the daemon replaces its runtime. They would otherwise fail as if it were not running."""
+
+    async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+        await daemon.wait_for_runtime()
+        await app(scope, receive, send)
+
+    return serve
 
 
 def create_daemon(home: Home, config: Config, *, stop_with_stdin: bool = False) -> Daemon:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import hashlib
 from dataclasses import field
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Final
 
 from cryptography import x509
@@ -116,16 +117,25 @@ def is_renewable(certificate: MemberCertificate, now: float) -> bool:
 # Issuance
 
 
-def make_root(root_key: Ed25519PrivateKey, now: float) -> bytes:
-    """Create the self-signed root certificate of a new network, in DER form."""
+def make_root(root_key: Ed25519PrivateKey, now: float, since: float | None = None) -> bytes:
+    """Create the self-signed root certificate of a new network, in DER form.
+
+    With `since`, the validity period covers both what it would be at that time and what it would be at `now`.
+    """
     name = _build_name(peer_id(root_key), NETWORK)
-    return _issue(name, root_key.public_key(), name, root_key, int(now), int(now) + ROOT_DAYS * DAY_S, path_length=1)
+    if since is None:
+        since = now
+    start = int(min(now, since))
+    end = int(max(now, since)) + ROOT_DAYS * DAY_S
+    return _issue(name, root_key.public_key(), name, root_key, start, end, path_length=1)
 
 
 def issue_authority(root_key: Ed25519PrivateKey, root_der: bytes, public: Ed25519PublicKey, holder: PeerId, now: float) -> bytes:
     """Issue a DER intermediate CA certificate that allows the peer `holder` to admit new members. `public` is the key to certify."""
     root = _parse(root_der)
-    return _issue(_build_name(holder, INVITER), public, root.certificate.subject, root_key, int(now), root.end, path_length=0)
+    # An authority is never renewed, so a clock that is ahead must not postpone it. Only the founder's begins with the root.
+    start = min(int(now), root.begin + CLOCK_SKEW_S + 1)
+    return _issue(_build_name(holder, INVITER), public, root.certificate.subject, root_key, start, root.end, path_length=0)
 
 
 def issue_leaf(
@@ -316,6 +326,12 @@ def verify_chain(root_der: bytes, inviter_der: bytes, leaf_der: bytes, now: floa
     _require_issued(parsed, _parse(inviter_der))
     _require_valid_at(parsed, now, "the membership")
     return member
+
+
+@lru_cache(16)
+def is_founder_authority(root_der: bytes, authority_der: bytes) -> bool:
+    """Return True if a verified authority is the founder's, which is the one that was made together with the root (SPEC 6.9)."""
+    return _parse(authority_der).begin == _parse(root_der).begin
 
 
 def _require_issued(parsed: _ParsedCertificate, issuer: _ParsedCertificate) -> None:

@@ -33,6 +33,7 @@ __all__ = [
     "LAPSED_DAYS",
     "LEAF_DAYS",
     "MAX_FORMER_NETWORKS",
+    "ROOT_SINCE",
     "Authority",
     "BadCertificate",
     "BadKey",
@@ -61,6 +62,9 @@ __all__ = [
 
 MAX_FORMER_NETWORKS: Final = 6
 """Number of former network ids that a peer remembers after recoveries. More would not fit the longest invite link."""
+
+ROOT_SINCE: Final = 1_767_225_600
+"""A Unix time in the past, 2026-01-01, from which a device's new root is valid whatever its clock shows. A root cannot be renewed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,10 +146,14 @@ class Identity:
         verify_chain(self.root, self.inviter, self.leaf, now)
 
 
-def found_network(root_seed: bytes, authority_seed: bytes, peer_seed: bytes, now: float) -> Identity:
-    """Create a network from three random 32-byte seeds and return its founder's identity."""
-    root_key, authority_key, key = key_from_seed(root_seed), key_from_seed(authority_seed), key_from_seed(peer_seed)
-    root = make_root(root_key, now)
-    authority = issue_authority(root_key, root, authority_key.public_key(), peer_id(key), now)
+def found_network(root_seed: bytes, authority_seed: bytes, peer_seed: bytes, now: float, since: float | None = None) -> Identity:
+    """Create a network from three random 32-byte seeds and return its founder's identity. The root is also valid from `since`."""
+    root_key = key_from_seed(root_seed)
+    authority_key = key_from_seed(authority_seed)
+    key = key_from_seed(peer_seed)
+    if since is None:
+        since = now
+    root = make_root(root_key, now, since)
+    authority = issue_authority(root_key, root, authority_key.public_key(), peer_id(key), min(now, since))
     leaf = issue_leaf(authority_key, authority, key.public_key(), now)
     return Identity(key, root, authority, leaf, authority_key, authority, root_key)

@@ -42,9 +42,10 @@ from .identity import (
     seed_of,
 )
 from .light_dataclasses import dataclass
+from .membership_rules import MemberRegister, NotFormerMember
 from .messages import PEER, CloseCode, Join, Joined
 from .peer_records import ADDRESS, MAX_ADDRESSES, parse_address
-from .recovery import FormerNetworks, NotFormerMember, link_identities, list_chains, list_memberships
+from .recovery import link_identities, list_chains, list_memberships
 from .wire import Bool, Bytes, Many, Nested, Structure, Text, UInt, WireError, decode, optional, wire
 
 MAX_INVITE_ADDRESSES: Final = MAX_ADDRESSES
@@ -231,19 +232,22 @@ class Joiner:
 class RecoveryJoiner(Joiner):
     """The client side of the join handshake for a member that follows a recovery link (SPEC 21.2).
 
-    It keeps the key of `member`, and accepts the new root only from a device that `former` knows as a member in good standing.
+    It keeps the key of `member`, and accepts the new root only from a device that `register` knows as a member in good standing.
     """
 
-    def __init__(self, invite: Invite, listener: bytes, name: str, member: Identity, former: FormerNetworks, now: float) -> None:
+    def __init__(self, invite: Invite, listener: bytes, name: str, member: Identity, register: MemberRegister, now: float) -> None:
         seed = seed_of(member.key)
         super().__init__(invite, listener, name, seed, seed, now)
         self._member = member
-        self._former = former
+        self._register = register
         self._join = replace(self._join, inviter_key=None, former=list_chains(list_memberships(member)))
 
     def _accept(self, identity: Identity, joined: Joined) -> None:
+        founder = PeerId(self._invite.inviter)
+        if not self._register.may_lead(founder):
+            return self._fail("the device that made this link was revoked")
         try:
-            self._former.verify_member(PeerId(self._invite.inviter), joined.former or ())
+            self._register.verify_member(founder, joined.former or ())
         except NotFormerMember as error:
             return self._fail(f"the device that made this link {error}")
         self.identity = link_identities(self._member, identity)
@@ -251,6 +255,7 @@ class RecoveryJoiner(Joiner):
     def _fail(self, reason: str, code: int | None = None) -> None:
         if code == CloseCode.INVITE_REFUSED:
             reason = "the link has expired or was withdrawn, or this device was revoked or is from another network"
+            reason += "; `chinwag inbox` on the new founder shows whether it waits for a decision"
         super()._fail(reason, code)
 
 

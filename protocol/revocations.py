@@ -12,6 +12,7 @@ therefore reach equal digests, and an inviter can grow the set only by a bounded
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Callable
 from typing import Final
 
 from .forward_compat import decode_known
@@ -77,6 +78,12 @@ class _StoredRevocation:
     subject: PeerId
 
 
+def open_revocation(card: bytes) -> tuple[PeerId, RevocationBody]:
+    """Verify a revocation's signature, and return the id of the signing key and the content. Raises WireError."""
+    signer, body = open_card(REVOCATION, card)
+    return signer, build(RevocationBody, decode_known(RevocationBody, body).fields)
+
+
 class Revocations:
     """The set of verified revocations that this peer knows for its network."""
 
@@ -96,8 +103,7 @@ class Revocations:
         envelope_id = card_id(card)
         if envelope_id in self._entries and self._entries[envelope_id].card == card:
             return False  # Neighbours resend their entire set, so skip the two or three signature checks for known entries.
-        signer, body = open_card(REVOCATION, card)
-        revocation = build(RevocationBody, decode_known(RevocationBody, body).fields)
+        signer, revocation = open_revocation(card)
         authority = None if signer == self._root else self._verify_issuer(revocation, key_id(signer))
         if authority is None and revocation.certificate is not None:
             raise BadSignature("the root revokes a key, not one certificate of it")
@@ -118,14 +124,26 @@ class Revocations:
         """Return all signed revocations, sorted by id."""
         return tuple(self._entries[envelope_id].card for envelope_id in sorted(self._entries))
 
+    def list_cards_about(self, peer: PeerId) -> list[bytes]:
+        """Return the signed revocations whose subject is `peer`."""
+        return [self._entries[ids[peer]].card for ids in self._ids.values() if peer in ids]
+
     def digest(self) -> bytes:
         """Return the SHA-256 hash of the sorted revocation ids, which peers use to compare their sets."""
         return hashlib.sha256(b"".join(sorted(self._entries))).digest()
 
     def is_revoked(self, certificate: MemberCertificate) -> bool:
         """Return True if a membership certificate is revoked, either directly or because the member that issued it was expelled."""
-        authority, peer = (certificate.issuer, certificate.invited_by), certificate.peer
-        return peer in self._ids[None] or self._is_authority_revoked(authority) or peer in self._ids.get(authority, {})
+        return self.names(certificate) or self._is_authority_revoked((certificate.issuer, certificate.invited_by))
+
+    def names(self, certificate: MemberCertificate) -> bool:
+        """Return True if the root or the certificate's issuer has revoked its holder."""
+        authority = (certificate.issuer, certificate.invited_by)
+        return self.is_key_revoked(certificate.peer) or certificate.peer in self._ids.get(authority, {})
+
+    def is_key_revoked(self, peer: PeerId) -> bool:
+        """Return True if the root has revoked the peer, whichever certificate it presents."""
+        return peer in self._ids[None]
 
     @property
     def revoked_peers(self) -> frozenset[PeerId]:
@@ -169,24 +187,25 @@ class Revocations:
         del self._ids[entry.authority][entry.subject]
 
 
-def revoke(identity: Identity, subject: bytes, now: float) -> bytes:
+def revoke(identity: Identity, subject: bytes, now: float, get_name: Callable[[PeerId], str] = format_short_id) -> bytes:
     """Create a signed revocation of `subject`, which is a peer id or a DER leaf certificate.
 
     An inviter other than the founder must pass the certificate. Raises MayNotRevoke with a user-facing message.
     """
     leaf = None if len(subject) == 32 else MemberCertificate.from_der(subject)
     peer = PeerId(subject) if leaf is None else leaf.peer
+    name = get_name(peer)
     if peer == identity.peer:
         raise MayNotRevoke("a peer cannot revoke itself")
     if identity.root_key is not None:
         return sign_card(REVOCATION, RevocationBody(peer, int(now)).encode(), identity.root_key)
     if identity.authority is None or identity.authority_key is None:
-        raise MayNotRevoke(f"only an inviter may revoke; ask whoever invited {format_short_id(peer)}, or the network's founder")
+        raise MayNotRevoke(f"only an inviter may revoke; ask whoever invited {name}, or the network's founder")
     if leaf is None:
-        raise MayNotRevoke(f"{format_short_id(peer)} has never connected to this peer; ask whoever invited it, or the network's founder")
-    if leaf.issuer != Authority.from_der(identity.authority).key:
-        raise MayNotRevoke(
-            f"{format_short_id(peer)} is a member through {format_short_id(leaf.invited_by)}; ask there, or the network's founder"
-        )
+        raise MayNotRevoke(f"{name} has never connected to this peer; ask whoever invited it, or the network's founder")
+    if leaf.invited_by == peer:
+        raise MayNotRevoke(f"{name} can invite; only the founder can revoke an inviter, and only a recovery removes the founder")
+    if (leaf.issuer, leaf.invited_by) != (Authority.from_der(identity.authority).key, identity.peer):
+        raise MayNotRevoke(f"{name} is a member through {get_name(leaf.invited_by)}; ask there, or the network's founder")
     body = RevocationBody(peer, int(now), leaf.der, identity.authority)
     return sign_card(REVOCATION, body.encode(), identity.authority_key)

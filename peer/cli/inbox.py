@@ -44,7 +44,7 @@ INSTALLABLE_STATES: Final = ("ready", "lacks-extras")
 class InboxItem:
     """A decision that waits for the owner. An item without a `decline` command can only be granted or left waiting."""
 
-    kind: RequestKind | Literal["device", "software"]
+    kind: RequestKind | Literal["device", "revocation", "software"]
     name: str
     sentence: str
     next: str
@@ -57,7 +57,8 @@ def inbox(lists_only: bool) -> None:
     """List everything that waits for your decision, and go through it item by item.
 
     The items are requests to take part in a task or study, updates that need your approval, held questions, requests for scores, new
-    devices to confirm, and software releases to install. Reviewing an item shows its terms, and nothing is granted until you confirm them.
+    devices and revocations to confirm, and software releases to install. Reviewing an item shows its terms, and nothing is granted until
+    you confirm them.
 
     A task or study reads the default dataset, unless you answer "other data".
 
@@ -81,6 +82,8 @@ def list_waiting(control: Control, status: Mapping[str, Any], studies: Sequence[
     """Return the items of the inbox, given the responses to `GET /status` and `GET /studies`. Those that hold up others come first."""
     activities = list_activities(status, fetch_list(control, "tasks"), studies)
     items = [_describe_device(device) for device in fetch_list(control, "pending")]
+    for revocation in status.get("membership", {}).get("pending_revocations", ()):
+        items.append(_describe_revocation(revocation))
     names = [activity.name for activity in activities]
     for approval in fetch_list(control, "approvals"):
         items.append(_describe_approval(approval, is_name_unique=names.count(approval["name"]) <= 1))
@@ -103,6 +106,11 @@ def _describe_device(device: Mapping[str, Any]) -> InboxItem:
     sentence = f"{device['name']} has joined, and receives nothing until you confirm its verification words."
     command = f"chinwag admit {device['short']}"
     return InboxItem("device", device["name"], sentence, command, f"{command} --other")
+
+
+def _describe_revocation(revocation: Mapping[str, Any]) -> InboxItem:
+    command = f"chinwag revoke {revocation['short']}"
+    return InboxItem("revocation", revocation["name"], revocation["message"], command, f"{command} --dismiss")
 
 
 def _describe_approval(approval: Mapping[str, Any], *, is_name_unique: bool) -> InboxItem:

@@ -175,7 +175,7 @@ def _ensure_identity(home: Home, force: bool) -> tuple[Identity, bool]:
 
     `force` creates new ones in any case. Raise ControlError if that would replace the identity of a running daemon.
     """
-    from protocol.identity import found_network
+    from protocol.identity import ROOT_SINCE, found_network
 
     from ..api_client import Control, ControlError, Exit
     from ..home.config import NoPeerHere, load_identity, save_identity
@@ -187,7 +187,7 @@ def _ensure_identity(home: Home, force: bool) -> tuple[Identity, bool]:
             pass
     elif home.control.exists() and Control.of(home.path).is_answering():
         raise ControlError("The daemon of this identity is running.", "chinwag stop", Exit.REFUSED)
-    identity = found_network(os.urandom(32), os.urandom(32), os.urandom(32), time.time())
+    identity = found_network(os.urandom(32), os.urandom(32), os.urandom(32), time.time(), ROOT_SINCE)
     save_identity(home, identity)
     return identity, True
 

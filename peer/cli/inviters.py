@@ -8,6 +8,7 @@ from urllib.parse import quote
 import click
 
 from ..terminal.output import CommandOutput, get_output
+from .membership import unneeded_yes_option
 from .root_command import Command
 
 if TYPE_CHECKING:
@@ -16,10 +17,12 @@ if TYPE_CHECKING:
 
 @click.command(cls=Command, short_help="Let another member invite devices.")
 @click.argument("device", required=False)
-def promote(device: str | None) -> None:
+@click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask. This needs DEVICE.")
+def promote(device: str | None, is_sure: bool) -> None:
     """Let an existing member invite devices and renew memberships, so that the network does not depend on one device.
 
-    Run this on the network's founder while DEVICE is connected. The right can be taken back only by revoking the device.
+    Run this on the network's founder while DEVICE is connected. The right can be taken back only by revoking the device, which from then
+    on only the founder can do.
     """
     from ..api_client import Control, ControlError, Exit
 
@@ -28,7 +31,7 @@ def promote(device: str | None) -> None:
     if device is not None:
         _promote_member(out, control, device, device)
         return
-    if not out.is_terminal:
+    if is_sure or not out.is_terminal:
         raise ControlError("Name the device that may invite.", "chinwag promote DEVICE", Exit.USAGE)
     candidates = _list_candidates(control.get("/status"))
     if not candidates:
@@ -40,10 +43,12 @@ def promote(device: str | None) -> None:
 
 @click.command(cls=Command, short_help="Renew a member's certificate now.")
 @click.argument("devices", metavar="DEVICE...", nargs=-1, required=True)
+@unneeded_yes_option
 def renew(devices: tuple[str, ...]) -> None:
     """Renew the certificates of connected members from this device.
 
-    Renewal is automatic. Use this before you revoke an inviter, because that also revokes every certificate that it signed.
+    Renewal is automatic. Use this on the founder before you revoke an inviter, because that also revokes every certificate that it
+    signed. Another inviter can renew only the certificates that it signed itself.
     """
     from ..api_client import JOIN_TIMEOUT_S, Control
 

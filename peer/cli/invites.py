@@ -27,6 +27,7 @@ CREATION_OPTIONS = ("ttl", "devices", "may_invite", "confirm", "has_code")
 @click.option("--qr/--no-qr", "has_code", default=None, help="Draw the QR code (default: on a terminal).")
 @click.option("--list", "is_listing", is_flag=True, help="List this device's open invites instead.")
 @click.option("--withdraw", "withdrawn", metavar="ID", help="Withdraw an open invite, or all of them with 'all'.")
+@click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask whether to appoint a second inviter.")
 @click.pass_context
 def invite(
     context: click.Context,
@@ -37,6 +38,7 @@ def invite(
     has_code: bool | None,
     is_listing: bool,
     withdrawn: str | None,
+    is_sure: bool,
 ) -> None:
     """Create an invite link for one or more devices.
 
@@ -60,7 +62,7 @@ def invite(
         _withdraw_invites(out, control, withdrawn)
         return
 
-    if out.is_terminal and not may_invite:
+    if out.is_terminal and not may_invite and not is_sure:
         may_invite = offer_second_inviter(out, control, with_new_device=devices == 1)
     request: dict[str, Any] = {"ttl_s": ttl, "may_invite": may_invite}
     if confirm:

@@ -15,11 +15,15 @@ if TYPE_CHECKING:
     from ..api_client import Control
     from ..home.config import Home
 
+# A script can pass --yes to every membership command, whether or not that one would ask.
+unneeded_yes_option = click.option("--yes", "-y", is_flag=True, expose_value=False, help="Accepted for scripts; no confirmation is needed.")
+
 
 @click.command(cls=Command)
 @click.argument("link", nargs=-1, required=True)
 @click.option("--name", help="Name shown to other devices (default: the host name).")
 @click.option("--leave-network", is_flag=True, help="Leave the current network.")
+@unneeded_yes_option
 def join(link: tuple[str, ...], name: str | None, leave_network: bool) -> None:
     """Join a network using an invite link.
 
@@ -134,7 +138,8 @@ def save_static_addresses(home: Home, addresses: tuple[str, ...]) -> None:
 @click.command(cls=Command)
 @click.argument("device", required=False)
 @click.option("--same/--other", "is_same", default=None, help="Confirm that both screens show the same words, or report that they differ.")
-def admit(device: str | None, is_same: bool | None) -> None:
+@click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask. This needs --same or --other.")
+def admit(device: str | None, is_same: bool | None, is_sure: bool) -> None:
     """Confirm a new device's verification words.
 
     A device invited with `--confirm` receives nothing derived from this device's rows until you confirm that both show the same words.
@@ -142,6 +147,8 @@ def admit(device: str | None, is_same: bool | None) -> None:
     """
     from ..api_client import Control, ControlError, Exit
 
+    if is_sure and is_same is None:
+        raise click.UsageError("--yes cannot compare the words for you. Add --same or --other.")
     out = get_output()
     control = Control.of(out.home)
     waiting = control.get("/pending")["pending"]
@@ -165,6 +172,7 @@ def admit(device: str | None, is_same: bool | None) -> None:
 @click.command(cls=Command)
 @click.argument("device")
 @click.argument("name", required=False)
+@unneeded_yes_option
 def name(device: str, name: str | None) -> None:
     """Set a local nickname for a device.
 
@@ -181,30 +189,54 @@ def name(device: str, name: str | None) -> None:
 
 @click.command(cls=Command)
 @click.argument("peer")
+@click.option("--dismiss", is_flag=True, help="Keep PEER instead, and dismiss the revocation of it that waits in the founder's inbox.")
 @click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
-def revoke(peer: str, is_sure: bool) -> None:
+def revoke(peer: str, dismiss: bool, is_sure: bool) -> None:
     """Permanently remove a device from the network.
 
-    PEER is an id, a short id or a name. The revocation takes effect locally before the next exchange and is sent to all members ahead of
-    other messages. Revoking an inviter also revokes the members whose certificates it signed.
+    PEER is an id, a short id or a name. The command first says what will happen to the device's rows and to new tasks. The revocation
+    takes effect locally at once and is sent to all members ahead of other messages. Only the founder can revoke an inviter, which also
+    revokes the members whose certificates that inviter signed.
     """
+    from urllib.parse import quote
+
     from ..api_client import Control, ControlError, Exit
 
     out = get_output()
     control = Control.of(out.home)
-    dependents = _list_dependents(control, peer)
+    path = f"/peers/{quote(peer, safe='')}"
+    preview = _fetch_preview(control, path, peer)
+    name = preview["name"]
+    if dismiss:
+        out.print_result(control.post(f"{path}/keep") | {"revoked": False}, f"{name} stays a member.")
+        return
+    if preview["refusal"] is not None:
+        raise ControlError(preview["refusal"], None, Exit.REFUSED)
+    dependents = preview["dependents"]
     if dependents:
-        out.note(f"{peer} signed the certificates of {', '.join(dependents)}, which are revoked with it.")
+        out.note(f"{name} signed the certificates of {', '.join(dependents)}, which are revoked with it.")
     if dependents and not is_sure:
         out.note(f"To keep them, first run: {shlex.join(['chinwag', 'renew', *dependents])}")
+    out.print_info(*preview["effects"])
     if not is_sure:
         if not out.is_terminal:
             raise ControlError("A revocation cannot be undone.", f"chinwag revoke {shlex.quote(peer)} --yes", Exit.USAGE)
-        click.confirm(f"Revoke {peer}'s membership? This cannot be undone", abort=True)
+        click.confirm(f"Revoke {name}'s membership? This cannot be undone", abort=True)
     answer = control.post("/revocations", {"peer": peer})
-    out.print_result(answer | {"revoked": True}, f"{peer} is no longer a member. Its rows leave the model with the next epoch.")
+    result = answer | {"revoked": True, "dependents": dependents, "effects": preview["effects"]}
+    out.print_result(result, f"{name} is no longer a member.")
     if any(entry["devices"] is not None for entry in _fetch_list(control, "invites")):
         out.next("chinwag invite --list", "an invite is still open, and anyone with its link can join under a new id")
+
+
+def _fetch_preview(control: Control, path: str, reference: str) -> dict[str, Any]:
+    """Fetch the consequences of a revocation. The daemon of an earlier release reports only who signed each certificate."""
+    from ..api_client import ControlError
+
+    try:
+        return control.get(f"{path}/revocation")
+    except ControlError:
+        return {"name": reference, "dependents": _list_dependents(control, reference), "effects": [], "refusal": None}
 
 
 def _list_dependents(control: Control, reference: str) -> list[str]:

@@ -193,7 +193,8 @@ class ConnectionManager:
         """Ask a neighbour that can issue certificates to renew this peer's membership certificate, if it is nearing expiry."""
         if INVITER not in hello.capabilities or not self._membership.wants_renewal(link.peer, now):
             return []
-        self._membership.note_renewal_request(now)
+        assert link.peer is not None
+        self._membership.note_renewal_request(link.peer, now)
         return [self._links.send_message(link, Renew())]
 
     def send_checkpoint(self, link: Link, now: Seconds) -> list[Action]:

@@ -130,13 +130,18 @@ class OwnerCommands:
 
     def revoke(self, peer: PeerId, now: Seconds) -> list[Action]:
         """Revoke a member and notify the network, or refuse if this device lacks the authority."""
-        name = self._view.name(peer)
         try:
-            card, actions = self._membership.revoke(peer, now)
+            cards = self._membership.sign_revocations(peer, now, self._view.name)
         except MayNotRevoke as error:
             return [Notify("command.refused", {"reason": str(error)})]
-        self._view.display_names[peer] = name  # Keep the name for display, since the peer's record is deleted.
-        return [*actions, Persist((KeepName(peer, name),)), *self._cards.spread_revocation(card, None, now)]
+        actions: list[Action] = []
+        for subject, card in cards.items():
+            name = self._view.name(subject)
+            self._view.display_names[subject] = name  # Keep the name for display, since the peer's record is deleted.
+            actions += self._membership.add_revocation(card)
+            actions.append(Persist((KeepName(subject, name),)))
+            actions += self._cards.spread_revocation(card, None, now)
+        return actions
 
     def reconnect(self, now: Seconds) -> list[Action]:
         """Close all established connections, so that the next handshakes present this device's current certificates and capabilities."""

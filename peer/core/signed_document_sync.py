@@ -24,7 +24,7 @@ from .events import Action, Notify, Persist, Seconds, TaskId
 from .overlay.clone_detection import CloneVerdict
 from .overlay.connection_table import Link, Links
 from .overlay.dissemination import Dissemination
-from .overlay.membership import Membership
+from .overlay.membership import SELF_REVOKED, Membership
 from .overlay.partial_view import View
 from .overlay.reputation import Reputation
 from .persisted_records import DeferredWrites, KeepName, KeepRecord, KeepTask, Saved
@@ -132,9 +132,11 @@ class CardSync:
                 participation.drop_request()
             else:
                 participation.request_own_epoch(now)
+        actions = self._membership.close_restored_invites(now)
         if verdict is CloneVerdict.PAST or clone is None:
-            return [Notify("identity.restored", {})]
-        actions = [*self._connections.announce_record(now), Notify("identity.copied", {**clone, "addresses": " ".join(clone["addresses"])})]
+            return [*actions, Notify("identity.restored", {})]
+        actions += self._connections.announce_record(now)
+        actions.append(Notify("identity.copied", {**clone, "addresses": " ".join(clone["addresses"])}))
         return actions + (
             [a for k in self._links for a in self._connections.close(k, CloseCode.NORMAL, now)] if self._membership.is_silent(now) else []
         )
@@ -161,7 +163,9 @@ class CardSync:
         check_definition(task)
         if task.amends is not None:
             return []  # Each peer derives extended task definitions from the proposed categories (SPEC 12.2).
-        if self._membership.is_barred(signer) and not is_taken_over:
+        if self._membership.is_known_revoked(signer) and not is_taken_over:
+            if signer == self._me:
+                return [Notify("command.refused", {"reason": SELF_REVOKED})]
             if len(self._orphans) < MAX_ORPHANS:
                 self._orphans[task_id] = card
             return []

@@ -56,6 +56,8 @@ def build_notification(kind: str, facts: Mapping[str, Any], tasks: Callable[[], 
         return f"This device joined {facts['task']}", f"{facts['author']} has your standing consent for {facts['dataset']}."
     if kind == "approval.requested":
         return f"{facts['task']} waits for your approval", "Open Chinwag to see what the others could then work out."
+    if kind == "revocation.pending":
+        return f"Remove {facts['name']}?", "Another device has revoked it. Open Chinwag to remove or keep it."
     if kind == "member.joined" and facts.get("is_waiting"):
         return f"{facts['name']} wants to join", "Open Chinwag to compare the words on both screens."
     return None

@@ -31,6 +31,10 @@ EVENT_TEMPLATES: Final[Mapping[str, str]] = {
     "peer.disconnected": "{name} disconnected: {reason}",
     "peer.lost": "{name} has been unreachable for too long; its data leaves the model in the next epoch",
     "peer.revoked": "a member was revoked",
+    "revocation.pending": "a revocation of {name} waits for your decision; run chinwag inbox",
+    "revocation.dismissed": "{name} stays a member; its revocation was dismissed",
+    "invites.closed": "the open invites were closed, because they come from a backup or a copied disk",
+    "clock.corrected": "the clock was set back by {seconds} s; reconnecting",
     "member.joined": "{name} has joined the network; its screen shows: {words}",
     "peer.named": "a device was renamed to {name}",
     "guest.welcome": "{name} was confirmed: the verification words matched",
@@ -107,6 +111,9 @@ LEVELS: Final[Mapping[str, int]] = {
     "identity.revoked": logging.ERROR,
     "identity.copied": logging.ERROR,
     "identity.restored": logging.WARNING,
+    "revocation.pending": logging.WARNING,
+    "invites.closed": logging.WARNING,
+    "clock.corrected": logging.WARNING,
 }
 """Log levels of events that are not INFO.
 

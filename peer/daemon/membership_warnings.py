@@ -17,11 +17,14 @@ FULL_MESH_PEERS: Final = 24
 MAX_NAMED: Final = 5
 """Number of devices that one warning names."""
 
+CLOSED_INVITES_WARNING_S: Final = 7 * DAY_S
+"""Seconds for which the owner is told that a restore has closed invites, which is the usual lifetime of a fleet's link."""
+
 RECOVER_COMMAND: Final = "chinwag recover"
 
 
 class MembershipWarning(NamedTuple):
-    """A warning of the kind "expiring", "single-inviter" or "recovery-incomplete", with the command that resolves it and a hint."""
+    """A warning about membership, with the command that resolves it and a hint."""
 
     kind: str
     message: str
@@ -45,7 +48,27 @@ def find_membership_warnings(status: Mapping[str, Any], now: float) -> list[Memb
         message = f"Not yet in the recovered network: {format_names(membership['awaiting_recovery'])}."
         hint = "prints the command for them; remove a lost device with chinwag revoke"
         warnings.append(MembershipWarning("recovery-incomplete", message, RECOVER_COMMAND, hint))
+    pending = [entry["name"] for entry in membership["pending_revocations"]]
+    if pending:
+        message = f"Revoked by another device, but not removed until you decide: {format_names(pending)}."
+        hint = "removes it; add --dismiss to keep it"
+        warnings.append(MembershipWarning("revocation-pending", message, "chinwag revoke DEVICE", hint))
+    closed_at = membership["invites_closed_at"]
+    if closed_at is not None and now - closed_at < CLOSED_INVITES_WARNING_S:
+        message = "This device was restored from a backup or copied, so its open invites and recovery links were closed."
+        warnings.append(MembershipWarning("invites-closed", message, "chinwag invite", "if devices still have to join"))
     return warnings
+
+
+def explain_pending_revocation(entry: Mapping[str, Any]) -> str:
+    """Tell the founder's owner who revoked a device, and why that is not in force."""
+    signer = entry["signer"] or "A former founder"
+    fact = f"{signer} revoked {entry['name']}"
+    if entry["revoked_inviter"] is not None:
+        fact = f"{signer} revoked {entry['revoked_inviter']}, which had invited {entry['name']}"
+    if entry["reporter"] is not None:
+        return f"{fact}, as {entry['reporter']} reported after the recovery. Whoever holds a lost device could have done that."
+    return f"{fact}, but that does not cover the last certificate of {entry['name']} that this device saw."
 
 
 def warn_of_expiry(until: float, now: float) -> MembershipWarning | None:

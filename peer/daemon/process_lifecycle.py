@@ -17,12 +17,13 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
 
-from protocol.identity import Identity, PeerId, format_short_id
+from protocol.identity import Identity, PeerId, format_short_id, is_renewable
 from protocol.joining import Invite, read_link
 from protocol.peer_records import parse_address
 from protocol.recovery import refound_network
@@ -53,7 +54,7 @@ from .desktop_notifications import build_notification, show_notification
 from .event_stream import EventRing
 from .forecast_cache import ForecastCache
 from .logs import log_event
-from .membership_warnings import find_membership_warnings
+from .membership_warnings import explain_pending_revocation, find_membership_warnings
 from .runtime import PeerRuntime
 from .sd_notify import SystemdNotifier
 
@@ -63,6 +64,15 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 STDIN: Final = 0
+
+MAX_CLOCK_LEAD_S: Final = 120.0
+"""Seconds by which the core's clock may lead a system clock that was set back. It absorbs such a step within four minutes."""
+
+CLOCK_CHECK_S: Final = 5.0
+"""Seconds between comparisons of the two clocks."""
+
+RESTART_WAIT_S: Final = 10.0
+"""Seconds for which a request waits while the runtime is replaced, which normally takes less than one."""
 
 DECLINED: Final = describe_wait(Wait(WaitCause.DECLINED), Subject("", b""))
 """Status fields that replace those of an offered task once the owner has declined it."""
@@ -94,6 +104,7 @@ class Daemon:
         self._stop = asyncio.Event()
         self._restart_lock = asyncio.Lock()
         self._runtime: PeerRuntime | None = None
+        self._has_runtime = asyncio.Event()
         self._running: asyncio.Task[None] | None = None
         self._reloading: asyncio.Task[None] | None = None
         self._migrating: asyncio.Task[None] | None = None
@@ -112,6 +123,7 @@ class Daemon:
         """Run until stopped. Raises ControlError or ConfigError if the daemon cannot start or continue."""
         with self._handle_signals():
             watchdog = asyncio.create_task(self._supervisor.run_watchdog(), name="watchdog")
+            clock_watch = asyncio.create_task(self._follow_clock(), name="clock")
             try:
                 await self._start_runtime(self._sources.config.peer.port)
                 await self._synchronize_feeds()
@@ -126,6 +138,7 @@ class Daemon:
             finally:
                 self._supervisor.stopping()
                 watchdog.cancel()
+                clock_watch.cancel()
                 if self._migrating is not None:
                     self._migrating.cancel()
                 self.ring.close()
@@ -177,6 +190,8 @@ class Daemon:
         tasks = self.forecasts.add_summaries(tasks, self.clock.now())
         status = {**result, "tasks": self._sources.add_serving(tasks), **own}
         status["membership"] = self.node.extensions.get(MembershipCommands).describe(status["members"], self.clock.now())
+        for entry in status["membership"]["pending_revocations"]:
+            entry["message"] = explain_pending_revocation(entry)
         status["membership"]["warnings"] = [warning._asdict() for warning in find_membership_warnings(status, self.clock.now())]
         return status
 
@@ -343,7 +358,7 @@ class Daemon:
             self.publish("network.recovered", {"network": identity.network.hex(), "founder": self._sources.config.peer.name})
 
     async def follow_recovery(self, link: str) -> PeerId:
-        """Move to the root of a recovery link, keeping all state, and return the new founder's id. Repeating this changes nothing.
+        """Move to the root of a recovery link, keeping all state, and return the new founder's id. Repeating this is harmless.
 
         Raises ControlError on failure, in which case the device stays in its current network.
         """
@@ -353,17 +368,20 @@ class Daemon:
             return founder
         self._check_may_recover()
         async with self._restart_lock:
-            history = self.node.membership.collect_history()
-            if founder in history.revoked_peers:
+            register = self.node.membership.register
+            if not register.may_lead(founder):
                 remedy = "chinwag recover, on a member that was not revoked"
                 raise ControlError("The device that made this link was revoked.", remedy, Exit.REFUSED)
             name = self._sources.config.peer.name
-            identity = await rejoin(invite, name, self.identity, history, load_brokers(self.home.path), connect_to_inviter)
+            identity = await rejoin(invite, name, self.identity, register, load_brokers(self.home.path), connect_to_inviter)
             if identity.network != self.identity.network:
                 names = {peer["id"]: peer["name"] for peer in self.peers()}
                 founder_name = names.get(founder.hex()) or format_short_id(founder)
                 await self._enter_network(identity, invite)
                 self.publish("network.recovered", {"network": identity.network.hex(), "founder": founder_name})
+            elif not is_renewable(self.identity.certificate, self.clock.now()):
+                # The device first followed while both clocks were wrong, so no member accepts its certificate.
+                await self._enter_network(replace(self.identity, leaf=identity.leaf, inviter=identity.inviter), invite)
         return founder
 
     def _check_may_recover(self) -> None:
@@ -442,7 +460,36 @@ class Daemon:
 
         self._reloading = asyncio.create_task(reload(), name="reload")
 
+    async def _follow_clock(self) -> None:
+        """Restart the runtime whenever the system clock has been set far back.
+
+        The core's time must not run backwards, because its deadlines would lie in the far future. A new core has none.
+        """
+        while True:
+            await asyncio.sleep(CLOCK_CHECK_S)
+            lead_s = self.clock.now() - time.time()
+            if lead_s <= MAX_CLOCK_LEAD_S or self._runtime is None:
+                continue
+            # If the runtime cannot start again, the daemon exits with that error.
+            with suppress(ControlError, ConfigError):
+                async with self._restart_lock:
+                    await self._restart_with_new_clock(lead_s)
+
+    async def _restart_with_new_clock(self, lead_s: float) -> None:
+        port = self._active_runtime.port
+        await self._stop_runtime()
+        self.clock = MonotonicWallClock()
+        self._since = min(self._since, self.clock.now())
+        await self._start_runtime_or_exit(port)
+        self.publish("clock.corrected", {"seconds": round(lead_s)})
+
     # Starting and stopping
+
+    async def wait_for_runtime(self) -> None:
+        """Wait until a change of network, settings or clock has finished, but at most `RESTART_WAIT_S` seconds."""
+        if self._runtime is None and not self._stop.is_set():
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._has_runtime.wait(), RESTART_WAIT_S)
 
     @property
     def _active_runtime(self) -> PeerRuntime:
@@ -477,6 +524,7 @@ class Daemon:
         await runtime.start(port)
         runtime.node.extensions.get(TaskLifecycle).is_declined = self.declined.includes
         self._runtime, self._running = runtime, asyncio.create_task(runtime.run(), name="runtime")
+        self._has_runtime.set()
         self._running.add_done_callback(lambda task: self._stop.set() if not task.cancelled() else None)
 
     async def _start_runtime_or_exit(self, port: int) -> None:
@@ -489,6 +537,7 @@ class Daemon:
 
     async def _stop_runtime(self) -> None:
         runtime, running, self._runtime = self._runtime, self._running, None
+        self._has_runtime.clear()
         if running is not None:
             running.cancel()
             await asyncio.wait([running])

@@ -18,9 +18,9 @@ from typing import Final
 from protocol.identity import Identity, PeerId
 from protocol.joining import BadLink, Invite, Joiner, RecoveryJoiner, read_link
 from protocol.light_dataclasses import dataclass
+from protocol.membership_rules import MemberRegister
 from protocol.messages import CloseCode
 from protocol.peer_records import parse_address
-from protocol.recovery import FormerNetworks
 
 from ..api_client import ControlError, Exit
 from ..clock_sync_advice import clock_sync_command
@@ -116,12 +116,12 @@ async def join(
 
 
 async def rejoin(
-    invite: Invite, name: str, member: Identity, history: FormerNetworks, brokers: Sequence[BrokerSettings], connect_relay: RelayConnector
+    invite: Invite, name: str, member: Identity, register: MemberRegister, brokers: Sequence[BrokerSettings], connect_relay: RelayConnector
 ) -> Identity:
     """Follow a recovery link and return the identity of the same peer under the new root. Raises ControlError."""
 
     def make_joiner(listener: bytes) -> Joiner:
-        return RecoveryJoiner(invite, listener, name, member, history, time.time())
+        return RecoveryJoiner(invite, listener, name, member, register, time.time())
 
     return await _try_endpoints(invite, make_joiner, brokers, time.time, connect_relay)
 

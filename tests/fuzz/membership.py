@@ -31,11 +31,12 @@ MEMBER = make_member(b"m")
 REVOKED = make_member(b"x")
 FOUNDER = refound_network(make_member(b"f"), b"n" * 32, b"b" * 32, NOW)
 REVOCATION = revoke(LOST, REVOKED.peer, NOW)
+LATE_REVOCATION = revoke(LOST, MEMBER.peer, NOW)
 
 
 def fuzz_membership(data: bytes) -> None:
     """Check that only a former member in good standing is readmitted, and that nobody gains the right to invite without an offer."""
-    provider = InputProvider(data, [REVOCATION, LOST.authority, FOUNDER.authority, raw_public_key(MEMBER.key)])
+    provider = InputProvider(data, [REVOCATION, LATE_REVOCATION, LOST.authority, FOUNDER.authority, raw_public_key(MEMBER.key)])
     membership = Membership(provider.choose([FOUNDER, MEMBER]), "target", Saved(values={FORMER_REVOCATIONS: {"": REVOCATION}}))
     membership.open_invite(TOKEN, NOW + 60, may_invite=False, devices=None)
     links = SimpleNamespace(send_message=lambda link, message: message)
@@ -53,6 +54,7 @@ def fuzz_membership(data: bytes) -> None:
             continue
         assert not any(isinstance(answer, InviterGrant) for answer in answers)
         assert membership.identity.may_invite == could_invite
+        assert not membership.is_barred(MEMBER.peer)
 
 
 def request_readmission(provider, membership):
@@ -67,4 +69,5 @@ def request_readmission(provider, membership):
     except JoinRefused:
         return
     assert joiner is MEMBER
+    assert joiner.peer not in membership.list_pending()
     assert former == (CertificateChain(MEMBER.inviter, MEMBER.leaf),)

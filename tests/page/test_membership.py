@@ -1,9 +1,12 @@
-"""Browser test of the membership controls: a shared invitation, a second inviter and a recovery."""
+"""Browser tests of the membership controls: a shared invitation, a second inviter and a recovery."""
 
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 from peer.api_client import Control
-from tests.peer.daemon.test_process_lifecycle import ONE, OTHER, PATIENCE_S, make_home, start
+from peer.core.persisted_records import KeepCertificate, KeepName, KeepRevocation
+from peer.home.store import Store
+from protocol.revocations import revoke
+from tests.peer.daemon.test_process_lifecycle import ONE, OTHER, PATIENCE_S, make_home, make_member, make_rows, start
 
 from .browsers import audit_page
 
@@ -52,3 +55,35 @@ def test_owner_invites_promotes_and_recovers(windows, tmp_path):
         paste_link(first, link)
         first.get_by_role("button", name="Follow the recovery").click()
         first.get_by_text("Only nas can invite").wait_for()
+
+
+def test_owners_decide_a_late_revocation_and_move_consent(windows, tmp_path):
+    shed = make_member(ONE, b"s")
+    known = [KeepCertificate(ONE.peer, ONE.leaf), KeepName(ONE.peer, "attic"), KeepCertificate(shed.peer, shed.leaf)]
+    barn = make_home(tmp_path / "barn", make_member(ONE, b"b"))
+    cellar = make_home(tmp_path / "cellar", make_member(ONE, b"c"))
+    for home, record in ((barn, KeepName(shed.peer, "shed")), (cellar, KeepRevocation(revoke(ONE, shed.peer, 0)))):
+        with closing(Store(home.path)) as store:
+            store.commit([*known, record])
+
+    with ExitStack() as stack:
+        leader = open_devices_view(windows, stack, barn).page
+        follower = open_devices_view(windows, stack, cellar).page
+        control = Control.of(cellar.path)
+        terms = {"device": "attic", "source": str(make_rows(tmp_path / "pumps.csv", 0)), "columns": ["temp"], "trees": True}
+        control.post("/standing-grants", terms, PATIENCE_S)
+        link = Control.of(barn.path).post("/recovery", {"replace_root": True}, PATIENCE_S)["link"]
+        control.post("/recovery/join", {"link": link}, PATIENCE_S)
+
+        leader.get_by_role("heading", name="Remove shed?").wait_for()
+        assert audit_page(leader, "late-revocation", schemes=("light",)) == []
+        leader.get_by_role("button", name="Keep shed").click()
+        leader.get_by_role("heading", name="Remove shed?").wait_for(state="detached")
+
+        offer = follower.get_by_text("from attic to barn")
+        offer.click()
+        follower.get_by_role("button", name="Move the consent").click()
+        offer.wait_for(state="detached")
+        old, new = control.get("/standing-grants")["grants"]
+        assert (old["state"], new["state"]) == ("revoked", "active")
+        assert new["terms"] == old["terms"] | {"device": make_member(ONE, b"b").peer.hex(), "device_name": "barn"}

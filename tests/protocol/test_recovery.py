@@ -5,8 +5,9 @@ import pytest
 from protocol.frames import message_frame
 from protocol.identity import MAX_FORMER_NETWORKS, Identity, found_network, issue_authority, issue_leaf, key_from_seed, raw_public_key
 from protocol.joining import MAX_LINK_CHARACTERS, Invite, InviterBroker, RecoveryJoiner, admit, invite_link, read_link
+from protocol.membership_rules import MemberRegister, NotFormerMember
 from protocol.messages import VERSION, Hello, Join, Joined
-from protocol.recovery import FormerNetworks, NotFormerMember, list_chains, list_memberships, refound_network
+from protocol.recovery import list_chains, list_memberships, refound_network
 from protocol.revocations import revoke
 
 THEN = 1_800_000_000
@@ -33,12 +34,13 @@ INVITER = make_inviter(b"i")
 
 
 def check(device, *revocations, presents=None, leaves=()):
-    history = FormerNetworks(list_memberships(ONE), revocations, dict(leaves))
-    return history.verify_member(device.peer, list_chains(list_memberships(presents or device)))
+    certificates = {peer: leaf for (_, peer), leaf in dict(leaves).items()}
+    register = MemberRegister(refound_network(ONE, b"n" * 32, b"b" * 32, NOW), certificates, dict(leaves), revocations)
+    return register.verify_member(device.peer, list_chains(list_memberships(presents or device)))
 
 
 def test_long_expired_member_is_recognized():
-    assert check(TWO) == (LOST.network, TWO.certificate)
+    assert check(TWO) == {LOST.network: TWO.certificate}
 
 
 def test_member_of_another_network_is_refused():
@@ -54,7 +56,15 @@ def test_certificate_of_another_member_is_refused():
 def test_member_revoked_by_an_inviter_cannot_present_an_older_certificate():
     renewed = make_member(b"2", INVITER)
     with pytest.raises(NotFormerMember, match="revoked"):
-        check(TWO, revoke(INVITER, renewed.leaf, THEN))
+        check(TWO, revoke(INVITER, renewed.leaf, THEN), leaves={(LOST.network, TWO.peer): renewed.leaf})
+
+
+def test_unseen_member_that_an_inviter_revoked_waits_for_the_owner_and_cannot_lead():
+    card = revoke(INVITER, make_member(b"2", INVITER).leaf, THEN)
+    register = MemberRegister(refound_network(ONE, b"n" * 32, b"b" * 32, NOW), {}, {}, [card])
+    assert not register.may_lead(TWO.peer)
+    register.note_proof(TWO.peer, register.verify_member(TWO.peer, list_chains(list_memberships(TWO))))
+    assert list(register.list_pending()) == [TWO.peer]
 
 
 def test_member_of_a_revoked_inviter_is_refused():
@@ -64,13 +74,13 @@ def test_member_of_a_revoked_inviter_is_refused():
 
 def test_member_that_has_left_a_revoked_inviter_is_recognized_despite_an_outdated_certificate():
     outdated = {(LOST.network, TWO.peer): make_member(b"2", INVITER).leaf}
-    assert check(TWO, revoke(LOST, INVITER.peer, THEN), leaves=outdated) == (LOST.network, TWO.certificate)
+    assert check(TWO, revoke(LOST, INVITER.peer, THEN), leaves=outdated) == {LOST.network: TWO.certificate}
 
 
 def follow(founder, revocations=()):
     """Run the joiner's side of a recovery for TWO against a founder that admits everybody."""
     invite = Invite(("10.0.0.1:8786",), founder.peer, TOKEN, NOW + 60, former_networks=founder.former_networks or None, is_recovery=True)
-    joiner = RecoveryJoiner(invite, founder.leaf, "two", TWO, FormerNetworks(list_memberships(TWO), revocations, {}), NOW)
+    joiner = RecoveryJoiner(invite, founder.leaf, "two", TWO, MemberRegister(TWO, {}, {}, revocations), NOW)
     joiner.receive(message_frame(Hello((VERSION,), "test", (), bytes(32), bytes(32))), NOW)
     join = Join(TOKEN, "two", raw_public_key(TWO.key), TWO.key.sign(b"chinwag/1 join\0" + TOKEN + founder.peer))
     joined = admit(founder, join, False, NOW)

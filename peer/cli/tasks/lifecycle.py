@@ -11,6 +11,7 @@ from ...client.task_lookup import find_task
 from ...terminal.output import get_output
 from ..activity_handlers import create_handler
 from ..datasets.options import ColumnValueParam, accept_task
+from ..membership import unneeded_yes_option
 from ..root_command import Command
 from .display import format_task_card, require_consent
 from .options import updates_option
@@ -62,6 +63,7 @@ def close(name: str, is_sure: bool) -> None:
 
 @click.command("take-over", cls=Command, short_help="Take over the task of a revoked author.")
 @click.argument("names", metavar="TASK...", nargs=-1, required=True)
+@unneeded_yes_option
 def take_over(names: tuple[str, ...]) -> None:
     """Take over tasks whose author was revoked, so that this device can start, revise and close them.
 

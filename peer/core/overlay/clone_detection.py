@@ -7,7 +7,8 @@ A number above this peer's newest was signed by a running clone. The two devices
 one of them, chosen deterministically, stays silent until its owner gives it a new identity.
 
 A number between the last one on disk and the first one signed since startup means that this peer was restored from a backup. Its state
-for the current epoch is then stale.
+for the current epoch is then stale. After the clock has once been ahead, numbers are consecutive and leave no such gap. A restored peer
+then finds that one of its first numbers was already used for another record.
 """
 
 from __future__ import annotations
@@ -33,6 +34,9 @@ MAX_ANSWERS: Final = 8
 Two suffice to inform both devices. Clones with the same address and name cannot break the tie and would otherwise respond forever.
 """
 
+FIRST_RECORDS: Final = 16
+"""Number of records after startup that are kept for comparison. A device signs a few before it meets a neighbour."""
+
 
 class CloneVerdict(Enum):
     """The outcome of checking whether a peer advertisement signed with this device's key indicates a clone or a restored backup."""
@@ -55,15 +59,18 @@ class CloneDetector:
     def __init__(self, saved: int) -> None:
         self._saved = saved
         self._first: int | None = None
+        self._first_records: dict[int, PeerRecord] = {}
         self._other: PeerRecord | None = None
         self._noticed = 0.0
         self._silent_until = 0.0
         self._answers: deque[float] = deque(maxlen=MAX_ANSWERS)
 
-    def note_signed(self, number: int) -> None:
-        """Remember the sequence number of the first peer advertisement signed since startup, which is used to detect a restored backup."""
+    def note_signed(self, record: PeerRecord) -> None:
+        """Remember the first peer advertisements signed since startup, which are used to detect a restored backup."""
         if self._first is None:
-            self._first = number
+            self._first = record.sequence
+        if len(self._first_records) < FIRST_RECORDS:
+            self._first_records[record.sequence] = record
 
     def classify(self, theirs: PeerRecord, mine: PeerRecord, now: float) -> CloneVerdict:
         """Detect a cloned device or a restored backup by comparing two peer advertisements signed with this device's key.
@@ -77,7 +84,9 @@ class CloneDetector:
             if theirs.addresses and (mine.addresses, mine.name) > (theirs.addresses, theirs.name):
                 self._silent_until = now + SILENT_S
             return CloneVerdict.COPY
-        if self._first is not None and self._saved < theirs.sequence < self._first:
+        is_in_gap = self._first is not None and theirs.sequence < self._first
+        is_reused = self._first_records.get(theirs.sequence, theirs) != theirs
+        if theirs.sequence > self._saved and (is_in_gap or is_reused):
             self._saved = theirs.sequence
             return CloneVerdict.PAST
         return CloneVerdict.NOTHING

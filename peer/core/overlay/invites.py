@@ -49,6 +49,7 @@ class InviteTable:
 
     def __init__(self, saved: Saved) -> None:
         self._invites = dict(saved.invites)
+        self._inherited = frozenset(saved.invites)
         self._uses = {bytes.fromhex(key): value for key, value in saved.values.get(USES_NAMESPACE, {}).items()}
 
     def add(self, invite: KeepInvite, devices: int | None) -> list[Any]:
@@ -96,9 +97,9 @@ class InviteTable:
         """Return the invites that have not expired, oldest first."""
         return [invite for invite in self._invites.values() if invite.expires > now]
 
-    def is_recovery_open(self, now: Seconds) -> bool:
-        """Return True while any recovery link is valid."""
-        return any(self.count_uses(invite.digest) is None for invite in self.list_open(now))
+    def list_inherited(self) -> list[bytes]:
+        """Return the digests of the open invites that were loaded from disk, as opposed to those opened since."""
+        return [digest for digest in self._invites if digest in self._inherited]
 
     def make_join_window(self) -> AllowJoins:
         """Return the action that lets devices without a certificate connect until the last open invite expires."""

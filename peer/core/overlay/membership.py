@@ -1,25 +1,26 @@
 """Network membership: invites, admission, certificate renewal, revocation and this peer's signed record.
 
-Revocations are gossiped first and override any record. Any neighbour that may invite can renew a certificate, well before it expires.
+`protocol/membership_rules.py` decides who is a member. This module applies its decisions and returns the writes that make them durable.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from functools import lru_cache
+from hashlib import sha256
 from typing import Any, Final
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from protocol.identity import Identity, MemberCertificate, PeerId, is_renewable, issue_leaf, renewal_due, verify_authority, verify_chain
+from protocol.identity import Identity, MemberCertificate, PeerId, is_renewable, issue_leaf, renewal_due, verify_authority
 from protocol.joining import JoinRefused, admit
-from protocol.messages import Join, Joined, Renewed
+from protocol.membership_rules import Claim, MemberRegister, NotFormerMember, choose_chain, may_adopt_renewal, must_sign_own_leaf
+from protocol.messages import CertificateChain, Join, Joined, Renewed
 from protocol.peer_records import MAX_TASKS, PeerRecord, open_record, select_advertised_addresses, sign_record
-from protocol.recovery import FormerNetworks, NotFormerMember, list_chains, list_memberships
-from protocol.revocations import Revocations, revoke
+from protocol.recovery import list_chains
+from protocol.revocations import MayNotRevoke, revoke
 from protocol.signed_envelopes import card_id
-from protocol.wire import WireError
+from protocol.wire import decode
 
 from ..events import Action, Address, AllowJoins, Notify, Persist, Seconds
 from ..persisted_records import (
@@ -48,8 +49,22 @@ RECORD_REFRESH_S: Final = 6 * 3600
 MAX_REVOCATIONS: Final = 4096
 """Maximum number of revocations stored (4 KiB each at most, 16 MiB in total). A network that exceeds this needs a new root."""
 
-CERTIFICATE_CACHE_SIZE: Final = 1024
-"""Size of the parsed certificate cache. Every revocation is checked against every neighbour, and parsing takes 0.1 ms."""
+INVITE_RECORD_GAP_S: Final = 30.0
+"""Minimum seconds between records that are signed only because an invite was used. Neighbours accept one every ten seconds."""
+
+MAX_OWN_CHAINS: Final = 8
+"""Number of its own certificates that a member keeps, in case the latest were dated by a wrong clock. They span more than a year."""
+
+OWN_CHAINS: Final = "own-chains"
+"""Namespace of those certificates, keyed by their position."""
+
+REPORTS: Final = "reported-revocations"
+"""Namespace of the revocations that members have brought from former networks. Each value is the member's id followed by the card."""
+
+DISMISSALS: Final = "dismissed-revocations"
+"""Namespace of the owner's decisions to keep a member despite a revocation."""
+
+SELF_REVOKED: Final = "this device's membership was revoked"
 
 ISSUER_PRIORITY: Final = 1 / 4
 """Fraction of a certificate's lifetime above which only its issuer is asked to renew it: the first week of the renewal period.
@@ -69,20 +84,26 @@ class Membership:
         self._name = name
         self._sequence = saved.sequence
         self.invites = InviteTable(saved)
-        self.certificates = dict(saved.certificates)
+        self.invites_closed_at: Seconds | None = None
+        """The time at which a detected restore closed invites, unless the owner has opened one since."""
+        self.register = _load_register(identity, saved)
+        self.certificates = self.register.certificates
+        self.revocations = self.register.revocations
+        self.changes = 0
+        """Counter for cache invalidation, incremented whenever the register changes."""
         self.guests: dict[PeerId, KeepGuest] = dict(saved.guests)
         """Members admitted by this peer whose verification words the owner has not confirmed. No data is sent to them."""
-        self.revocations = Revocations(identity.root)
-        for card in saved.revocations:
-            self.revocations.add(card)
-        self.former = _load_former_networks(identity, saved)
         self.is_self_revoked = self._check_self_revoked()
         self.clones = CloneDetector(saved.sequence)
         self.addresses: tuple[Address, ...] = ()
         self.record: bytes = b""
         self._signed: tuple[tuple[Address, ...], Sequence[bytes]] | None = None
         self._signed_at: Seconds = Seconds(0.0)
+        self._refresh_after_s: float = RECORD_REFRESH_S
         self._is_renewing_since: Seconds = Seconds(0.0)
+        self._asked: set[PeerId] = set()
+        """The inviters that this device has asked to renew its present certificate."""
+        self._own_chains = _load_own_chains(identity, saved)
 
     # Own record
 
@@ -91,8 +112,9 @@ class Membership:
 
         Return the database write that must precede sending it, or [] if nothing was signed.
         """
-        if self._signed == (self.addresses, tasks) and now - self._signed_at < RECORD_REFRESH_S:
+        if self._signed == (self.addresses, tasks) and now - self._signed_at < self._refresh_after_s:
             return []
+        self._refresh_after_s = RECORD_REFRESH_S
         self._sequence = max(self._sequence + 1, int(now))
         self._signed, self._signed_at = (self.addresses, tasks), now
         record = PeerRecord(
@@ -103,7 +125,7 @@ class Membership:
             expires=int(now) + RECORD_LIFE_S,
         )
         self.record = sign_record(record, self.identity.key)
-        self.clones.note_signed(self._sequence)
+        self.clones.note_signed(record)
         return [Persist((KeepSequence(self._sequence),))]
 
     def check_own_record(self, card: bytes, now: Seconds) -> CloneVerdict:
@@ -119,6 +141,8 @@ class Membership:
             if not self.clones.may_answer(now):
                 return CloneVerdict.NOTHING
             self._sequence, self._signed = theirs.sequence, None
+        elif verdict is CloneVerdict.PAST and theirs.sequence == self._sequence:
+            self._signed = None  # The neighbours might prefer the earlier record with this number.
         return verdict
 
     def is_silent(self, now: Seconds) -> bool:
@@ -128,58 +152,88 @@ class Membership:
     # Revocations
 
     def is_revoked(self, certificate: MemberCertificate) -> bool:
-        return certificate.peer in self.former.revoked_peers or self.revocations.is_revoked(certificate)
+        return self.revocations.is_revoked(certificate)
 
     def is_barred(self, peer: PeerId) -> bool:
         """Return True if the peer's key, or its last known certificate, is revoked."""
-        if not len(self.revocations) and not self.former.revoked_peers:
-            return False
-        if peer in self.revocations.revoked_peers or peer in self.former.revoked_peers:
-            return True
-        certificate = self.get_certificate(peer)
-        if certificate is None:
-            return self.former.has_revoked_leaf(peer)
-        return self.is_revoked(certificate)
+        if peer == self.identity.peer:
+            return self.is_self_revoked
+        return self.register.is_barred(peer)
 
     def is_known_revoked(self, peer: PeerId) -> bool:
         """Return True if the peer is barred, or if an inviter has revoked it and this device has seen no other certificate of it."""
-        return self.is_barred(peer) or (peer not in self.certificates and peer in self.revocations.subjects)
+        if peer == self.identity.peer:
+            return self.is_self_revoked
+        return self.register.is_known_revoked(peer)
 
     def get_certificate(self, peer: PeerId) -> MemberCertificate | None:
         """Return the last certificate that a peer presented, or None if it has presented none under the present root."""
-        leaf = self.certificates.get(peer)
-        if leaf is None or self.former.has_leaf(peer, leaf):
-            return None
-        return _parse_certificate(leaf)
+        return self.register.get_certificate(peer)
 
     def revoked_peers(self) -> list[PeerId]:
         """Return the sorted ids of all peers known to be revoked."""
-        barred = {peer for peer in self.certificates if self.is_barred(peer)}
-        return sorted(self.revocations.revoked_peers | self.former.revoked_peers | barred)
+        return self.register.list_barred()
 
     def _check_self_revoked(self) -> bool:
-        return self.revocations.is_revoked(self.identity.certificate)
+        # Under release 0.5.0, a founder could be given another inviter's certificate. It replaces that with its own.
+        return not self.identity.may_make_inviters and self.revocations.is_revoked(self.identity.certificate)
 
     def add_revocation(self, card: bytes) -> list[Action]:
         """Store a revocation and return the resulting actions, or [] if it is known. Raises WireError if it is invalid or unauthorized."""
         if len(self.revocations) >= MAX_REVOCATIONS or not self.revocations.add(card):
             return []
+        self.changes += 1
         self.is_self_revoked = self._check_self_revoked()
         revoked = [peer for peer in self.guests if self.is_barred(peer)]
         for peer in revoked:
             del self.guests[peer]
         return [Persist((KeepRevocation(card), *map(ForgetGuest, revoked))), Notify("peer.revoked", {"card": card_id(card).hex()})]
 
-    def revoke(self, peer: PeerId, now: Seconds) -> tuple[bytes, list[Action]]:
-        """Revoke a peer and return the signed revocation with its actions. Raises MayNotRevoke if this device lacks the authority."""
-        card = revoke(self.identity, self.certificates.get(peer, peer), int(now))
-        return card, self.add_revocation(card)
+    def sign_revocations(self, peer: PeerId, now: Seconds, get_name: Callable[[PeerId], str]) -> dict[PeerId, bytes]:
+        """Sign the revocations that remove a peer, and return them by subject without applying them. Raises MayNotRevoke.
+
+        The founder also names the members that depend on the peer, so that no renewal by an uninformed inviter brings them back.
+        """
+        if self.is_self_revoked:
+            raise MayNotRevoke(SELF_REVOKED)
+        subjects = [peer]
+        if self.identity.may_make_inviters:
+            subjects += self.register.list_dependents(peer)[: self.count_spare_revocations()]
+        return {subject: revoke(self.identity, self.certificates.get(subject, subject), now, get_name) for subject in subjects}
+
+    def count_spare_revocations(self) -> int:
+        """Return the number of revocations that the founder may still sign unasked. An inviter must not make it fill the whole set."""
+        return max(MAX_REVOCATIONS // 2 - len(self.revocations), 0)
+
+    def add_report(self, card: bytes, reporter: PeerId) -> list[Action]:
+        """Store a revocation that a member brings from a former network, if this device is the founder after a recovery."""
+        is_new_founder = self.identity.may_make_inviters and bool(self.identity.former_memberships)
+        if not is_new_founder or not self.register.add_report(card, reporter):
+            return []
+        self.changes += 1
+        return [Persist((StoreValue(REPORTS, sha256(card).hexdigest(), reporter + card),))]
+
+    def list_pending(self) -> dict[PeerId, list[Claim]]:
+        """Return the revocations that wait for this device's owner, by the peer that they would remove."""
+        if not self.identity.may_make_inviters:
+            return {}
+        return self.register.list_pending()
+
+    def dismiss_pending(self, peer: PeerId) -> list[Action]:
+        """Keep a member despite the revocations that wait for the owner. Return [] if there are none."""
+        keys = [claim.make_key(peer) for claim in self.list_pending().get(peer, ())]
+        if not keys:
+            return []
+        self.register.dismissed.update(keys)
+        self.changes += 1
+        return [Persist(tuple(StoreValue(DISMISSALS, key, peer) for key in keys))]
 
     def store_certificate(self, certificate: MemberCertificate) -> list[Action]:
         """Store the certificate that a peer presented, if it has changed."""
         if self.certificates.get(certificate.peer) == certificate.der:
             return []
         self.certificates[certificate.peer] = certificate.der
+        self.changes += 1
         return [Persist((KeepCertificate(certificate.peer, certificate.der),))]
 
     # Invites
@@ -191,6 +245,9 @@ class Membership:
 
         The token admits `devices` new devices. If that is None, it is a recovery link for the members of a former network.
         """
+        if self.is_self_revoked:
+            return [Notify("command.refused", {"reason": SELF_REVOKED})]
+        self.invites_closed_at = None
         prefix = get_token_prefix(is_compared=is_compared, is_recovery=devices is None)
         records = self.invites.add(KeepInvite(hash_token(token, prefix), expires, may_invite), devices)
         return [Persist(tuple(records)), self.make_join_window()]
@@ -209,10 +266,24 @@ class Membership:
         for digest in digests:
             if self.invites.find(digest, now) is not None:
                 records += self.invites.close(digest)
-        return [Persist(tuple(records)), self.make_join_window()] if records else []
+        if not records:
+            return []
+        # A restore is detected by a record that the backup lacks, so the neighbours need one from after this change.
+        self._refresh_after_s = 0.0
+        return [Persist(tuple(records)), self.make_join_window()]
+
+    def close_restored_invites(self, now: Seconds) -> list[Action]:
+        """Close the invites that came from a backup, because they may have been withdrawn or used up since it was made."""
+        actions = self.withdraw_invites(self.invites.list_inherited(), now)
+        if actions:
+            self.invites_closed_at = now
+            actions.append(Notify("invites.closed", {}))
+        return actions
 
     def admit(self, join: Join, now: Seconds) -> tuple[Joined, list[Action]]:
         """Admit a device with a valid invite token, or raise JoinRefused. The use of the token is durable before the reply is sent."""
+        if self.is_self_revoked:
+            raise JoinRefused(SELF_REVOKED)
         if join.former is not None:
             return self._readmit(join, now)
         guest_invite = self.invites.find(hash_token(join.token, CONFIRMATION_PREFIX), now)
@@ -221,7 +292,12 @@ class Membership:
             raise JoinRefused("this invite is not open: it has been used, has expired or was withdrawn")
         joined = admit(self.identity, join, invite.may_invite, int(now))
         certificate = MemberCertificate.from_der(joined.leaf)
+        # A new device has a new key. Another certificate for a revoked key would undo an inviter's revocation.
+        if self.is_known_revoked(certificate.peer):
+            raise JoinRefused(f"{join.name} was revoked")
         self.certificates[certificate.peer] = certificate.der
+        self.changes += 1
+        self._refresh_after_s = min(self._refresh_after_s, INVITE_RECORD_GAP_S)
         records = [*self.invites.use(invite.digest), KeepCertificate(certificate.peer, certificate.der)]
         if guest_invite is not None:
             self.guests[certificate.peer] = KeepGuest(certificate.peer, join.name, now)
@@ -235,25 +311,22 @@ class Membership:
             raise JoinRefused("this recovery link is not open: it has expired or was withdrawn")
         joined = admit(self.identity, join, False, int(now))  # This verifies that the device holds the key.
         peer = MemberCertificate.from_der(joined.leaf).peer
-        if peer == self.identity.peer or peer in self.revocations.subjects:
-            raise JoinRefused(f"{join.name} was revoked, or has this device's key")
+        if peer == self.identity.peer:
+            raise JoinRefused(f"{join.name} has this device's key")
         try:
-            network, former = self.former.verify_member(peer, join.former or ())
+            proven = self.register.verify_member(peer, join.former or ())
         except NotFormerMember as error:
             raise JoinRefused(f"{join.name} {error}") from None
+        # The proof is noted first, because it may show that a waiting revocation of an inviter covers this device.
+        self.register.note_proof(peer, proven)
+        self.changes += 1
+        if peer in self.list_pending():
+            raise JoinRefused(f"a revocation of {join.name} waits for your decision; run chinwag inbox")
         self.certificates[peer] = joined.leaf
-        records = (KeepCertificate(peer, joined.leaf), *self._replace_former_leaves(network, former))
+        leaves = [StoreValue(FORMER_LEAVES, (network + peer).hex(), certificate.der) for network, certificate in proven.items()]
+        records = (KeepCertificate(peer, joined.leaf), *leaves)
         answer = replace(joined, former=list_chains(self.identity.former_memberships))
         return answer, [Persist(records), Notify("member.recovered", {"peer": peer.hex(), "name": join.name})]
-
-    def _replace_former_leaves(self, network: bytes, certificate: MemberCertificate) -> list[StoreValue]:
-        """Keep only the former certificate that a member has presented. A revocation of its issuer may still arrive from another member."""
-        outdated = [key for key in self.former.leaves if key[1] == certificate.peer]
-        for key in outdated:
-            del self.former.leaves[key]
-        self.former.leaves[network, certificate.peer] = certificate.der
-        deletions = [StoreValue(FORMER_LEAVES, b"".join(key).hex(), None) for key in outdated]
-        return [*deletions, StoreValue(FORMER_LEAVES, (network + certificate.peer).hex(), certificate.der)]
 
     def confirm_member(self, peer: PeerId) -> list[Action]:
         """Grant full membership to a newly joined device after the owner has confirmed that both devices show the same verification
@@ -267,21 +340,31 @@ class Membership:
     def wants_renewal(self, inviter: PeerId | None, now: Seconds) -> bool:
         """Return True if it is time to ask `inviter` to renew this peer's certificate. Requests are at least a minute apart."""
         certificate = self.identity.certificate
-        if not renewal_due(certificate, int(now)) or now - self._is_renewing_since < 60:
+        if self.identity.may_invite or not renewal_due(certificate, int(now)) or now - self._is_renewing_since < 60:
             return False
         lifetime_s = certificate.not_after - certificate.not_before
         return inviter == certificate.invited_by or certificate.not_after - now < ISSUER_PRIORITY * lifetime_s
 
-    def note_renewal_request(self, now: Seconds) -> None:
+    def note_renewal_request(self, inviter: PeerId, now: Seconds) -> None:
         self._is_renewing_since = now
+        self._asked.add(inviter)
 
     def renew_self(self, now: Seconds) -> list[Action]:
-        """Renew this peer's own membership certificate if it is nearing expiry and the peer has the authority to sign certificates."""
+        """Replace this peer's certificate if that is due and needs no other device.
+
+        An inviter signs a new one. Any other member chooses among those that it has, which matters only after a clock error.
+        """
         identity = self.identity
-        if not (identity.may_invite and renewal_due(identity.certificate, int(now))):
+        if identity.authority_key is None or identity.authority is None:
+            # A revoked member stays out. One that a slow clock has set back to an outdated certificate returns to its latest.
+            if self.is_self_revoked and self.is_revoked(MemberCertificate.from_der(self._own_chains[-1].leaf)):
+                return []
+            chain = choose_chain(self._own_chains, self.revocations, now)
+            if chain is None or chain.leaf == identity.leaf:
+                return []
+            return self._install_leaf(chain.leaf, chain.inviter)
+        if self.is_self_revoked or not must_sign_own_leaf(identity, now):
             return []
-        assert identity.authority_key is not None
-        assert identity.authority is not None
         leaf = issue_leaf(identity.authority_key, identity.authority, identity.key.public_key(), int(now))
         return self._install_leaf(leaf, identity.authority)
 
@@ -302,14 +385,17 @@ class Membership:
         return Renewed(inviter=identity.authority, leaf=leaf)
 
     def accept_renewal(self, message: Renewed, now: Seconds) -> list[Action]:
-        """Install a renewed certificate if it is for this peer's key, chains to the root and expires later."""
-        try:
-            verify_chain(self.identity.root, message.inviter, message.leaf, int(now))
-            certificate = MemberCertificate.from_der(message.leaf)
-        except WireError:
+        """Install a renewed certificate if the membership rules allow it, and ignore it otherwise."""
+        chain = CertificateChain(message.inviter, message.leaf)
+        if not may_adopt_renewal(self.identity, chain, self._asked, int(now)):
             return []
-        is_better = certificate.peer == self.identity.peer and certificate.not_after > self.identity.certificate.not_after
-        return self._install_leaf(message.leaf, message.inviter) if is_better else []
+        if self.is_revoked(MemberCertificate.from_der(chain.leaf)):
+            return []
+        self._asked.clear()
+        self._own_chains = [*self._own_chains, chain][-MAX_OWN_CHAINS:]
+        records = [StoreValue(OWN_CHAINS, str(position), own.encode()) for position, own in enumerate(self._own_chains)]
+        records += [StoreValue(OWN_CHAINS, str(position), None) for position in range(len(records), MAX_OWN_CHAINS)]
+        return [Persist(tuple(records)), *self._install_leaf(chain.leaf, chain.inviter)]
 
     def _install_leaf(self, leaf: bytes, inviter: bytes) -> list[Action]:
         self.identity = replace(self.identity, leaf=leaf, inviter=inviter)
@@ -325,46 +411,31 @@ class Membership:
             return []
         verify_authority(self.identity.root, authority, now)
         self.identity = replace(self.identity, authority_key=key, authority=authority)
-        return [Persist((KeepAuthority(key, authority),)), Notify("identity.promoted", {})]
-
-    # Recovery
-
-    def add_former_revocation(self, card: bytes, now: Seconds) -> list[Action]:
-        """Store a revocation that a member brings from a former network, and return [] if it is known, invalid or too late.
-
-        Whoever finds the lost founder can still sign with the former root. Its revocations therefore count only while a recovery link
-        is open.
-        """
-        if not self.invites.is_recovery_open(now) or len(self.revocations) >= MAX_REVOCATIONS:
-            return []
-        if not self.former.add_revocations([card]):
-            return []
-        return [Persist((StoreValue(FORMER_REVOCATIONS, card_id(card).hex(), card),))]
-
-    def find_unrepeated_revocations(self) -> list[PeerId]:
-        """Return the peers that a former network revoked and the present root has not, including readmitted ones whose inviter was."""
-        readmitted = [peer for _, peer in self.former.leaves if self.get_certificate(peer) is not None]
-        revoked = self.former.revoked_peers | set(filter(self.former.has_revoked_leaf, readmitted))
-        return sorted(revoked - self.revocations.revoked_peers - {self.identity.peer})
-
-    def collect_history(self) -> FormerNetworks:
-        """Return the revocations of the present and former networks, to check a device that has begun a recovery."""
-        cards = [*self.former.list_revocations(), *self.revocations.cards()]
-        return FormerNetworks(list_memberships(self.identity), cards, {})
+        return [Persist((KeepAuthority(key, authority),)), Notify("identity.promoted", {}), *self.renew_self(now)]
 
     def status(self, now: Seconds) -> dict[str, Any]:
         copy = self.clones.status(now)
         return {"may_invite": self.identity.may_invite, "certificate_until": self.identity.certificate.not_after, "copy": copy}
 
 
-def _load_former_networks(identity: Identity, saved: Saved) -> FormerNetworks:
+def _load_register(identity: Identity, saved: Saved) -> MemberRegister:
     leaves = {}
     for key, leaf in saved.values.get(FORMER_LEAVES, {}).items():
         ids = bytes.fromhex(key)
         leaves[ids[:32], PeerId(ids[32:])] = leaf
-    return FormerNetworks(identity.former_memberships, saved.values.get(FORMER_REVOCATIONS, {}).values(), leaves)
+    register = MemberRegister(identity, saved.certificates, leaves, saved.values.get(FORMER_REVOCATIONS, {}).values())
+    for card in saved.revocations:
+        register.revocations.add(card)
+    for report in saved.values.get(REPORTS, {}).values():
+        register.add_report(report[32:], PeerId(report[:32]))
+    register.dismissed.update(saved.values.get(DISMISSALS, {}))
+    return register
 
 
-@lru_cache(CERTIFICATE_CACHE_SIZE)
-def _parse_certificate(leaf: bytes) -> MemberCertificate:
-    return MemberCertificate.from_der(leaf)
+def _load_own_chains(identity: Identity, saved: Saved) -> list[CertificateChain]:
+    """Return this device's latest certificates, oldest first."""
+    present = CertificateChain(identity.inviter, identity.leaf)
+    chains = [decode(CertificateChain, value) for _, value in sorted(saved.values.get(OWN_CHAINS, {}).items())]
+    if present not in chains:
+        return [present]  # The stored ones belong to an earlier network or key.
+    return chains

@@ -3,12 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from protocol.identity import PeerId, issue_authority, key_from_seed, public_key, raw_public_key
+from protocol.certificates import is_founder_authority
+from protocol.identity import (
+    Authority,
+    MemberCertificate,
+    PeerId,
+    format_short_id,
+    issue_authority,
+    key_from_seed,
+    public_key,
+    raw_public_key,
+)
 from protocol.membership_messages import MEMBERSHIP, FormerRevocation, InviterGrant, InviterKey, InviterOffer
+from protocol.membership_rules import Claim
 from protocol.messages import Message
 
 from ..events import Action, ExtensionCommand, LinkId, Notify, Seconds
@@ -18,9 +29,12 @@ from ..protocol_extension import Extension, NodeContext
 from .connection_table import Link
 from .membership import INVITER
 
+MAX_REPORTS_PER_LINK: Final = 256
+"""Number of former revocations sent on one connection. A neighbour disconnects a member that sends 400 messages at once."""
+
 
 class MembershipCommands(Extension):
-    """Promotes members to inviters, renews certificates on request, withdraws invites and repeats former revocations."""
+    """Promotes members to inviters, renews certificates on request, withdraws invites and does the founder's part in revocations."""
 
     name = MEMBERSHIP
     messages = (InviterOffer, InviterKey, InviterGrant, FormerRevocation)
@@ -34,16 +48,20 @@ class MembershipCommands(Extension):
         self._authority_key: Ed25519PrivateKey | None = None
         """The key that this device has proposed in answer to an offer. It is stored only together with its certificate."""
         self._announced_role = self._get_role()
-        self._has_repeated_revocations = False
+        self._reviewed_changes: int | None = None
+        self._pending: dict[PeerId, list[Claim]] = {}
+        """The revocations that wait for the owner, as of the last review."""
 
     # Commands
 
     def on_command(self, command: ExtensionCommand, now: Seconds) -> list[Action]:
-        """Run a command: `promote` or `renew` the member `peer`, or `withdraw` the invites with the given `digests`."""
+        """Run a command: `promote`, `renew` or `keep` the member `peer`, or `withdraw` the invites with the given `digests`."""
         if command.verb == "withdraw":
             return self._membership.withdraw_invites(command.arguments["digests"], now)
         peer = PeerId(command.arguments["peer"])
         name = self.context.view.name(peer)
+        if command.verb == "keep":
+            return self._keep(peer, name)
         links = self.context.links.get_established(peer)
         if peer in self._membership.guests:
             return _refuse(f"{name} is still waiting for you to compare the verification words")
@@ -53,11 +71,20 @@ class MembershipCommands(Extension):
             return self._renew(links[-1], now)
         return self._offer(peer)
 
+    def _keep(self, peer: PeerId, name: str) -> list[Action]:
+        actions = self._membership.dismiss_pending(peer)
+        if not actions:
+            return _refuse(f"no revocation of {name} waits for your decision")
+        return [*actions, Notify("revocation.dismissed", {"peer": peer.hex(), "name": name})]
+
     def _renew(self, link: Link, now: Seconds) -> list[Action]:
         assert link.certificate is not None
         renewed = self._membership.renew_other(link.certificate, now)
         if renewed is None:
             return _refuse("only a device that can invite can renew a membership")
+        if not self._membership.identity.may_make_inviters and link.certificate.invited_by != self.context.me:
+            name = self.context.view.name(link.certificate.peer)
+            return _refuse(f"this device did not sign the certificate of {name}, so only the network's founder can renew it unasked")
         return [self.send(link, renewed)]
 
     def _offer(self, peer: PeerId) -> list[Action]:
@@ -72,10 +99,13 @@ class MembershipCommands(Extension):
     # Messages
 
     def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
-        # The new founder issued this device's first certificate after the recovery, and may have missed a revocation before it.
-        if link.peer != self._membership.identity.certificate.invited_by:
+        # The founder may have missed a revocation before the recovery. A member cannot always tell it from the other inviters.
+        if link.hello is None or INVITER not in link.hello.capabilities:
             return []
-        return [self.send(link, FormerRevocation(card)) for card in self._membership.former.list_revocations()]
+        cards = list(self._membership.register.former_claims)
+        if len(cards) > MAX_REPORTS_PER_LINK:
+            cards = self.context.random.sample(cards, MAX_REPORTS_PER_LINK)
+        return [self.send(link, FormerRevocation(card)) for card in cards]
 
     def on_link_down(self, link: Link, now: Seconds) -> list[Action]:
         self._offered.discard(link.id)
@@ -89,9 +119,8 @@ class MembershipCommands(Extension):
                 return self._grant(link, key, now)
             case InviterGrant(authority) if self._authority_key is not None:
                 return self._membership.accept_authority(self._authority_key, authority, now)
-            case FormerRevocation(card):
-                stored = self._membership.add_former_revocation(card, now)
-                return [*stored, *self._repeat_revocations(now)] if stored else []
+            case FormerRevocation(card) if link.peer is not None:
+                return self._membership.add_report(card, link.peer)
         return []
 
     def _propose_key(self, link: Link) -> list[Action]:
@@ -111,9 +140,9 @@ class MembershipCommands(Extension):
 
     def advance(self, now: Seconds) -> list[Action]:
         actions: list[Action] = []
-        if not self._has_repeated_revocations:
-            self._has_repeated_revocations = True
-            actions += self._repeat_revocations(now)
+        if self._membership.identity.may_make_inviters and self._reviewed_changes != self._membership.changes:
+            actions += self._review_revocations(now)
+            self._reviewed_changes = self._membership.changes
         role = self._get_role()
         if role != self._announced_role:
             # Members learn a device's issuer and its right to invite only from a handshake.
@@ -126,17 +155,22 @@ class MembershipCommands(Extension):
         identity = self._membership.identity
         return identity.inviter, identity.may_invite
 
-    def _repeat_revocations(self, now: Seconds) -> list[Action]:
-        """Revoke under the new root the peers that a former network revoked, so that devices that join later refuse them too."""
-        if not self._membership.identity.may_make_inviters:
-            return []
-        peers = self._membership.find_unrepeated_revocations()
-        return [action for peer in peers for action in self._commands.revoke(peer, now)]
+    def _review_revocations(self, now: Seconds) -> list[Action]:
+        """Repeat with the root key the revocations that are in force, and tell the owner of those that newly wait for a decision."""
+        actions: list[Action] = []
+        for peer in self._membership.register.list_unrepeated():
+            if self._membership.count_spare_revocations():
+                actions += self._commands.revoke(peer, now)
+        pending = self._membership.list_pending()
+        for peer in sorted(pending.keys() - self._pending.keys()):
+            actions.append(Notify("revocation.pending", {"peer": peer.hex(), "name": self.context.view.name(peer)}))
+        self._pending = pending
+        return actions
 
     # Status
 
     def describe(self, members: Sequence[Mapping[str, Any]], now: Seconds) -> dict[str, Any]:
-        """Return the names of the devices that can invite and of those that have yet to follow a recovery, as JSON values.
+        """Return the network's inviters, the progress of a recovery and the revocations that wait for the owner, as JSON values.
 
         `members` holds the other members with the capabilities that they last advertised.
         """
@@ -155,7 +189,40 @@ class MembershipCommands(Extension):
         if issuer not in inviters and self._membership.get_certificate(issuer) is None:
             inviters.append(issuer)  # This device has just joined, and has not connected to its inviter yet.
         names = sorted(self.context.view.name(peer) for peer in inviters)
-        return {"is_founder": identity.may_make_inviters, "inviters": names, "awaiting_recovery": awaiting_recovery}
+        founder = None
+        if is_founder_authority(identity.root, identity.inviter):
+            founder = issuer.hex()
+        return {
+            "is_founder": identity.may_make_inviters,
+            "founder": founder,
+            "former_founders": sorted(peer.hex() for peer in self._find_former_founders()),
+            "inviters": names,
+            "awaiting_recovery": awaiting_recovery,
+            "pending_revocations": [self._describe_pending(peer, claims[0]) for peer, claims in self._pending.items()],
+            "invites_closed_at": self._membership.invites_closed_at,
+        }
+
+    def _find_former_founders(self) -> set[PeerId]:
+        """Return the founders of the former networks. Where this device's certificate came from another inviter, return all inviters."""
+        founders = set()
+        for former in self._membership.identity.former_memberships:
+            if is_founder_authority(former.root, former.inviter):
+                founders.add(Authority.from_der(former.inviter).holder)
+                continue
+            for (network, _), leaf in self._membership.register.former_leaves.items():
+                if network == former.network:
+                    founders.add(MemberCertificate.from_der(leaf).invited_by)
+        return founders
+
+    def _describe_pending(self, peer: PeerId, claim: Claim) -> dict[str, Any]:
+        get_name = self.context.view.name
+        description: dict[str, Any] = {"id": peer.hex(), "short": format_short_id(peer), "name": get_name(peer)}
+        description["signer"] = claim.inviter and get_name(claim.inviter)
+        description["reporter"] = claim.reporter and get_name(claim.reporter)
+        description["revoked_inviter"] = None
+        if claim.subject != peer:
+            description["revoked_inviter"] = get_name(claim.subject)
+        return description
 
 
 def _refuse(reason: str) -> list[Action]:

@@ -86,7 +86,10 @@ class Member(ResponseModel, frozen=True):
 
 
 class MembershipNotice(ResponseModel, frozen=True):
-    """A warning of the kind "expiring", "single-inviter" or "recovery-incomplete". `hint` says when or where to run the command `next`."""
+    """A warning about membership. `hint` says when or where to run the command `next`.
+
+    `kind` is "expiring", "single-inviter", "recovery-incomplete", "revocation-pending" or "invites-closed".
+    """
 
     kind: str
     message: str
@@ -94,13 +97,35 @@ class MembershipNotice(ResponseModel, frozen=True):
     hint: str
 
 
+class PendingRevocation(ResponseModel, frozen=True):
+    """A device whose revocation is not in force, and waits for the founder's owner. `message` says so in a sentence.
+
+    `signer` names the inviter that signed it, and is null for a former founder. `reporter` names the member that brought it from a
+    former network. `revoked_inviter` is set if the revocation names that inviter, and covers the device as its invitee.
+    """
+
+    id: str
+    short: str
+    name: str
+    signer: str | None
+    reporter: str | None
+    revoked_inviter: str | None
+    message: str
+
+
 class MembershipStatus(ResponseModel, frozen=True):
     """The devices on which the network's membership depends, by name.
 
     `inviters` can invite devices and renew certificates. `awaiting_recovery` have not been seen since the network was recovered.
+    `founder` is the founder's id, if it signed this device's certificate. `former_founders` holds the ids of the devices that may have
+    been the founder before a recovery. `invites_closed_at` is the Unix time at which a detected restore closed this device's invites.
     """
 
     is_founder: bool
+    founder: str | None
+    former_founders: list[str]
+    pending_revocations: list[PendingRevocation]
+    invites_closed_at: float | None
     inviters: list[str]
     awaiting_recovery: list[str]
     warnings: list[MembershipNotice]

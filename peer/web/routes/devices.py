@@ -11,14 +11,17 @@ from starlette.requests import Request
 
 from protocol.identity import PeerId, format_short_id
 from protocol.membership_messages import MEMBERSHIP
+from protocol.revocations import MayNotRevoke
 
 from ...api_client import ControlError, Exit
 from ...core.events import ConfirmMember, ExtensionCommand, NamePeer, RevokePeer
+from ...daemon.membership_warnings import format_names
 from ...doctor.unreachable_peers import explain_unreachable
 from ...verification_words import derive_verification_words
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
+from ..revocation_effects import describe_effects, list_trained_tasks
 from ..routing import ApiRoute, json_route, read_json_body, submit_command
 from . import invites
 
@@ -129,6 +132,19 @@ class PeerNamed(ResponseModel, frozen=True):
     peer: str
 
 
+class RevocationPreview(ResponseModel, frozen=True):
+    """The consequences of revoking a device. `dependents` names the members that are revoked with it, and `effects` holds sentences.
+
+    If this device may not revoke it, `refusal` says who may.
+    """
+
+    peer: str
+    name: str
+    dependents: list[str]
+    effects: list[str]
+    refusal: str | None
+
+
 # Endpoints
 
 
@@ -139,6 +155,8 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         json_route("POST", "/peers/{id}/name", endpoints.set_label, PeerNamed, takes=NewName, command="chinwag name"),
         json_route("POST", "/peers/{id}/promote", endpoints.promote, PeerNamed, command="chinwag promote"),
         json_route("POST", "/peers/{id}/renew", endpoints.renew, PeerNamed, command="chinwag renew"),
+        json_route("GET", "/peers/{id}/revocation", endpoints.preview_revocation, RevocationPreview, command="chinwag revoke"),
+        json_route("POST", "/peers/{id}/keep", endpoints.keep, PeerNamed, command="chinwag revoke --dismiss"),
         *invites.routes(daemon),
         json_route("POST", "/join", endpoints.join, Joined, takes=JoinRequest, command="chinwag join"),
         json_route("GET", "/pending", endpoints.pending, Pending, command="chinwag admit"),
@@ -240,9 +258,52 @@ class DeviceEndpoints:
     async def revoke(self, request: Request) -> Mapping[str, Any]:
         """Revoke a device's membership of the network."""
         params = await read_json_body(request, RevokeRequest)
-        peer = resolve_peer(self._daemon, params.peer)
+        peer = self._resolve_subject(params.peer)
         await submit_command(self._daemon, RevokePeer(peer))
         return {"peer": peer.hex()}
+
+    async def keep(self, request: Request) -> Mapping[str, Any]:
+        """Keep a device as a member, and dismiss the revocations of it that wait for the founder's decision."""
+        peer = self._resolve_subject(request.path_params["id"])
+        await submit_command(self._daemon, ExtensionCommand(MEMBERSHIP, "keep", {"peer": peer}))
+        return {"peer": peer.hex()}
+
+    async def preview_revocation(self, request: Request) -> Mapping[str, Any]:
+        """Say what revoking a device would do to other members, to the models and to new tasks. Nothing is revoked."""
+        peer = self._resolve_subject(request.path_params["id"])
+        node = self._daemon.node
+        get_name = node.ledger.context.view.name
+        name = get_name(peer)
+        try:
+            leaving = node.membership.sign_revocations(peer, self._daemon.clock.now(), get_name).keys()
+        except MayNotRevoke as error:
+            return {
+                "peer": peer.hex(),
+                "name": name,
+                "dependents": [],
+                "effects": [],
+                "refusal": f"This device cannot revoke it: {error}.",
+            }
+        dependents = sorted(map(get_name, leaving - {peer}))
+        effects = describe_effects(list_trained_tasks(node), leaving, format_names([name, *dependents]))
+        effects.append("Saved models, custom and vertical models, and past answers of studies are not changed.")
+        if not self._daemon.identity.may_make_inviters and not node.is_linked(peer):
+            effects.append(
+                f"If {name} was promoted or renewed elsewhere since this device saw it, the founder's owner has to confirm this."
+            )
+        return {"peer": peer.hex(), "name": name, "dependents": dependents, "effects": effects, "refusal": None}
+
+    def _resolve_subject(self, reference: str) -> PeerId:
+        """Resolve the subject of a revocation, which may be revoked already or known only from a revocation that waits."""
+        try:
+            return resolve_peer(self._daemon, reference)
+        except RequestRefused:
+            waiting = self._daemon.status().get("membership", {}).get("pending_revocations", [])
+            known = [*self._daemon.peers(), *waiting]
+            matches = {entry["id"] for entry in known if reference in (entry["id"], entry["short"], entry["name"])}
+            if len(matches) != 1:
+                raise
+            return PeerId(bytes.fromhex(matches.pop()))
 
 
 async def _wait_for_member(has_changed: Callable[[], bool]) -> None:

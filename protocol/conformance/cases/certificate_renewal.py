@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Final
 
 from cryptography import x509
 
-from protocol.identity import BadCertificate, Identity, MemberCertificate, verify_chain
+from protocol.identity import BadCertificate, Identity, MemberCertificate, issue_authority, verify_chain
 from protocol.messages import Close, CloseCode, Hello, Message, Renew, Renewed, Resolve
 
 from ..case import Failed, Level, Unclean, Unimplemented, WrongCode, add_case, case
@@ -91,7 +92,7 @@ def _request_renewal(t: Trial, me: Identity) -> MemberCertificate:
         raise Failed(f"the chain in RENEWED is invalid: {error}") from None
 
 
-def _add_rejected_case(what: str, message: Callable[[Trial], Message]) -> None:
+def _add_rejected_case(what: str, message: Callable[[Trial], Message], clause: str = "6.7.3") -> None:
     """Register a conformance test that sends the tested peer an invalid renewed certificate and checks that it keeps its current one."""
 
     def run(t: Trial) -> None:
@@ -103,7 +104,7 @@ def _add_rejected_case(what: str, message: Callable[[Trial], Message]) -> None:
         if _get_certificate(t) != before:
             raise Failed("the target adopted an invalid certificate")
 
-    add_case("6.7.3", f"RENEWED with {what}", run, profile=RECORDS)
+    add_case(clause, f"RENEWED with {what}", run, profile=RECORDS)
 
 
 def _get_certificate(t: Trial) -> bytes:
@@ -134,6 +135,19 @@ _add_rejected_case(
     ),
 )
 _add_rejected_case("bytes that are not a certificate", lambda t: Renewed(inviter=b"inviter", leaf=b"leaf"))
+
+
+def _renew_by_other_inviter(t: Trial) -> Renewed:
+    founder = t.kit.founder
+    inviter = t.kit.inviter(t.kit.fresh_name())
+    assert founder.root_key is not None
+    assert inviter.authority_key is not None
+    # The kit's authorities begin with its root, which would mark this one as the founder's.
+    authority = issue_authority(founder.root_key, founder.root, inviter.authority_key.public_key(), inviter.peer, t.kit.now + 1)
+    return _make_renewed(t.kit.issue_member(replace(inviter, authority=authority), "target", at=t.wall() + 60))
+
+
+_add_rejected_case("a leaf from an inviter that was not asked", _renew_by_other_inviter, "6.9.2")
 
 
 @case("6.7.1", "a target that can issue certificates does not send RENEW", profile=RECORDS)

@@ -10,6 +10,7 @@ WIRE, CONNECTION, TENSORS, MERGING = "protocol/wire.py", "protocol/connection.py
 OPEN_FORM = "protocol/forward_compat.py"
 CERTIFICATES, KEYS, JOINING, CARDS = "protocol/certificates.py", "protocol/keys.py", "protocol/joining.py", "protocol/signed_envelopes.py"
 RECORDS, REVOCATIONS, TASKS = "protocol/peer_records.py", "protocol/revocations.py", "protocol/tasks.py"
+RULES = "protocol/membership_rules.py"
 FIELDS = "protocol/task_fields.py"
 EXCHANGE, FETCH = "protocol/exchange.py", "protocol/result_download.py"
 NODE, VIEW, MEMBERSHIP, TLS, TRANSPORT = (
@@ -228,18 +229,19 @@ CERTIFIED = (
     Mutant("serves-expired-peers", NODE, "if has_ended and not isinstance(message, Renew):", "if False:", ("6.7.4",)),
     Mutant(
         "ignores-renewal-validity",
-        MEMBERSHIP,
-        "            verify_chain(self.identity.root, message.inviter, message.leaf, int(now))\n",
-        "            verify_chain(self.identity.root, message.inviter, message.leaf, None)\n",
+        RULES,
+        "chain.inviter, chain.leaf, now)",
+        "chain.inviter, chain.leaf, None)",
         ("6.7.3",),
     ),
     Mutant(
         "accepts-shorter-renewal",
-        MEMBERSHIP,
-        "certificate.not_after > self.identity.certificate.not_after",
-        "certificate.der != self.identity.certificate.der",
+        RULES,
+        "certificate.not_after <= identity.certificate.not_after",
+        "certificate.der == identity.certificate.der",
         ("6.7.3",),
     ),
+    Mutant("adopts-unrequested-renewal", RULES, "if is_founder_authority(identity.root, chain.inviter):", "if True:", ("6.9.2",)),
 )
 
 GUESTS = (
@@ -392,8 +394,8 @@ DISSEMINATED_CARDS = (
     Mutant(
         "an-inviter-revokes-a-key",
         REVOCATIONS,
-        "return peer in self._ids[None] or self._is_authority_revoked(authority) or peer in self._ids.get(authority, {})",
-        "return self._is_authority_revoked(authority) or any(peer in ids for ids in self._ids.values())",
+        "certificate.peer in self._ids.get(authority, {})",
+        "certificate.peer in self.subjects",
         ("6.6.3",),
     ),
     Mutant(
@@ -464,8 +466,8 @@ LATER = (
     Mutant(
         "unknown-field-blocks-revocation",
         REVOCATIONS,
-        "build(RevocationBody, decode_known(RevocationBody, body).fields)",
-        "RevocationBody(**decode_known(RevocationBody, body).fields)\n        if revocation.encode() != body:\n            return False",
+        "signer, revocation = open_revocation(card)",
+        "signer, revocation = open_revocation(card)\n        if revocation.encode() not in card:\n            return False",
         ("6.6.10",),
     ),
     Mutant(
@@ -695,7 +697,7 @@ RECOVERY: Final = (
         ("21.1.1",),
     ),
     Mutant("readmits-with-ordinary-token", MEMBERSHIP, "if join.former is not None:", "if False:", ("21.2.1",)),
-    Mutant("former-revocation-counts-as-present", COMMANDS, "add_former_revocation(card, now)", "add_revocation(card)", ("21.2.3",)),
+    Mutant("former-revocation-counts-as-present", COMMANDS, "add_report(card, link.peer)", "add_revocation(card)", ("21.2.3",)),
     Mutant(
         "accepts-premature-takeover",
         "peer/core/tasks/lifecycle.py",

@@ -515,6 +515,8 @@ export class Peer {
       return;
     }
     if (!chain.leaf.raw.equals(this.chain.leaf.raw) || chain.leaf.notAfter <= this.chain.leaf.notAfter) return;
+    // This peer never asks for a renewal, and another issuer would gain the right to revoke it (6.9.2).
+    if (Buffer.compare(inviter, this.identity.authority) !== 0) return;
     this.chain = chain;
     Object.assign(this.identity, { authority: inviter, leaf });
     this.store.saveIdentity(this.identity);

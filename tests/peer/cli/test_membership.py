@@ -80,6 +80,20 @@ def test_revoke_requires_confirmation(chinwag: Run, daemon: Any) -> None:
     assert daemon.body_of("POST /revocations") == {"peer": "nas"}
 
 
+def test_revoke_states_the_effects_before_it_asks(chinwag: Run, daemon: Any) -> None:
+    preview = {"peer": "ab" * 32, "name": "nas", "dependents": [], "effects": ["The rows stay."], "refusal": None}
+    daemon.respond("GET /peers/nas/revocation", preview)
+    result = chinwag("revoke", "nas")
+    assert result.code == 2
+    assert "The rows stay." in result.out
+
+
+@pytest.mark.parametrize("verb", ["promote", "renew", "name"])
+def test_membership_command_accepts_yes(chinwag: Run, daemon: Any, verb: str) -> None:
+    daemon.respond(f"POST /peers/nas/{verb}", {"peer": "ab" * 32})
+    assert chinwag(verb, "nas", "--yes").code == 0
+
+
 def test_daemon_error_keeps_its_exit_code(chinwag: Run, daemon: Any) -> None:
     daemon.respond("POST /invites", {"error": "This device may not invite.", "next": "ask the founder", "exit": 4}, 409)
     assert chinwag("invite").code == 4

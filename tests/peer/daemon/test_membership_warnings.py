@@ -5,8 +5,9 @@ import pytest
 from peer.daemon.membership_warnings import DAY_S, find_membership_warnings
 
 
-def list_kinds(days_left=60, inviters=("pi", "nas"), **changes):
-    membership = {"is_founder": False, "inviters": list(inviters), "awaiting_recovery": []}
+def list_kinds(days_left=60, inviters=("pi", "nas"), closed_at=None, **changes):
+    membership = {"is_founder": False, "inviters": list(inviters), "awaiting_recovery": [], "pending_revocations": []}
+    membership["invites_closed_at"] = closed_at
     status = {"is_revoked": False, "may_invite": False, "known_peers": 2, "members": [], "membership": membership}
     status["certificate_until"] = days_left * DAY_S
     return [warning.kind for warning in find_membership_warnings(status | changes, 0)]
@@ -19,6 +20,11 @@ def test_expiry_is_announced_30_days_ahead(days_left, kinds):
 
 def test_connected_inviter_ends_the_expiry_warning():
     assert list_kinds(25, members=[{"may_invite": True}]) == []
+
+
+def test_closed_invites_are_reported_for_a_week():
+    assert list_kinds(closed_at=-6 * DAY_S) == ["invites-closed"]
+    assert list_kinds(closed_at=-8 * DAY_S) == []
 
 
 def test_single_inviter_matters_only_with_other_members():

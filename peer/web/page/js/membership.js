@@ -5,6 +5,7 @@ import { get, post } from "./api.js";
 import { createInput, renderField, renderFold } from "./controls.js";
 import { h, renderCommand } from "./dom.js";
 import { formatDate, formatList, formatTime, pluralize } from "./format.js";
+import { renderRequestCard, renderShortForm } from "./request-card.js";
 import { renderNotice } from "./request-notices.js";
 import { isOnline, state } from "./state.js";
 
@@ -16,6 +17,8 @@ const ADVICE = {
 	expiring: "Switch on a device that can invite. If all of them are lost, recover the network under Devices.",
 	"single-inviter": "On the network’s founder, choose “Change” beside another device, and then “Let it invite”.",
 	"recovery-incomplete": "Give them a recovery link, and remove any device that is lost.",
+	"revocation-pending": "Remove or keep each under Devices.",
+	"invites-closed": "Create a new invitation if devices still have to join.",
 };
 
 // The daemon does not store links, so the last one of each kind survives re-rendering here.
@@ -27,16 +30,72 @@ function listWarnings() {
 	return status.membership.warnings;
 }
 
-/** Warn on Home when the membership is about to end. The other warnings are not urgent, and appear under Devices. */
+/** Warn on Home when the membership is about to end or a revocation waits. The other warnings are not urgent, and appear under Devices. */
 export const renderExpiryNotices = () =>
 	listWarnings()
-		.filter(({ kind }) => kind === "expiring")
-		.map(({ message }) => renderNotice(`${message} `, ADVICE.expiring, "#/devices", "See devices"));
+		.filter(({ kind }) => kind === "expiring" || kind === "revocation-pending")
+		.map(({ kind, message }) => renderNotice(`${message} `, ADVICE[kind], "#/devices", "See devices"));
 
 export function renderMembershipWarnings() {
 	const { inviters } = state.status.membership;
 	const advise = (kind) => (kind === "single-inviter" && !inviters.length ? ADVICE.expiring : ADVICE[kind]);
-	return listWarnings().map(({ kind, message }) => renderNotice(`${message} `, advise(kind)));
+	return listWarnings()
+		.filter(({ kind }) => kind !== "revocation-pending")
+		.map(({ kind, message }) => renderNotice(`${message} `, advise(kind)));
+}
+
+/** Render a sentence of the daemon, in which backticks enclose commands. */
+function renderSentence(sentence) {
+	const parts = sentence.split("`").map((text, index) => (index % 2 ? h("code", {}, text) : text));
+	return h("p", {}, parts);
+}
+
+/** Fill `container` with what removing a device would do to the models and to new tasks. */
+export function showRevocationEffects(container, id) {
+	get(`/peers/${id}/revocation`).then(
+		({ effects, refusal }) => container.replaceChildren(...(refusal ? [refusal] : effects).map(renderSentence)),
+		(error) => container.replaceChildren(h("p", {}, error.message)),
+	);
+}
+
+/** Ask the founder's owner about each revocation that is not in force. */
+export const renderPendingRevocations = () => state.status.membership.pending_revocations.map(renderPendingRevocation);
+
+function renderPendingRevocation({ id, name, message }) {
+	const effects = h("div", { class: "stack" });
+	showRevocationEffects(effects, id);
+	const peer = state.peers.find((known) => known.id === id);
+	const remove = actionButton(`Remove ${name}`, `${name} was removed.`, () => post("/revocations", { peer: id }), { class: "button plain" });
+	const keep = actionButton(`Keep ${name}`, `${name} stays a member.`, () => post(`/peers/${id}/keep`), { class: "button plain" });
+	return renderRequestCard(
+		h("h2", {}, `Remove ${name}?`),
+		h("p", {}, `${message} Removing it cannot be undone.`),
+		peer && renderDependents(peer),
+		effects,
+		h("div", { class: "acts" }, remove, keep),
+	);
+}
+
+/** After a recovery, offer to move the former founder's standing consent to the new founder. */
+export function renderConsentMoves() {
+	const { founder: founderId, former_founders: former } = state.status.membership;
+	const founder = state.peers.find(({ id }) => id === founderId);
+	if (!founder) return null;
+	const active = state.standing.filter((grant) => grant.state === "active");
+	const covered = active.filter(({ terms }) => terms.device === founderId).map(({ terms }) => terms.dataset);
+	const movable = active.filter(({ terms }) => former.includes(terms.device) && !covered.includes(terms.dataset));
+	return movable.map((grant) => renderConsentMove(grant, founder));
+}
+
+function renderConsentMove({ id, terms }, founder) {
+	const path = `/standing-grants/${id}/move`;
+	const button = actionButton("Move the consent", `${founder.name} has your standing consent.`, () => post(path, { device: founder.id }));
+	const form = h("div", { class: "stack" });
+	post(path, { device: founder.id, dry_run: true }).then(
+		(draft) => form.replaceChildren(...renderShortForm(draft.form, terms.dataset_name), h("div", { class: "acts" }, button)),
+		(error) => form.replaceChildren(h("p", {}, error.message)),
+	);
+	return renderFold(`Move your standing consent for ${terms.dataset_name} from ${terms.device_name} to ${founder.name}`, form);
 }
 
 const formatExpiry = (seconds) => `${formatDate(seconds)}, ${formatTime(seconds)}`;
@@ -132,7 +191,7 @@ export function renderPromotion(peer) {
 /** Warn that removing an inviter also removes the devices whose certificates it signed, and offer to renew those first. */
 export function renderDependents(peer) {
 	const dependents = state.peers.filter((other) => other !== peer && other.state !== "revoked" && other.certified_by === peer.id);
-	if (!dependents.length) return null;
+	if (!dependents.length || !state.status.membership.is_founder) return null;
 	const names = formatList(dependents.map(({ name }) => name));
 	const renew = async () => {
 		for (const { id } of dependents) await post(`/peers/${id}/renew`);

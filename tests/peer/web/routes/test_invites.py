@@ -79,6 +79,8 @@ async def tour_membership_routes(folder):
         await until(deputy, lambda status: any(member["name"] == "sensor" for member in status["members"]))
         assert "only the network's founder" in (await expect_error(post(deputy, "/peers/sensor/promote"))).sentence.lower()
         await asyncio.sleep(1)  # A renewed certificate is accepted only if it expires at least a second later.
+        assert (await get(founder, "/peers/deputy/revocation"))["dependents"] == ["sensor"]
+        assert (await get(deputy, "/peers/founder/revocation"))["refusal"]
         await post(founder, "/peers/sensor/renew")
         await post(deputy, "/tasks", TASK)
         await until(sensor, lambda found: found["tasks"], "/tasks")
@@ -92,7 +94,15 @@ async def tour_membership_routes(folder):
         await until(deputy, lambda status: status["is_revoked"])
         assert "revoked" in (await expect_error(post(deputy, "/recovery", {"replace_root": True}))).sentence
         assert "nothing to recover" in (await expect_error(post(founder, "/recovery", {"replace_root": True}))).sentence
-        await post(founder, "/recovery/join", {"link": (await post(sensor, "/recovery", {"replace_root": True}))["link"]})
+        link = (await post(sensor, "/recovery", {"replace_root": True}))["link"]
+        async with running(make_home(folder / "late", OTHER)) as late:
+            joined = await post(late, "/join", {"link": (await post(founder, "/invites"))["link"]})
+            await until(founder, lambda status: status["live_peers"] == 1)
+        await post(founder, "/revocations", {"peer": joined["peer"]})
+        await post(founder, "/recovery/join", {"link": link})
+        await until(sensor, lambda status: status["membership"]["pending_revocations"])
+        await post(sensor, f"/peers/{joined['peer']}/keep")
+        assert (await get(sensor))["membership"]["pending_revocations"] == []
         await until(founder, lambda status: status["live_peers"] == 1 and status["membership"]["inviters"] == ["sensor"])
 
 
@@ -125,6 +135,11 @@ def test_recovery_keeps_state_and_revocations(tmp_path):
             await until(expelled, lambda status: status["live_peers"] == 1)
             for _ in range(2):
                 await post(second, "/recovery/join", {"link": link})
+            await until(first, lambda status: "revocation-pending" in list_warnings(status))
+            [waiting] = (await get(first))["membership"]["pending_revocations"]
+            assert (waiting["name"], waiting["signer"], waiting["reporter"]) == ("missed", None, "witness")
+            assert not (await get(expelled))["is_revoked"]
+            await post(first, "/revocations", {"peer": waiting["short"]})
             await until(expelled, lambda status: status["is_revoked"])
 
             assert "recovery-incomplete" in list_warnings(await get(first))
