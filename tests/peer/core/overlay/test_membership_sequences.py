@@ -297,4 +297,7 @@ def cached_certificates(monkeypatch):
 
 
 def test_honest_devices_agree_with_the_reference_model(cached_certificates):
-    run_state_machine_as_test(MembershipMachine, settings=settings(stateful_step_count=15))
+    n_sequences = settings().max_examples
+    if settings().derandomize:
+        n_sequences //= 2  # A sequence takes 0.2 s, which is far more than an example of the other property tests.
+    run_state_machine_as_test(MembershipMachine, settings=settings(max_examples=n_sequences, stateful_step_count=15))
