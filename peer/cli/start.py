@@ -68,7 +68,7 @@ def reload() -> None:
     """Reload config.toml.
 
     If the new settings cannot be applied, the daemon keeps the previous ones. Changes to data and task settings are detected
-    automatically.
+    automatically. Rows that were appended to a large table and wait for more are read now.
     """
     from ..api_client import Control
 

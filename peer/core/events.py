@@ -106,6 +106,19 @@ class RowsChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class RowsAppended:
+    """The task's table had `n_earlier` rows when it was read, and has since gained `n_rows` without any other change.
+
+    The rows wait until an update is worth its cost, unless they are urgent.
+    """
+
+    task: TaskId
+    n_rows: int
+    n_earlier: int
+    is_urgent: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class AddTask:
     """Event reporting that the device's owner has created a task. `card` is the task definition, signed by this peer."""
 
@@ -271,7 +284,7 @@ class ExtensionCommand:
 
 
 Event = (
-    Candidate | Connected | DialFailed | Received | Disconnected | Tick | Trained | RowsChanged
+    Candidate | Connected | DialFailed | Received | Disconnected | Tick | Trained | RowsChanged | RowsAppended
     | AddTask | AcceptTask | LeaveTask | SetGrant | PauseSharing | ResumeSharing | OpenInvite | ConfirmMember | RevokePeer
     | NamePeer | AddressesChanged | LogGrew | ConditionsChanged | Publish | ExtensionCommand | SetBudgetCap | MergeBudgets
     | Approve | DeleteSnapshots

@@ -69,6 +69,7 @@ from .signed_document_sync import MAX_TASKS, CardSync
 from .status import StatusReporter
 from .tasks.lifecycle import TaskLifecycle
 from .tasks.table import TaskTable, decode_stored_task
+from .update_pacing import UpdatePacer
 
 __all__ = ["HOUSEKEEPING_S", "MAX_ANSWERED", "MAX_DIALS", "MAX_LINKS", "MAX_TASKS", "TARGET_LINKS", "Node", "NodeConfig", "utc_minute"]
 
@@ -152,6 +153,7 @@ class Node:
         context = NodeContext(self._me, *shared, self._exchanges.sums, grouping, self.reputation, random)
         self.extensions = ExtensionRouter(context, create_extensions(context, saved, self._exchanges, self._commands))
         self.ledger = self.extensions.get(LedgerCoordinator)
+        self.pacer = UpdatePacer(self._tasks, self.ledger)
         self._exchanges.is_pinned = self.extensions.is_pinned
         self._connections.extension_capabilities = self.extensions.capabilities
         self._is_started = False
@@ -274,11 +276,16 @@ class Node:
             case Trained(job="aggregate"):
                 return self._exchanges.secagg.on_step_computed(event, now)
             case Trained():
+                if event.job == "open":
+                    self.pacer.on_rows_read(event.task)
                 participation = self._tasks.get(event.task)
                 return participation.on_job_done(event, now) if participation else []
             case ev.RowsChanged(task):
                 participation = self._tasks.get(task)
                 return participation.request_data_load() if participation else []
+            case ev.RowsAppended():
+                self.pacer.on_rows_appended(event, now)
+                return []
             case ev.AddTask(card):
                 if self._gate.paused_since is not None:
                     return [Notify("command.refused", {"reason": "sharing is paused, and a new task would be announced to all devices"})]
@@ -480,6 +487,7 @@ class Node:
             actions += participation.advance(partners, now, is_alone=is_alone)
             actions += self._exchanges.advance(participation, now, may_dial=room > 0)
         actions += self.extensions.advance(now)
+        actions += self.pacer.advance(now)
         dial_at = self._find_next_dial_time(now) if room > 0 else None
         if dial_at is not None and dial_at <= now:
             dials = self._view.select_dials(now, self._wanted, room, only_wanted=self._has_enough_links)

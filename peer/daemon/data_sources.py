@@ -1,13 +1,11 @@
-"""Per-task data source settings and change detection for data files.
+"""Per-task data source settings.
 
-The core knows no file paths: it requests an "open" job, and the settings from this module are added to it. Files are polled, because
-change notification (inotify, FSEvents) differs between platforms and does not work on network drives.
+The core knows no file paths: it requests an "open" job, and the settings from this module are added to it.
 """
 
 from __future__ import annotations
 
 import hashlib
-import time
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -19,28 +17,13 @@ from protocol.identity import PeerId
 from ..api_client import ControlError, Exit
 from ..core.events import TaskId
 from ..home.config import DEFAULT_HOLDOUT, Config, ConfigError, Home, PeerTable, RowsTable, TaskTable, load_config, save_config
-from ..tabular.io.source_spec import Source, stat_source
-
-POLL_S: Final = 5.0
-"""Polling interval in seconds. A change is reported once two consecutive polls agree, so a half-written file is not read."""
-
-MAX_DEBOUNCE_S: Final = 30.0
-"""Seconds after which a constantly changing file, such as a log, is read anyway, up to its last complete line."""
-
-MAX_RETRY_S: Final = 600.0
-"""Seconds to which the pause between failed reads grows. Each read starts the trainer, which costs a small device several seconds."""
-
-MAX_READ_TIME_FRACTION: Final = 0.1
-"""Maximum fraction of time spent re-reading a constantly changing file, so that a large one cannot keep the device busy."""
+from ..tabular.io.source_spec import Source
 
 ID_PREFIX_LENGTH: Final = 16
 """Length of the task id prefix that can name a table in config.toml. Task names are not unique."""
 
 TREE_LIMITS: Final = ("min_leaf", "max_bins", "max_depth")
 """The owner's limits on boosted trees. Their keys in config.toml have the prefix `tree_`."""
-
-FileStamp = tuple[int, int, int] | None
-"""A file's modification time in nanoseconds, size and inode, or None if it is inaccessible."""
 
 
 class DataSources:
@@ -238,83 +221,3 @@ def build_training_mapping(table: TaskTable) -> dict[str, str]:
 def short_id(task: TaskId) -> str:
     """Return the id prefix that can replace a task's name as its key in config.toml."""
     return task.hex()[:ID_PREFIX_LENGTH]
-
-
-class DataFileWatcher:
-    """Polling detector of changes to the tasks' data files since they were last read."""
-
-    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
-        self._clock = clock
-        self._read: dict[TaskId, tuple[FileStamp, ...]] = {}
-        self._seen: dict[TaskId, tuple[FileStamp, ...]] = {}
-        self._changing: dict[TaskId, float] = {}
-        """Per task, the time at which its files began to change, or were last read while changing."""
-        self._retry_at: dict[TaskId, float] = {}
-        self._retry_delay_s: dict[TaskId, float] = {}
-        """Per task, the pause before the latest retry, until a read succeeds."""
-        self._began: dict[TaskId, float] = {}
-        self._read_duration_s: dict[TaskId, float] = {}
-
-    def begin_read(self, task: TaskId, table: TaskTable) -> bool:
-        """Record the size and modification time of a task's data files before a read. Return True if they are still being written."""
-        self._read[task] = _read_stamps(table)
-        self._began[task] = self._clock()
-        return task in self._changing
-
-    def end_read(self, task: TaskId) -> None:
-        """Record how long reading a task's data files took, even if it failed. The duration limits how often they are reloaded."""
-        self._read_duration_s[task] = self._clock() - self._began[task]
-
-    def schedule_retry(self, task: TaskId) -> None:
-        """Schedule a task's data files to be read again after a failure, with a pause that doubles from one failure to the next.
-
-        The end of a lock or of a shortage of memory changes neither a file's size nor its time, so polling would not notice it.
-        """
-        if task in self._retry_at:
-            return
-        doubled_s = min(2 * self._retry_delay_s.get(task, 0.0), MAX_RETRY_S)
-        self._retry_delay_s[task] = max(doubled_s, self._reread_interval_s(task))
-        self._retry_at[task] = self._clock() + self._retry_delay_s[task]
-
-    def cancel_retry(self, task: TaskId) -> None:
-        """Record that a task's data files have been read without a problem."""
-        self._retry_at.pop(task, None)
-        self._retry_delay_s.pop(task, None)
-
-    def poll(self, tables: Mapping[TaskId, TaskTable]) -> list[TaskId]:
-        """Return the tasks whose data must be reloaded.
-
-        Changed files are reloaded once they are stable or have kept changing for too long. A file that stays missing counts as
-        changed, so that the task reports it. A failed load is retried after a delay. Tasks whose data was never loaded are ignored.
-        """
-        return [task for task, table in tables.items() if self._is_due(task, _read_stamps(table))]
-
-    def _is_due(self, task: TaskId, stamps: tuple[FileStamp, ...]) -> bool:
-        before = self._seen.get(task)
-        self._seen[task] = stamps
-        if task in self._retry_at and self._clock() >= self._retry_at[task]:
-            del self._retry_at[task]
-            return True
-        if self._read.get(task, stamps) == stamps:
-            self._changing.pop(task, None)
-            return False
-        since, time = self._changing.setdefault(task, self._clock()), self._clock()
-        if stamps == before:
-            del self._changing[task]
-        elif time - since >= self._reread_interval_s(task):
-            self._changing[task] = time
-        else:
-            return False
-        self._read[task] = stamps
-        return True
-
-    def _reread_interval_s(self, task: TaskId) -> float:
-        return max(MAX_DEBOUNCE_S, self._read_duration_s.get(task, 0.0) / MAX_READ_TIME_FRACTION)
-
-
-def _read_stamps(table: TaskTable) -> tuple[FileStamp, ...]:
-    return tuple(read_file_stamp(path) for path in (table.source, table.test) if path)
-
-
-def read_file_stamp(source: str) -> FileStamp:
-    return stat_source(source)

@@ -18,8 +18,9 @@ from ..core.events import TaskId
 from ..home.config import Home
 from ..home.datasets import Dataset
 from ..home.uploads import PendingUpload, delete_unused_uploads
-from ..tabular.io.source_spec import Source
-from .data_sources import MAX_READ_TIME_FRACTION, DataSources, FileStamp, read_file_stamp, reads_file
+from ..tabular.io.source_spec import Source, stat_source
+from .data_sources import DataSources, reads_file
+from .data_watcher import MAX_READ_TIME_FRACTION, FileStamp
 from .dataset_catalog import DatasetCatalog, RunFileJob, is_upload
 
 PROFILE_WAIT_S: Final = 0.3
@@ -80,7 +81,7 @@ class DataFile:
         empty = {"data": None, "reading": False, "error": None, "next": None}
         if defaults.source is None:
             return empty
-        cache_key = defaults.source, defaults.target, await asyncio.to_thread(read_file_stamp, defaults.source)
+        cache_key = defaults.source, defaults.target, await asyncio.to_thread(stat_source, defaults.source)
         if self._profile is None or self._is_stale(cache_key):
             self._start_profiling(cache_key)
         assert self._profile is not None
@@ -291,7 +292,7 @@ class DataFile:
         self._overrides, self._profile = overrides, asyncio.get_running_loop().create_future()
         self._profile.set_result(profile)
         self._previous_profile, self._profiles_by_target = profile, {}
-        self._profile_key = defaults.source, defaults.target, await asyncio.to_thread(read_file_stamp, defaults.source)
+        self._profile_key = defaults.source, defaults.target, await asyncio.to_thread(stat_source, defaults.source)
 
     def _on_profiled(self, profile: asyncio.Future[Mapping[str, Any]], started_at: float) -> None:
         now = time.monotonic()

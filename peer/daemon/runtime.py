@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from protocol.identity import Identity
 from protocol.peer_records import format_address
+from protocol.task_notices import NOTICES
 from protocol.wire import WireError
 
 from ..api_client import ControlError, Exit
@@ -30,10 +31,10 @@ from ..core.events import (
     Candidate,
     ConditionsChanged,
     Event,
+    ExtensionCommand,
     LogGrew,
     MergeBudgets,
     Notify,
-    RowsChanged,
     SetGrant,
     TaskId,
     Train,
@@ -49,9 +50,11 @@ from ..home.mqtt_settings import RETAINED_FILE, BrokerSettings, load_brokers
 from ..home.store import Store, StoreError
 from ..links.transport import Transport
 from ..links.transport_backends import read_address
+from ..tabular.io.source_spec import stat_source
 from ..verification_words import derive_verification_words
 from .core_event_loop import Driver, MonotonicWallClock
-from .data_sources import POLL_S, DataFileWatcher, DataSources, build_open_settings, read_file_stamp
+from .data_sources import DataSources, build_open_settings
+from .data_watcher import POLL_S, DataFileWatcher
 from .dataset_catalog import find_budget_aliases
 from .device_conditions import DeviceConditionMonitor
 from .forecast_cache import ForecastCache, ForecastInputs
@@ -90,7 +93,7 @@ class PeerRuntime:
         self._exit_stack = AsyncExitStack()
         self._components: list[tuple[Callable[[], Awaitable[None]], str]] = []
         self._tried: dict[TaskId, tuple[TaskTable, Trained]] = {}
-        self._watch = DataFileWatcher()
+        self._watch = DataFileWatcher(is_paced=rows.config.peer.pace_updates)
         self._open_lock = asyncio.Lock()
         self._reading: set[TaskId] = set()
         """Tasks whose data is being read. Changes are reported afterwards, because the core requests one read at a time."""
@@ -142,10 +145,30 @@ class PeerRuntime:
     async def submit(self, event: Event) -> tuple[Notify, ...]:
         if isinstance(event, SetGrant):
             await self._poll_conditions(at_network=event.grant.not_metered)
+        if isinstance(event, ExtensionCommand) and (event.extension, event.verb) == (NOTICES, "start"):
+            await self.read_appended_rows()
         notifications = await self._driver.submit(event)
         if isinstance(event, SetGrant):
             await self._update_publishers()
         return notifications
+
+    async def read_appended_rows(self) -> list[TaskId]:
+        """Start reading all appended rows that wait for more, and return their tasks."""
+        events = await asyncio.to_thread(self._watch.list_unread, self._list_tables(self.node.tasks()))
+        for event in events:
+            self._tried.pop(event.task, None)
+            await self._driver.submit(replace(event, is_urgent=True))
+        return [event.task for event in events]
+
+    def add_data_status(self, statuses: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        """Return the task statuses with their forecasts, and with the entries `unread` and `source_size` where these apply."""
+        now = self._clock.now()
+        completed = []
+        for status in self.forecasts.add_summaries(statuses, now):
+            task = TaskId(bytes.fromhex(status["id"]))
+            entries = {"unread": self.node.pacer.describe(task, now), "source_size": self._watch.describe_size(task)}
+            completed.append(status | {key: entry for key, entry in entries.items() if entry is not None})
+        return completed
 
     def addresses(self) -> list[str]:
         """Return this peer's advertised addresses as "host:port"."""
@@ -167,6 +190,8 @@ class PeerRuntime:
         result = await self._open_rows(task, table, is_trial=True)
         if result.error is None:
             self._tried[task] = (table, result)
+            # The release rule expects the tasks on one file to hold the same rows.
+            await self.read_appended_rows()
         return result
 
     async def ask_model(self, task: TaskId, job: str, settings: Mapping[str, Any]) -> Trained | None:
@@ -342,7 +367,7 @@ class PeerRuntime:
         """Return a task's data settings (file and column mapping), and a token for detecting changes to the file or prediction settings."""
         table = self._sources.table(task, self._name(task))
         settings = {"source": table.source, "map": dict(table.map), "home": str(self._home.path)}
-        return settings, (read_file_stamp(table.source or ""), table.serving)
+        return settings, (stat_source(table.source or ""), table.serving)
 
     # Driver callbacks
 
@@ -362,6 +387,11 @@ class PeerRuntime:
             return await self.updates.run_job(job)
         if job.job == "ledger.open":  # The ledger reads the rows of an older task once, to migrate its history.
             return replace(await self._run_open_job(job), job=job.job)
+        if job.job == "studies.read":
+            await self.read_appended_rows()
+        if job.job == "ledger.delete":
+            for scope in job.settings["scopes"]:
+                self._watch.skip_pacing(scope)
         if "." in job.job:  # The jobs of extensions may keep files in the home folder, which the core does not know.
             job = replace(job, settings={**job.settings, "home": str(self._home.path)})
         result = await (self._run_job(job) if job.job != "open" else self._open_unless_superseded(job))
@@ -447,6 +477,11 @@ class PeerRuntime:
     def _name(self, task: TaskId) -> str:
         return next((str(t["name"]) for t in self.node.tasks() if task.hex() in (t["id"], *t["former_ids"])), "")
 
+    def _list_tables(self, tasks: list[dict[str, Any]]) -> dict[TaskId, TaskTable]:
+        """Return the data settings of the accepted ones among `tasks`, except those whose data is being read."""
+        names = {TaskId(bytes.fromhex(task["id"])): str(task["name"]) for task in tasks if task["decision"] == "accepted"}
+        return {task: self._sources.table(task, name) for task, name in names.items() if task not in self._reading}
+
     async def _poll_conditions(self, *, at_network: bool) -> None:
         """Check whether the device is on battery or a metered network, and report any change to the peer's state machine."""
         before = self._conditions.latest
@@ -467,11 +502,9 @@ class PeerRuntime:
             self._addresses_changed(self._own_addresses())
         tasks = [task for task in self.node.tasks() if task["decision"] == "accepted"]
         await self._poll_conditions(at_network=any(task["grant"] and task["grant"]["not_metered"] for task in tasks))
-        accepted = {TaskId(bytes.fromhex(task["id"])): str(task["name"]) for task in tasks}
-        tables = {task: self._sources.table(task, name) for task, name in accepted.items() if task not in self._reading}
-        for task in await asyncio.to_thread(self._watch.poll, tables):
-            self._tried.pop(task, None)
-            self._driver.enqueue(RowsChanged(task))
+        for event in await asyncio.to_thread(self._watch.poll, self._list_tables(tasks)):
+            self._tried.pop(event.task, None)
+            self._driver.enqueue(event)
         self.forecasts.poll(TaskId(bytes.fromhex(task["id"])) for task in tasks if "forecast" in task)
         await self._update_publishers()
         if self._has_sent:

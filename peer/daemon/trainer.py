@@ -179,6 +179,7 @@ class Trainer:
         self._stderr_tail = b""
         self._opens: dict[TaskId, Train] = {}
         """The last successful "open" job of each task, which is replayed to a restarted worker before other jobs of that task."""
+        self._views: dict[TaskId, str | None] = {}
         self._loaded_tasks: set[TaskId] = set()
         self._is_closed = False
 
@@ -270,7 +271,7 @@ class Trainer:
     async def _execute(self, job: Train) -> Trained:
         """Run a job, first reopening the task's data if the worker has restarted."""
         if job.job != "open" and job.task in self._opens and job.task not in self._loaded_tasks:
-            response = await self._request(self._opens[job.task])
+            response = await self._reopen(job.task)
             if response.error is not None:
                 return replace(response, job=job.job, facts={**response.facts, "file_problem": response.error})
             self._loaded_tasks.add(job.task)
@@ -278,8 +279,19 @@ class Trainer:
         if job.job == "open" and response.error is None:
             # A replay is not the owner's choice, so earlier rows may stand in for a file that has become unusable since.
             self._opens[job.task] = replace(job, settings={**job.settings, "is_trial": False})
+            self._views[job.task] = response.facts.get("view")
             self._loaded_tasks.add(job.task)
         return response
+
+    async def _reopen(self, task: TaskId) -> Trained:
+        """Load the rows that a task read last from their snapshot, because its file may have grown. Without one, read the file."""
+        job = self._opens[task]
+        view = self._views[task]
+        if view is not None:
+            response = await self._request(replace(job, settings={**job.settings, "view": view}))
+            if response.error is None:
+                return response
+        return await self._request(job)
 
     async def _request(self, job: Train) -> Trained:
         process = self._process

@@ -59,6 +59,7 @@ class PeerTable(toml.Table, frozen=True):
         Annotated[int, Meta(ge=128, le=2**30)] | None, Meta(description="memory limit of the trainer process in MB; enforced on Linux")
     ] = None
     trainer_threads: Annotated[int, Meta(ge=1, le=256, description="number of threads that the trainer uses for linear algebra")] = 1
+    pace_updates: Annotated[bool, Meta(description="let rows that are appended to a large table wait for 1 % of growth or a day")] = True
 
     notices: Annotated[bool, Meta(description="show desktop notifications for requests from other devices")] = False
     tree_min_leaf: Annotated[int, Meta(ge=1, description="refuse boosted trees that allow fewer rows per leaf")] = 1

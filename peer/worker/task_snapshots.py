@@ -75,6 +75,8 @@ def open_split(
         return split, hash_training_rows(task, split, located)
 
     split, view = store.open(task_id, settings, read)
+    if settings.get("view"):
+        return split, view
     if store.is_unsplit(task_id) and not settings.get("test") and 0 < len(split.test) < task.thresholds.min_rows:
         note = UNSPLIT_NOTE.format(test_rows=len(split.test), min_rows=task.thresholds.min_rows)
         split, view = store.open(task_id, {**settings, "holdout": 0.0}, read)

@@ -34,7 +34,7 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
     expose. Rows that were only added wait without a request, and this command releases them early. An approval is signed and logged,
     and cannot be undone.
     """
-    from ...api_client import Control, ControlError, Exit, match_tasks
+    from ...api_client import READ_TIMEOUT_S, Control, ControlError, Exit, match_tasks
     from ...client.task_lookup import find_task
     from ..tasks.display import require_consent
 
@@ -54,6 +54,9 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
         for _, other in others:
             out.next(other.command)
         return
+    if not match_tasks(requests, task):
+        response = control.post("/approvals", timeout_s=READ_TIMEOUT_S)
+        requests = response["approvals"]
     candidates = match_tasks(requests, task) or match_tasks(response.get("optional", []), task)
     if not candidates and not is_per_site:
         others = list_other_requests(out.home, task)

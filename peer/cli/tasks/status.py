@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from typing import Any
 
@@ -28,6 +29,10 @@ def build_task_block(out: CommandOutput, task: Mapping[str, Any], served: Mappin
     if task.get("forecast_problem"):
         details.append(f"{out.bad('warning')}: There is no forecast. {task['forecast_problem']}")
     details += [*score_details, *_list_notices(out, task), _describe_rows(task)]
+    if task.get("unread"):
+        details.append(_describe_unread_rows(task["unread"]))
+    if task.get("source_size"):
+        details.append(f"{out.bad('warning')}: {_describe_source_size(task)}")
     if task.get("coverage"):
         details.append(task["coverage"]["summary"])
     if task.get("evaluation"):
@@ -103,6 +108,25 @@ def _describe_rows(task: Mapping[str, Any]) -> str:
     if task["rows"] is not None:
         facts.append(f"own rows {task['rows']:,}")
     return "   ".join(facts)
+
+
+def _describe_unread_rows(unread: Mapping[str, Any]) -> str:
+    condition = f"at {unread['due_rows']:,} rows"
+    if unread["rows"] >= unread["due_rows"]:
+        condition = "with the next update"
+    deadline = time.strftime("%a %H:%M", time.localtime(unread["due_at"]))
+    return f"{plural(unread['rows'], 'new row')} waiting, to be read {condition} or by {deadline} (at once: chinwag reload)"
+
+
+def _describe_source_size(task: Mapping[str, Any]) -> str:
+    size = task["source_size"]
+    sentences = [
+        f"The data has {size['size_bytes'] / 2**20:,.0f} MiB, and new rows are learned only up to {size['limit_bytes'] >> 20} MiB."
+    ]
+    if "forecast" in task:
+        sentences.append("Beyond that, forecasts go on from its newest part.")
+    sentences.append("Move the oldest rows or files elsewhere.")
+    return " ".join(sentences)
 
 
 def _describe_traffic(task: Mapping[str, Any]) -> str:

@@ -69,6 +69,8 @@ class ScopeState:
         """The reason why the check refused the last permit, if it did."""
         self.is_reloading = False
         """True while a task reads its rows again in order to train on all of them."""
+        self.is_reading = False
+        """True while a task reads appended rows, for which the next aggregate should wait."""
         self.latest = 0
         """The number of the latest aggregate that any member has completed."""
         self.decision = Decision()
@@ -151,6 +153,7 @@ class ScopeState:
             self.status,
             self.view,
             self.compared,
+            self.is_reading,
             self.error,
             self.dataset.revision,
             self.dataset.policy,
@@ -186,7 +189,7 @@ class ScopeState:
             return self.status
         if self.running is not None:
             return Status.RUNNING
-        if not self.is_compared:
+        if self.is_reading or not self.is_compared:
             return Status.LOADING
         if self.error:
             return Status.PAUSED

@@ -68,6 +68,17 @@ def list_files(path: Path) -> list[Path] | None:
     return None if listing is None else listing.files
 
 
+def measure_text_size(path: Path) -> int:
+    """Return the size of a file in bytes, or of its content if it is compressed with gzip. Raises OSError."""
+    with path.open("rb") as file:
+        is_compressed = file.read(2) == b"\x1f\x8b"
+        size_bytes = file.seek(0, os.SEEK_END)
+        if not is_compressed or size_bytes < 4:
+            return size_bytes
+        file.seek(-4, os.SEEK_END)
+        return int.from_bytes(file.read(4), "little")
+
+
 def _is_temporary(path: str) -> bool:
     name = os.path.basename(path)
     return name.startswith(".") or LOCK_NAME.fullmatch(name) is not None

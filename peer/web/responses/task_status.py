@@ -188,6 +188,21 @@ class Submodels(ResponseModel, frozen=True):
     summary: list[str]
 
 
+class UnreadRows(ResponseModel, frozen=True):
+    """The `rows` that were appended to a large table and wait for more. They are due at `due_rows`, or at the Unix time `due_at`."""
+
+    rows: int
+    due_rows: int
+    due_at: float
+
+
+class SourceSize(ResponseModel, frozen=True):
+    """The size of a data source that is near or beyond the limit on what a task can learn from."""
+
+    size_bytes: int
+    limit_bytes: int
+
+
 class TaskStatus(ResponseModel, frozen=True):
     """The progress of one task on this device.
 
@@ -247,3 +262,6 @@ class TaskStatus(ResponseModel, frozen=True):
     cluster: str | UnsetType = UNSET
     forecast: ForecastSummary | UnsetType | None = UNSET
     submodels: Submodels | UnsetType | None = UNSET
+    unread: UnreadRows | UnsetType = UNSET
+    source_size: SourceSize | UnsetType = UNSET
+    forecast_problem: str | UnsetType = UNSET

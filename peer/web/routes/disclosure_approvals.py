@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
+from protocol.release_rule.statements import Status
 from protocol.tasks import PER_SITE
 
 from ...api_client import ControlError, Exit, match_tasks
@@ -25,6 +28,10 @@ from ..study_reports import StudyReporter
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
+
+MAX_READ_S: Final = 500.0
+READ_POLL_S: Final = 0.1
+"""Seconds for which a request waits for a large table to be read, and between its checks. The client waits longer."""
 
 
 class OpenApproval(ResponseModel, frozen=True):
@@ -76,9 +83,16 @@ def routes(daemon: Daemon) -> list[Route]:
         """List the aggregates that need the owner's approval because they could expose data through a differencing attack."""
         return {"approvals": _list_approvals(daemon), "optional": _list_approvals(daemon, is_requested=False)}
 
+    async def refresh_approvals(request: Request) -> Mapping[str, Any]:
+        """Read the appended rows that wait for more, so that they can be released early, and then list the approvals."""
+        await _compare_appended_rows(daemon)
+        return await get_approvals(request)
+
     async def approve(request: Request) -> Mapping[str, Any]:
         """Allow a blocked aggregate despite the risk of a differencing attack. The approval is signed and logged, and cannot be undone."""
         params, reference = await read_json_body(request, GivenApproval), request.path_params["id"]
+        if params.exposes is None and not match_tasks(_list_approvals(daemon), reference):
+            await _compare_appended_rows(daemon)
         matches = match_tasks(_list_approvals(daemon), reference) or match_tasks(_list_approvals(daemon, is_requested=False), reference)
         if len(matches) != 1:
             raise RequestRefused(404, f"{len(matches)} approval requests match {reference[:64]!r}.", "chinwag approve", Exit.USAGE)
@@ -105,9 +119,22 @@ def routes(daemon: Daemon) -> list[Route]:
 
     return [
         json_route("GET", "/approvals", get_approvals, OpenApprovals, command="chinwag approve"),
+        json_route("POST", "/approvals", refresh_approvals, OpenApprovals, command="chinwag approve"),
         json_route("POST", "/approvals/{id}", approve, OpenApproval, takes=GivenApproval, command="chinwag approve"),
         json_route("POST", "/tasks/{id}/delete-copy", delete_copy, TaskNamed, command="chinwag task delete-copy"),
     ]
+
+
+async def _compare_appended_rows(daemon: Daemon) -> None:
+    """Read the appended rows that wait for more, and wait until the release rule has compared them with the released ones."""
+    scopes = daemon.node.ledger.scopes
+    states = [scopes[task] for task in await daemon.read_appended_rows() if task in scopes]
+    deadline = time.monotonic() + MAX_READ_S
+    while time.monotonic() < deadline:
+        ready = [state for state in states if state.status == Status.READY]
+        if all(state.is_compared and not state.is_reading for state in ready):
+            return
+        await asyncio.sleep(READ_POLL_S)
 
 
 def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[dict[str, Any]]:

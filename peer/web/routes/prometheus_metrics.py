@@ -148,6 +148,14 @@ def _render_task_metrics(tasks: Sequence[Mapping[str, Any]], update_times: Mappi
         "model_offline_rows_age_seconds", "gauge", "Age of the oldest contribution of an offline device to the model.", offline_ages
     )
 
+    unread = [(labels, task["unread"]["rows"]) for labels, task in active if "unread" in task]
+    if unread:
+        yield from _render_metric("task_unread_rows", "gauge", "Appended rows that wait for more before they are learned.", unread)
+    sizes = [(labels, task["source_size"]) for labels, task in active if "source_size" in task]
+    if sizes:
+        ratios = [(labels, size["size_bytes"] / size["limit_bytes"]) for labels, size in sizes]
+        yield from _render_metric("task_source_size_ratio", "gauge", "Size of the data relative to the limit, from 0.8 on.", ratios)
+
     forecasts = [(labels, task["forecast"]) for labels, task in active if task.get("forecast")]
     if forecasts:
         yield from _render_forecast_metrics(forecasts)

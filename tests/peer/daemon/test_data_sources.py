@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from peer.api_client import ControlError
-from peer.core.events import TaskId
-from peer.daemon.data_sources import DataFileWatcher, DataSources, build_open_settings
+from peer.core.events import RowsChanged, TaskId
+from peer.daemon.data_sources import DataSources, build_open_settings
+from peer.daemon.data_watcher import DataFileWatcher
 from peer.home.config import Config, Home, PeerTable, RowsTable, TaskTable, load_config, save_config
 from protocol.identity import PeerId
 
@@ -34,7 +35,7 @@ def test_change_is_reported_once_file_is_stable(tmp_path: Path) -> None:
     assert watch.poll(tables) == []  # The file may still be being written.
     touch(file, "a,b\n1,2\n3,4\n", 1006)
     assert watch.poll(tables) == []
-    assert watch.poll(tables) == [TASK]
+    assert watch.poll(tables) == [RowsChanged(TASK)]
     assert watch.poll(tables) == []
 
 
@@ -47,7 +48,7 @@ def test_sheet_changes_with_its_workbook(tmp_path: Path) -> None:
     assert watch.poll(tables) == []
     touch(file, "two", 1005)
     assert watch.poll(tables) == []
-    assert watch.poll(tables) == [TASK]
+    assert watch.poll(tables) == [RowsChanged(TASK)]
 
 
 def simulate_growth(file: Path, watch: DataFileWatcher, tables: dict[TaskId, TaskTable], now: list[float], seconds: int) -> list[int]:
@@ -76,7 +77,7 @@ def test_growing_file_is_reread_less_often_when_reads_are_slow(tmp_path: Path) -
     assert not watch.begin_read(TASK, tables[TASK])
     watch.end_read(TASK)
     assert simulate_growth(file, watch, tables, now, 200) == [35, 135, 165, 195]
-    assert watch.poll(tables) == [TASK], "it is at rest"
+    assert watch.poll(tables) == [RowsChanged(TASK)], "it is at rest"
     assert not watch.begin_read(TASK, tables[TASK])
 
 
@@ -92,7 +93,7 @@ def test_read_is_retried_after_out_of_memory(tmp_path: Path) -> None:
     now[0] += SLOW_S * 10 - 1
     assert watch.poll(tables) == []
     now[0] += 1
-    assert watch.poll(tables) == [TASK]
+    assert watch.poll(tables) == [RowsChanged(TASK)]
     assert watch.poll(tables) == []
 
 
@@ -104,7 +105,7 @@ def test_change_during_read_is_detected(tmp_path: Path) -> None:
     watch.begin_read(TASK, tables[TASK])
     touch(file, "a\n1\n2\n", 1001)
     watch.poll(tables)
-    assert watch.poll(tables) == [TASK]
+    assert watch.poll(tables) == [RowsChanged(TASK)]
 
 
 def test_deleted_file_is_reported_once_and_again_when_replaced(tmp_path: Path) -> None:
@@ -114,10 +115,10 @@ def test_deleted_file_is_reported_once_and_again_when_replaced(tmp_path: Path) -
     touch(file, "a\n1\n", 1000)
     watch.begin_read(TASK, tables[TASK])
     file.unlink()
-    assert [watch.poll(tables) for _ in range(3)] == [[], [TASK], []]
+    assert [watch.poll(tables) for _ in range(3)] == [[], [RowsChanged(TASK)], []]
     touch(file, "a\n2\n3\n", 1001)
     watch.poll(tables)
-    assert watch.poll(tables) == [TASK]
+    assert watch.poll(tables) == [RowsChanged(TASK)]
 
 
 def test_new_source_counts_as_change(tmp_path: Path) -> None:
@@ -128,7 +129,7 @@ def test_new_source_counts_as_change(tmp_path: Path) -> None:
     watch.begin_read(TASK, TaskTable(source=str(old)))
     assert watch.poll({TASK: TaskTable(source=str(old))}) == []
     tables = {TASK: TaskTable(source=str(new))}
-    assert (watch.poll(tables), watch.poll(tables)) == ([], [TASK])
+    assert (watch.poll(tables), watch.poll(tables)) == ([], [RowsChanged(TASK)])
 
 
 def test_non_file_sources_never_change(tmp_path: Path) -> None:
@@ -196,7 +197,7 @@ def test_invalid_device_name_is_rejected(tmp_path: Path) -> None:
 
 def test_revision_reports_the_serving_settings_that_it_inherits(tmp_path: Path) -> None:
     make_sources(tmp_path).save_table(TASK, "pumps", TaskTable(use="local"), is_name_taken=True)
-    sources = DataSources(Home(tmp_path), load_config(Home(tmp_path)), lambda task: [TASK])
+    sources = DataSources(Home(tmp_path), load_config(Home(tmp_path)), lambda task: [RowsChanged(TASK)])
     assert sources.add_serving([{"id": OTHER.hex(), "name": "pumps"}])[0]["serving"]["use"] == "local"
 
 

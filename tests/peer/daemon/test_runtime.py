@@ -8,9 +8,10 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from peer.core.events import TaskId, Train, Trained
+from peer.core.events import RowsChanged, TaskId, Train, Trained
 from peer.daemon.core_event_loop import MonotonicWallClock
-from peer.daemon.data_sources import MAX_DEBOUNCE_S, DataFileWatcher, DataSources
+from peer.daemon.data_sources import DataSources
+from peer.daemon.data_watcher import MAX_DEBOUNCE_S, DataFileWatcher
 from peer.daemon.runtime import PeerRuntime
 from peer.daemon.trainer import OUT_OF_MEMORY_FACTS
 from peer.home.config import Config, Home, PeerTable, TaskTable
@@ -34,7 +35,7 @@ def test_out_of_memory_job_schedules_reload(tmp_path: Path) -> None:
     assert asyncio.run(runtime._train(Train(TASK, "score"))).error == "full"
     assert runtime._watch.poll({TASK: TaskTable()}) == []
     now[0] = MAX_DEBOUNCE_S
-    assert runtime._watch.poll({TASK: TaskTable()}) == [TASK]
+    assert runtime._watch.poll({TASK: TaskTable()}) == [RowsChanged(TASK)]
 
 
 def test_queued_load_of_a_superseded_revision_is_skipped(tmp_path):
