@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from protocol.light_dataclasses import dataclass
 from protocol.release_rule.plans import ACTIVE, Cause
-from protocol.release_rule.statements import Status
+from protocol.release_rule.statements import Status, get_owner
 
 from ..learning.stats.sufficient_statistics import pooled_rows
 from .events import Action, RowsAppended, Seconds, TaskId
@@ -147,7 +147,9 @@ class UpdatePacer:
         for peer, offer in self._ledger.offers[state.terms.scope].items():
             if offer.status in ACTIVE and peer not in state.record.members:
                 return True
-            if offer.request is not None and (offer.request.waivers or offer.request.corrections):
+            # A request also lists the corrections of other devices, whose rows may only be waiting for more.
+            request = offer.request
+            if request is not None and (request.waivers or peer in map(get_owner, request.corrections)):
                 return True
         return False
 

@@ -197,7 +197,7 @@ def test_invalid_device_name_is_rejected(tmp_path: Path) -> None:
 
 def test_revision_reports_the_serving_settings_that_it_inherits(tmp_path: Path) -> None:
     make_sources(tmp_path).save_table(TASK, "pumps", TaskTable(use="local"), is_name_taken=True)
-    sources = DataSources(Home(tmp_path), load_config(Home(tmp_path)), lambda task: [RowsChanged(TASK)])
+    sources = DataSources(Home(tmp_path), load_config(Home(tmp_path)), lambda task: [TASK])
     assert sources.add_serving([{"id": OTHER.hex(), "name": "pumps"}])[0]["serving"]["use"] == "local"
 
 
