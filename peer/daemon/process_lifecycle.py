@@ -187,7 +187,7 @@ class Daemon:
         result = self._active_runtime.node.status(self.clock.now())
         declined = {task["id"] for task in self.tasks() if task["declined"]} if self.declined else set()
         tasks = [task | DECLINED if task["id"] in declined else task for task in result["tasks"]]
-        tasks = self.forecasts.add_summaries(tasks, self.clock.now())
+        tasks = self._active_runtime.add_data_status(tasks)
         status = {**result, "tasks": self._sources.add_serving(tasks), **own}
         status["membership"] = self.node.extensions.get(MembershipCommands).describe(status["members"], self.clock.now())
         for entry in status["membership"]["pending_revocations"]:
@@ -272,6 +272,10 @@ class Daemon:
         Raises ControlError with the problem and its fix.
         """
         return _unwrap_result(await self._active_runtime.try_rows(task, table))
+
+    async def read_appended_rows(self) -> list[TaskId]:
+        """Start reading all appended rows that wait for more, and return their tasks."""
+        return await self._active_runtime.read_appended_rows()
 
     async def ask_model(self, task: TaskId, job: str, **settings: Any) -> Mapping[str, Any] | None:
         """Query a task's current model for its input fields (`job="form"`) or for a prediction (`job="ask"`).
@@ -429,6 +433,7 @@ class Daemon:
                 await self._synchronize_feeds()
                 settings = load_config(self.home)
                 if settings.peer == self._sources.config.peer:
+                    await self.read_appended_rows()
                     return await self._active_runtime.connect_brokers()
                 await asyncio.shield(asyncio.create_task(self._apply_config(settings)))
                 return True
