@@ -11,6 +11,7 @@ import glob
 import hashlib
 import os
 import shutil
+import zlib
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 from functools import cache
@@ -27,6 +28,7 @@ from ..learning.secagg.table_cell_hashes import Cells, Indices, SourceRows
 from ..tabular.io.file_listing import list_files
 from ..tabular.io.file_validation import source_id
 from ..tabular.io.source_spec import Source, stat_source
+from .array_pool import COMPRESSION_LEVEL, MIN_POOLED_BYTES, ArrayPool, PackedArray, PooledArray, Words, unpack_array
 
 FILE_SETTINGS: Final = ("source", "test")
 SNAPSHOT_SETTINGS: Final = (*FILE_SETTINGS, "is_growing", "holdout", "seed", "plans", "split_by", "split_time")
@@ -34,6 +36,9 @@ SNAPSHOT_SETTINGS: Final = (*FILE_SETTINGS, "is_growing", "holdout", "seed", "pl
 
 STAGING: Final = "incoming"
 """The directory that receives a copy until its content hash is known."""
+
+ZLIB_MAGIC: Final = b"\x78"
+"""The first byte of a compressed history. An uncompressed one is a MessagePack map, which cannot begin with it."""
 
 REREAD_ADVICE: Final = "save the data file again, or restart Chinwag, so that the rows are read again"
 
@@ -57,27 +62,27 @@ class View(msgspec.Struct):
     settings: dict[str, Any]
     mapping: dict[str, str]
     names: tuple[str, ...]
-    hashes: bytes
+    hashes: PackedArray
     is_compacted: bool = False
     source_names: tuple[str, ...] = ()
-    source_hashes: bytes = b""
+    source_hashes: PackedArray = b""
     read: tuple[str, ...] = ()
-    packed_positions: bytes = b""
-    packed_held_out: bytes = b""
+    packed_positions: PackedArray = b""
+    packed_held_out: PackedArray = b""
     packed_minority: bytes = b""
 
     @property
     def cells(self) -> Cells:
         source = None
         if self.source_names:
-            file_cells = Cells(self.source_names, np.frombuffer(self.source_hashes, "<u4").reshape(len(self.source_names), -1))
-            source = SourceRows(file_cells, self.read, self.positions, np.frombuffer(self.packed_held_out, "<i4"))
-        return Cells(self.names, np.frombuffer(self.hashes, "<u4").reshape(len(self.names), -1), source)
+            file_cells = Cells(self.source_names, unpack_array(self.source_hashes, len(self.source_names)))
+            source = SourceRows(file_cells, self.read, self.positions, _unpack_indices(self.packed_held_out))
+        return Cells(self.names, unpack_array(self.hashes, len(self.names)), source)
 
     @property
     def positions(self) -> Indices:
         """The number of each row in its file."""
-        return np.frombuffer(self.packed_positions, "<i4")
+        return _unpack_indices(self.packed_positions)
 
     @property
     def is_minority(self) -> NDArray[np.bool_]:
@@ -86,24 +91,19 @@ class View(msgspec.Struct):
         mask[np.frombuffer(self.packed_minority, "<i4")] = True
         return mask
 
-    def with_source(self, source: SourceRows | None) -> View:
-        """Return a copy of the view that knows where its rows stand in their file."""
-        if source is None:
-            return self
-        return msgspec.structs.replace(
-            self,
-            source_names=source.cells.names,
-            source_hashes=source.cells.hashes.astype("<u4").tobytes(),
-            read=source.read,
-            packed_positions=source.positions.astype("<i4").tobytes(),
-            packed_held_out=source.held_out.astype("<i4").tobytes(),
-        )
+    @property
+    def pooled_arrays(self) -> list[PooledArray]:
+        """The references to those of the view's arrays that are stored outside it."""
+        arrays = (self.hashes, self.source_hashes, self.packed_positions, self.packed_held_out)
+        return [array for array in arrays if isinstance(array, PooledArray)]
 
     def has_same_rows(self, other: View) -> bool:
         """Return True if both views are known to select the same rows of the same snapshot, in the same order."""
         if self.id == other.id:
             return True
-        return bool(self.packed_positions) and (self.snapshot, self.packed_positions) == (other.snapshot, other.packed_positions)
+        if not self.packed_positions or self.snapshot != other.snapshot:
+            return False
+        return np.array_equal(self.positions, other.positions)
 
 
 class SnapshotStore:
@@ -183,7 +183,7 @@ class SnapshotStore:
         if source is not None and len(source.cells) == len(view.cells):
             source = replace(source, positions=np.arange(len(source.cells)), held_out=source.held_out[:0])
         if source is not None and len(source.positions) == len(view.cells):
-            self.save(view.with_source(source))
+            self.save(self._add_source(view, source))
         return self.views[view_id]
 
     def _read_source(self, scope: bytes, base: View) -> SourceRows | None:
@@ -237,14 +237,33 @@ class SnapshotStore:
         return seeds[0] if own.get("plans") and seeds and None not in seeds else None
 
     def _add_view(self, scope: bytes, origin: str, snapshot: str, own: dict[str, Any], cells: Cells) -> View:
-        hashes, mapping = cells.hashes.astype("<u4").tobytes(), dict(self._readers[scope][0].get("map") or {})
-        key = hashlib.sha256(scope + snapshot.encode() + hashes).hexdigest()[:32]
-        view = View(key, scope, origin, snapshot, own, mapping, cells.names, hashes).with_source(cells.source)
+        hashes = np.ascontiguousarray(cells.hashes, "<u4")
+        mapping = dict(self._readers[scope][0].get("map") or {})
+        digest = hashlib.sha256(scope + snapshot.encode())
+        digest.update(hashes.data)
+        key = digest.hexdigest()[:32]
+        view = View(key, scope, origin, snapshot, own, mapping, cells.names, self._pack(hashes))
+        if cells.source is not None:
+            view = self._add_source(view, cells.source)
         if cells.is_minority is not None:
             view.packed_minority = np.flatnonzero(cells.is_minority).astype("<i4").tobytes()
         if self.views.get(key) != view:
             self.save(view)
         return view
+
+    def _add_source(self, view: View, source: SourceRows) -> View:
+        """Return a copy of a view that knows where its rows stand in their file."""
+        return msgspec.structs.replace(
+            view,
+            source_names=source.cells.names,
+            source_hashes=self._pack(np.ascontiguousarray(source.cells.hashes, "<u4")),
+            read=source.read,
+            packed_positions=self._pack(source.positions.astype("<u4")[None]),
+            packed_held_out=self._pack(source.held_out.astype("<u4")[None]),
+        )
+
+    def _pack(self, array: Words) -> PackedArray:
+        return array.tobytes()
 
     def _capture(self, own: dict[str, Any], settings: Mapping[str, Any], read: Reader[T]) -> tuple[str, str, tuple[T, Cells]]:
         """Register a snapshot of a data source and load it with the callback `read`. Return (source id, snapshot id, loaded data)."""
@@ -262,17 +281,20 @@ class SnapshotFolder(SnapshotStore):
     def __init__(self, folder: Path) -> None:
         super().__init__()
         self._folder = folder
+        self._pool = ArrayPool(folder)
         for path in sorted(folder.glob("*.view")):
             try:
-                self.views[path.stem] = msgspec.msgpack.decode(path.read_bytes(), type=View)
+                view = msgspec.msgpack.decode(path.read_bytes(), type=View)
             except (OSError, msgspec.DecodeError):
                 continue  # `HistoryTracker` makes up for a missing view.
+            if all(map(self._pool.attach, view.pooled_arrays)):
+                self.views[path.stem] = view
         self._unsplit = {bytes.fromhex(path.stem) for path in folder.glob("*.unsplit")}
         self.copies = {path.name for path in folder.glob("*") if path.is_dir()}
 
     def save(self, view: View) -> None:
         with self._report_write_errors():
-            write_atomic(self._folder / f"{view.id}.view", msgspec.msgpack.encode(view))
+            write_atomic(self._folder / f"{view.id}.view", msgspec.msgpack.encode(view, enc_hook=lambda pool: None))
         super().save(view)
 
     def mark_unsplit(self, scope: bytes) -> None:
@@ -285,13 +307,16 @@ class SnapshotFolder(SnapshotStore):
 
     def read_history(self, name: str) -> bytes:
         try:
-            return (self._folder / f"{name}.history").read_bytes()
-        except FileNotFoundError:
+            content = (self._folder / f"{name}.history").read_bytes()
+            return zlib.decompress(content) if content.startswith(ZLIB_MAGIC) else content
+        except (FileNotFoundError, zlib.error):
             return b""
         except OSError as error:
             raise DataError(f"The history of releases in {self._folder} cannot be read: {error.strerror}.", "chinwag doctor") from None
 
     def write_history(self, name: str, content: bytes) -> None:
+        if len(content) >= MIN_POOLED_BYTES:
+            content = zlib.compress(content, COMPRESSION_LEVEL)
         with self._report_write_errors():
             write_atomic(self._folder / f"{name}.history", content)
 
@@ -301,11 +326,16 @@ class SnapshotFolder(SnapshotStore):
     def delete_view(self, view_id: str) -> None:
         (self._folder / f"{view_id}.view").unlink(missing_ok=True)
         super().delete_view(view_id)
+        self._pool.retain({array.name for view in self.views.values() for array in view.pooled_arrays})
 
     def delete_copies(self, snapshots: Collection[str]) -> None:
         for snapshot in snapshots:
             shutil.rmtree(self._folder / snapshot, ignore_errors=True)
         super().delete_copies(snapshots)
+
+    def _pack(self, array: Words) -> PackedArray:
+        with self._report_write_errors():
+            return self._pool.pack(array)
 
     def _capture(self, own: dict[str, Any], settings: Mapping[str, Any], read: Reader[T]) -> tuple[str, str, tuple[T, Cells]]:
         keys = [key for key in FILE_SETTINGS if _is_file(own.get(key))]
@@ -352,6 +382,11 @@ class SnapshotFolder(SnapshotStore):
 def get_store(folder: str | None) -> SnapshotStore:
     """Return the cached dataset snapshot store for a folder, or an in-memory store if `folder` is None."""
     return SnapshotFolder(Path(folder)) if folder else SnapshotStore()
+
+
+def _unpack_indices(packed: PackedArray) -> Indices:
+    indices: Indices = unpack_array(packed)[0].view("<i4")
+    return indices
 
 
 def _describe_split(settings: Mapping[str, Any]) -> list[Any]:

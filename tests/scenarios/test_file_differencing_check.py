@@ -7,7 +7,7 @@ import pytest
 
 from peer.learning.multi_model_tasks import training
 from peer.learning.multi_model_tasks.device_partition import DevicePartition
-from peer.worker.dataset_snapshots import View
+from peer.worker.dataset_snapshots import SnapshotStore
 from peer.worker.release_rule.release_history import ReleaseHistory
 from peer.worker.release_rule.row_comparison import RowComparison
 from scenarios.sim.file_differencing_check import PARTLY_LABELLED, check_files
@@ -21,7 +21,7 @@ def selects_a_subset(history, ours, theirs):
 
 # Each leak has a seed whose schedule reveals it, and the arguments that plant it.
 PLANTED_LEAKS = {
-    "rows are identified after clipping": (8, View, "with_source", lambda self, source: self),
+    "rows are identified after clipping": (8, SnapshotStore, "_add_source", lambda self, view, source: view),
     "any part of a version repeats it": (0, ReleaseHistory, "_selects_same_rows", selects_a_subset),
     "any new row is enough": (0, RowComparison, "_count_hidden", lambda self: 100 * self._current.new_rows),
     "a subtotal may omit one site": (12, training, "DevicePartition", lambda min_size: DevicePartition(1)),
