@@ -33,6 +33,9 @@ SPIKE_FACTOR: Final = 1.75
 
 SPIKE_CYCLES: Final = 3
 
+PREDICTION_BATCH: Final = 4096
+"""Number of readings that are forecast at a time. Their features take 720 kB, which fits a processor's cache."""
+
 STUCK_FACTOR: Final = 2
 MIN_STUCK_PERIODS: Final = 6
 """A value is stuck once it has repeated `STUCK_FACTOR` times as long as it usually does at most, and for this many periods."""
@@ -53,8 +56,14 @@ def find_unusual_readings(predictor: Predictor, method: Method) -> list[UnusualR
     history = predictor.history
     positions = np.flatnonzero(~np.isnan(history.observed))
     values = history.observed[positions]
-    errors, expected = _measure_surprise(predictor, method, positions)
     run_lengths = _count_repeats(values)
+    # Older readings are neither checked nor a reference, apart from the two with which the first error is compared.
+    n_older = np.searchsorted(positions, len(history) - (CHECKED_CYCLES + REFERENCE_CYCLES + 1) * history.cycle)
+    used = slice(max(int(n_older) - 2, 0), None)
+    positions = positions[used]
+    values = values[used]
+    run_lengths = run_lengths[used]
+    errors, expected = _measure_surprise(predictor, method, positions)
 
     block_length = max(history.cycle // THRESHOLD_UPDATES, 1)
     blocks = (history.first + positions) // block_length
@@ -88,7 +97,8 @@ def _measure_surprise(predictor: Predictor, method: Method, positions: Integers)
     return to normal and wherever it enters the features.
     """
     values = predictor.history.observed[positions]
-    expected = predictor.predict(method, positions - 1, np.array([1]))
+    batches = np.split(positions, range(PREDICTION_BATCH, len(positions), PREDICTION_BATCH))
+    expected = np.concatenate([predictor.predict(method, batch - 1, np.array([1])) for batch in batches])
     errors = np.abs(values - expected)
     for lag in (1, 2):
         errors = np.fmin(errors, np.abs(values - gather(values, np.arange(len(values)) - lag)))

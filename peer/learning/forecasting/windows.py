@@ -15,6 +15,8 @@ MEDIAN_BATCH: Final = 8192
 
 def gather(values: Floats, positions: Integers) -> Floats:
     """Return the values at the given positions, with NaN for those before the start."""
+    if positions.min(initial=0) >= 0:
+        return values[positions]
     return np.where(positions >= 0, values[np.maximum(positions, 0)], np.nan)
 
 
@@ -34,13 +36,14 @@ def carry_forward(values: Floats, limit: int) -> Floats:
 
 def running_count(values: Floats, width: int) -> Floats:
     """Count the known values among the last `width` at each position."""
-    is_known = ~np.isnan(values)
-    return _running_sum(is_known.astype(np.float64), width)
+    counts = np.cumsum(~np.isnan(values))
+    counts[width:] -= counts[:-width].copy()
+    return counts.astype(np.float64)
 
 
 def running_mean(values: Floats, width: int) -> Floats:
     """Return the mean of the last `width` values at each position, or NaN if none is known."""
-    sums = _running_sum(np.nan_to_num(values), width)
+    sums = _running_sum(np.where(np.isnan(values), 0.0, values), width)
     return divide(sums, running_count(values, width))
 
 
@@ -82,12 +85,15 @@ def median_of_rows(rows: Floats) -> Floats:
     """Return the median of each column of `rows` (count, n). This is several times as fast as `np.nanmedian`, and does not warn."""
     medians = []
     for start in range(0, rows.shape[1], MEDIAN_BATCH):
-        # Sorting moves the missing values to the end.
-        ordered = np.sort(rows[:, start : start + MEDIAN_BATCH], axis=0)
-        counts = np.count_nonzero(~np.isnan(ordered), axis=0)
-        columns = np.arange(ordered.shape[1])
-        lower = ordered[(counts - 1) // 2, columns]
-        upper = ordered[counts // 2, columns]
+        batch = rows[:, start : start + MEDIAN_BATCH]
+        ordered = batch.T.copy()
+        ordered.sort(axis=1)  # This moves the missing values to the end.
+        counts = np.full(len(ordered), len(rows))
+        is_incomplete = np.isnan(ordered[:, -1])
+        counts[is_incomplete] -= np.count_nonzero(np.isnan(ordered[is_incomplete]), axis=1)
+        columns = np.arange(len(ordered))
+        lower = ordered[columns, (counts - 1) // 2]
+        upper = ordered[columns, counts // 2]
         medians.append((lower + upper) / 2.0)
     return np.concatenate(medians)
 
