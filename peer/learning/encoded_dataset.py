@@ -60,8 +60,8 @@ class Rows:
         """The sample weights (n,), which default to ones."""
         return np.ones(len(self.X)) if self.weight is None else self.weight
 
-    def take(self, indices: NDArray[np.intp]) -> Rows:
-        """Return the rows at the given indices."""
+    def take(self, indices: NDArray[np.intp] | slice) -> Rows:
+        """Return the rows at the given indices. A slice shares their memory."""
         weight, targets = (None if array is None else array[indices] for array in (self.weight, self.targets))
         positions = None if self.positions is None else self.positions[indices]
         return replace(self, X=self.X[indices], y=self.y[indices], weight=weight, targets=targets, positions=positions)

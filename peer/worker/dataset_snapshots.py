@@ -237,7 +237,7 @@ class SnapshotStore:
         return seeds[0] if own.get("plans") and seeds and None not in seeds else None
 
     def _add_view(self, scope: bytes, origin: str, snapshot: str, own: dict[str, Any], cells: Cells) -> View:
-        hashes = np.ascontiguousarray(cells.hashes, "<u4")
+        hashes = cells.hashes
         mapping = dict(self._readers[scope][0].get("map") or {})
         digest = hashlib.sha256(scope + snapshot.encode())
         digest.update(hashes.data)
@@ -256,7 +256,7 @@ class SnapshotStore:
         return msgspec.structs.replace(
             view,
             source_names=source.cells.names,
-            source_hashes=self._pack(np.ascontiguousarray(source.cells.hashes, "<u4")),
+            source_hashes=self._pack(source.cells.hashes),
             read=source.read,
             packed_positions=self._pack(source.positions.astype("<u4")[None]),
             packed_held_out=self._pack(source.held_out.astype("<u4")[None]),

@@ -103,7 +103,11 @@ def load_split(task: Task, settings: Mapping[str, Any], on_progress: ProgressCal
             is_test = holdout.select_latest(columns.times, fraction, columns.groups)
         else:
             is_test = _select_by_hash(path, plan, hashed, columns, rows.y if task.is_classification else None, fraction)
-        train, test = rows.take(np.flatnonzero(~is_test)), rows.take(np.flatnonzero(is_test))
+        # With the training rows first, both parts are slices, and the table is in memory only once.
+        rows = rows.take(np.argsort(is_test, kind="stable"))
+        n_train = np.count_nonzero(~is_test)
+        train = rows.take(slice(n_train))
+        test = rows.take(slice(n_train, None))
         suggested = columns.suggest_split(task.target.name) if task.has_target else {}
         order = columns.groups if columns.groups is not None else columns.times
         folds = holdout.assign_folds(order[~is_test]) if order is not None else None

@@ -16,12 +16,11 @@ BITS: Final = 52
 
 def fingerprint_rows(rows: Rows) -> Floats:
     """Return the sorted hashes of the encoded rows. Equal rows have equal fingerprints, and collisions are rare."""
-    values = np.column_stack([rows.X, np.asarray(rows.y, dtype=np.float64), rows.weights]) + 0.0
-    values[np.isnan(values)] = np.nan
-    bits = np.ascontiguousarray(values).view(np.uint64)
-    hashes = np.zeros(len(bits), dtype=np.uint64)
-    for column in bits.T:  # Mix in each column with the MurmurHash3 finalizer.
-        hashes = (hashes ^ column) * np.uint64(0xFF51AFD7ED558CCD)
+    hashes = np.zeros(len(rows), dtype=np.uint64)
+    for column in (*rows.X.T, rows.y, rows.weights):  # Mix in each column with the MurmurHash3 finalizer.
+        values = np.asarray(column, dtype=np.float64) + 0.0
+        values[np.isnan(values)] = np.nan
+        hashes = (hashes ^ values.view(np.uint64)) * np.uint64(0xFF51AFD7ED558CCD)
         hashes ^= hashes >> np.uint64(33)
         hashes *= np.uint64(0xC4CEB9FE1A85EC53)
         hashes ^= hashes >> np.uint64(29)

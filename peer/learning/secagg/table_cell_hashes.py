@@ -38,13 +38,15 @@ Keys = NDArray[np.uint64]
 class Cells:
     """A table stored as one hash per cell, used to detect rows that were already aggregated.
 
-    `hashes` has shape (columns, rows). Two tables are compared as multisets of rows, in the columns that both have. `source` tells
+    `arrays` holds the hashes of each column. Derived tables share them, because a copy of a year's readings takes tens of megabytes.
+
+    Two tables are compared as multisets of rows, in the columns that both have. `source` tells
     where the rows stand in their file, if they were read from one. `is_minority` is the result of `mark_minority_rows` in a task with
     several targets.
     """
 
     names: tuple[str, ...]
-    hashes: NDArray[np.uint32]
+    arrays: Sequence[NDArray[np.uint32]] | NDArray[np.uint32]
     source: SourceRows | None = None
     is_minority: NDArray[np.bool_] | None = None
 
@@ -64,7 +66,7 @@ class Cells:
     def from_hashes(cls, columns: Mapping[str, NDArray[np.uint32]]) -> Cells:
         """Build a table from columns that are already hashed."""
         names = tuple(sorted(columns))
-        return cls(names, np.stack([columns[name] for name in names]))
+        return cls(names, [columns[name] for name in names])
 
     @classmethod
     def from_rows(cls, task: Task, rows: Rows) -> Cells:
@@ -88,18 +90,24 @@ class Cells:
     @classmethod
     def concatenate(cls, tables: Sequence[Cells]) -> Cells:
         """Join tables that have the same columns."""
-        return cls(tables[0].names, np.concatenate([table.hashes for table in tables], axis=1))
+        pieces_by_column = zip(*(table.arrays for table in tables), strict=True)
+        return cls(tables[0].names, [np.concatenate(pieces) for pieces in pieces_by_column])
 
     def __len__(self) -> int:
-        return int(self.hashes.shape[1])
+        return len(self.arrays[0])
+
+    @property
+    def hashes(self) -> NDArray[np.uint32]:
+        """All hashes as one little-endian array of shape (columns, rows)."""
+        return np.ascontiguousarray(self.arrays, "<u4")
 
     @property
     def columns(self) -> dict[str, NDArray[np.uint32]]:
-        return dict(zip(self.names, self.hashes, strict=True))
+        return dict(zip(self.names, self.arrays, strict=True))
 
     def take(self, indices: Indices) -> Cells:
         """Return the rows at the given indices."""
-        return Cells(self.names, self.hashes[:, indices])
+        return Cells(self.names, [array[indices] for array in self.arrays])
 
     def is_identified_by(self, names: Iterable[str]) -> bool:
         """Return True if nearly all rows are distinct in these columns."""
@@ -132,7 +140,7 @@ class Cells:
         """Return one 64-bit hash per row, computed from the named columns. Names that the table lacks are ignored."""
         selected = set(names)
         hashes = np.zeros(len(self), dtype=np.uint64)
-        for name, column in zip(self.names, self.hashes, strict=True):
+        for name, column in zip(self.names, self.arrays, strict=True):
             if name in selected:
                 hashes = _mix(hashes ^ column)
         return hashes

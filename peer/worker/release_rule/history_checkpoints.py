@@ -27,7 +27,7 @@ MAX_REPLAYED_ROWS: Final = 50_000
 
 class _StoredTable(msgspec.Struct):
     names: tuple[str, ...]
-    hashes: bytes
+    hashes: memoryview
     read: tuple[str, ...]
     ids: bytes
 
@@ -142,7 +142,7 @@ def _encode(history: ReleaseHistory, included: set[Release]) -> _Checkpoint:
     blocks = history.blocks
     return _Checkpoint(
         included=sorted(included),
-        tables=[_StoredTable(t.cells.names, t.cells.hashes.astype("<u4").tobytes(), t.read, _pack(t.ids)) for t in history.tables],
+        tables=[_StoredTable(t.cells.names, t.cells.hashes.data, t.read, _pack(t.ids)) for t in history.tables],
         remembered=[_StoredRelease(each.release, _pack(each.ids), each.group) for each in history.remembered],
         block_of=blocks.block_of.astype("<i4").tobytes(),
         sizes=blocks.sizes,

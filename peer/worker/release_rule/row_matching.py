@@ -96,6 +96,17 @@ def add_table(tables: list[RowTable], table: RowTable) -> None:
     tables.insert(place, table)
 
 
+def _look_up(sorted_keys: Keys, keys: Keys) -> tuple[Indices, Indices]:
+    """Return the places of the `sorted_keys` that occur in `keys`, and for each of `keys` the number of equal ones."""
+    distinct, inverse = np.unique(keys, return_inverse=True)
+    starts = np.searchsorted(sorted_keys, distinct)
+    counts = np.searchsorted(sorted_keys, distinct, "right") - starts
+    # Concatenate the ranges from `start` to `start + count`, which hold the known rows with each key.
+    offsets = np.cumsum(counts) - counts
+    places = np.arange(counts.sum()) + np.repeat(starts - offsets, counts)
+    return places, counts[inverse]
+
+
 class RowMatcher:
     """Assigns the ids of known rows to `rows`, in place. No id is assigned twice.
 
@@ -152,24 +163,19 @@ class RowMatcher:
         if not names or not len(unknown) or not len(table):
             return
         known = table.sort_keys(names)
-        keys = self._rows.cells.take(unknown).hash_rows(names)
-        distinct, inverse = np.unique(keys, return_inverse=True)
-        starts = np.searchsorted(known.keys, distinct)
-        counts = np.searchsorted(known.keys, distinct, "right") - starts
-        if not counts.any():
+        keys = self._rows.cells.hash_rows(names)[unknown]
+        places, n_equal = _look_up(known.keys, keys)
+        if not len(places):
             return
-        # Concatenate the ranges from `start` to `start + count`, which hold the known rows with each key.
-        offsets = np.cumsum(counts) - counts
-        places = np.arange(counts.sum()) + np.repeat(starts - offsets, counts)
         candidates = table.ids[known.order[places]]
         is_free = ~np.isin(candidates, np.concatenate([ids[ids != UNKNOWN], self._reserved]))
         partners = pair_equal_keys(keys, known.keys[places[is_free]])
         is_paired = partners >= 0
         ids[unknown[is_paired]] = candidates[is_free][partners[is_paired]]
         if not is_exact:
-            self.is_ambiguous[unknown] |= is_paired & (counts[inverse] > 1)
+            self.is_ambiguous[unknown] |= is_paired & (n_equal > 1)
         if known.is_identifying and self._covers_input(names):
-            self.is_duplicate[unknown] |= ~is_paired & (counts[inverse] > 0)
+            self.is_duplicate[unknown] |= ~is_paired & (n_equal > 0)
 
     def _covers_input(self, names: Names) -> bool:
         """Return True if rows that are equal in the named columns contribute the same values."""
