@@ -1,14 +1,17 @@
 """The current forecast of each forecast task.
 
-Reading a year of readings takes seconds, and the trainer exits when it is idle. The daemon therefore renews a forecast whenever the file
-or the model changes, and keeps only the result.
+The trainer reads a log in full, which takes seconds for a year of readings. The daemon then follows the appended lines and the changes
+of the model itself (`log_follower.py`), until the log changes in some other way.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import field
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -21,6 +24,8 @@ from ..api_client import ControlError, Exit
 from ..core.events import TaskId, Train, Trained
 from ..learning.forecasting.report import EncodedReport
 from ..tabular.io.source_spec import stat_source
+from .append_tracker import LogState
+from .log_follower import Continuation, LogFollower
 
 NO_TASK: Final = TaskId(b"")
 """The task of a job that needs no opened rows."""
@@ -29,7 +34,11 @@ QUICK_SOURCE_BYTES: Final = 2_000_000
 """A source up to this size is read in a fraction of a second, so a request waits for the latest readings."""
 
 MAX_BUSY_FRACTION: Final = 0.1
-"""Largest fraction of time spent on renewing one task's forecast in the background."""
+"""Largest fraction of time spent on reading one task's log in full in the background."""
+
+MAX_FOLLOWING_FRACTION: Final = 0.01
+MAX_FOLLOWING_PAUSE_S: Final = 30.0
+"""Fraction of time spent on following a fast log in the background, and the longest pause between renewals that this may cause."""
 
 RETRY_S: Final = 600.0
 """Seconds after which a failure is retried although nothing has changed, because the file may have been locked."""
@@ -52,40 +61,56 @@ class ForecastInputs:
 class _Entry:
     version: object = None
     basis: object = None
+    settings: Mapping[str, Any] | None = None
     report: EncodedReport | None = None
     error: ControlError | None = None
+    follower: LogFollower | None = None
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    is_reading: bool = False
+    """True while the trainer reads the whole log."""
     renewal: asyncio.Task[None] | None = None
-    finished_at: float = 0.0
-    duration_s: float = 0.0
+    next_poll_at: float = 0.0
+    next_read_at: float = 0.0
+    retry_at: float = math.inf
 
 
 class ForecastCache:
-    """Keeps the forecasts up to date. `get_inputs` describes a task's current data and model, and `run_job` runs a job in the trainer."""
+    """Keeps the forecasts up to date.
 
-    def __init__(self, get_inputs: Callable[[TaskId], ForecastInputs], run_job: Callable[[Train], Awaitable[Trained]]) -> None:
+    `get_inputs` describes a task's current data and model, `run_job` runs a job in the trainer, and `observe` returns the state of a
+    source's files.
+    """
+
+    def __init__(
+        self,
+        get_inputs: Callable[[TaskId], ForecastInputs],
+        run_job: Callable[[Train], Awaitable[Trained]],
+        observe: Callable[[str], LogState],
+    ) -> None:
         self._get_inputs = get_inputs
         self._run_job = run_job
+        self._observe = observe
         self._entries: dict[TaskId, _Entry] = {}
 
     def poll(self, tasks: Iterable[TaskId]) -> None:
         """Start renewing the outdated forecasts of `tasks`, and forget those of all other tasks."""
         self._entries = {task: self._entries.get(task) or _Entry() for task in tasks}
+        now = time.monotonic()
         for task, entry in self._entries.items():
-            if time.monotonic() >= entry.finished_at + entry.duration_s / MAX_BUSY_FRACTION:
-                self._renew_if_outdated(task, entry)
+            if now >= entry.next_poll_at and not entry.lock.locked():
+                entry.renewal = asyncio.create_task(self._renew(task, entry, may_read=now >= entry.next_read_at), name="forecast")
 
     async def get(self, task: TaskId) -> EncodedReport:
-        """Return a task's forecast. That of a large source may lack the readings of the last minute. Raises ControlError."""
+        """Return a task's forecast. It may be late while a large source has to be read in full. Raises ControlError."""
         entry = self._entries.setdefault(task, _Entry())
         inputs = self._get_inputs(task)
         _, size_bytes, _ = stat_source(inputs.settings["source"]) or (0, 0, 0)
         is_usable = entry.report is not None and entry.basis == inputs.basis
         if entry.error is not None:
             entry.version = None  # A request retries at once.
-        if not is_usable or size_bytes <= QUICK_SOURCE_BYTES:
-            # A renewal that is under way may have read the file before its last change.
-            for _ in range(2):
-                await asyncio.shield(self._renew_if_outdated(task, entry))
+        may_read = not is_usable or size_bytes <= QUICK_SOURCE_BYTES
+        if may_read or not entry.is_reading:
+            await asyncio.shield(self._renew(task, entry, may_read=may_read))
         if entry.report is None:
             assert entry.error is not None
             raise entry.error.with_traceback(None)
@@ -119,27 +144,58 @@ class ForecastCache:
             renewal.cancel()
         await asyncio.gather(*renewals, return_exceptions=True)
 
-    def _renew_if_outdated(self, task: TaskId, entry: _Entry) -> asyncio.Task[None]:
-        """Return the entry's latest renewal, after starting one if its inputs have changed and none is under way."""
-        if entry.renewal is not None and not entry.renewal.done():
-            return entry.renewal
-        inputs = self._get_inputs(task)
-        model = hash(tuple(array.tobytes() for array in inputs.arrays.values()))
-        version = (inputs.settings, stat_source(inputs.settings["source"]), model)
-        is_retry_due = entry.error is not None and time.monotonic() > entry.finished_at + RETRY_S
-        if entry.renewal is None or version != entry.version or is_retry_due:
+    async def _renew(self, task: TaskId, entry: _Entry, *, may_read: bool) -> None:
+        """Bring an outdated forecast up to date from the appended lines, or else by a full read if `may_read` allows one."""
+        async with entry.lock:
+            inputs = self._get_inputs(task)
+            source = inputs.settings["source"]
+            stamp = stat_source(source)
+            state = await asyncio.to_thread(self._observe, source)
+            model = hash(tuple(array.tobytes() for array in inputs.arrays.values()))
+            version = (inputs.settings, stamp, state.generation, model)
+            if version == entry.version and time.monotonic() < entry.retry_at:
+                return
+            if not await self._follow(entry, inputs, state):
+                if not may_read:
+                    return
+                await self._read(entry, inputs, state)
             entry.version = version
-            entry.renewal = asyncio.create_task(self._renew(entry, inputs), name="forecast")
-        return entry.renewal
+            entry.basis = inputs.basis
+            entry.settings = inputs.settings
 
-    async def _renew(self, entry: _Entry, inputs: ForecastInputs) -> None:
-        result = await self._run_job(Train(NO_TASK, "forecasts.compute", inputs.arrays, inputs.settings))
-        entry.finished_at = time.monotonic()
+    async def _follow(self, entry: _Entry, inputs: ForecastInputs, state: LogState) -> bool:
+        follower = entry.follower
+        entry.follower = None
+        if follower is None or entry.settings != inputs.settings:
+            return False
+        report = await follower.renew(state, inputs.arrays)
+        if report is None:
+            return False
+        entry.follower = follower
+        entry.report = msgspec.json.decode(report, type=EncodedReport)
+        entry.next_poll_at = time.monotonic() + min(follower.duration_s / MAX_FOLLOWING_FRACTION, MAX_FOLLOWING_PAUSE_S)
+        return True
+
+    async def _read(self, entry: _Entry, inputs: ForecastInputs, state: LogState) -> None:
+        entry.is_reading = True
+        try:
+            result = await self._run_job(Train(NO_TASK, "forecasts.compute", inputs.arrays, inputs.settings))
+        finally:
+            entry.is_reading = False
         if result.error is not None:
             entry.report = None
             entry.error = ControlError(result.error, result.facts.get("next"), Exit(result.facts.get("exit", Exit.FAILED)))
+            entry.retry_at = time.monotonic() + RETRY_S
             return
         entry.report = msgspec.json.decode(result.facts["report"], type=EncodedReport)
-        entry.basis = inputs.basis
         entry.error = None
-        entry.duration_s = result.facts["duration_s"]
+        entry.retry_at = math.inf
+        entry.next_read_at = time.monotonic() + result.facts["duration_s"] / MAX_BUSY_FRACTION
+        if "tail" in result.arrays:
+            entry.follower = LogFollower(partial(_continue_forecast, inputs.settings, result.arrays), state)
+
+
+def _continue_forecast(settings: Mapping[str, Any], outputs: Arrays) -> Continuation:
+    from ..worker.forecasts import LiveForecast
+
+    return LiveForecast(settings, outputs["tail"])

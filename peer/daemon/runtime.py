@@ -116,7 +116,7 @@ class PeerRuntime:
         """Tasks that run the MQTT broker hosted by this device, if any."""
         self._transport: Transport
         self._trainer: Trainer
-        self.forecasts = ForecastCache(self._get_forecast_inputs, lambda job: self._trainer.run(job))
+        self.forecasts = ForecastCache(self._get_forecast_inputs, lambda job: self._trainer.run(job), self._watch.observe)
 
     async def start(self, port: int) -> None:
         """Open the database, listen on `port` and start the peer's components. On ConfigError or ControlError, nothing is left open."""

@@ -1,10 +1,11 @@
 """A device's forecast from its log and the fleet's model.
 
     job                  input                                                  output
-    forecasts.compute    card, source, map, home; statistics/…, if any         report (as JSON), duration_s
+    forecasts.compute    card, source, map, home; statistics/…, if any         report (as JSON), duration_s; tail, if any
     forecasts.propose    source, choices, home                                  card, notes
 
 The first job reads the file by itself, so it does not wait for the task's rows to be opened, and it also works while sharing is paused.
+The daemon continues it with a `LiveForecast`.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from typing import Any, Final
 
 import msgspec
 import numpy as np
+from numpy.typing import NDArray
 
 from protocol.forecasts import DAY_S, format_span
 from protocol.tasks import Task, open_built_in_task
@@ -26,20 +28,19 @@ from protocol.tensors import Arrays
 from ..learning.errors import DataError
 from ..learning.forecasting.history import count_cycle_periods
 from ..learning.forecasting.methods import Scores, name_method
-from ..learning.forecasting.outlook import Outlook, compute_outlook
+from ..learning.forecasting.outlook import Outlook, OutlookCache, OutlookFunction, compute_outlook, count_needed_periods
 from ..learning.forecasting.regression import FleetModel
 from ..learning.forecasting.report import FlaggedReading, ForecastReport, ForecastStep, ForecastSummary, RecentReading
 from ..learning.models import fit
 from ..learning.models.forecast import ForecastModel, get_settings
 from ..learning.stats.pooled_moments import NothingLearned
-from ..tabular.dataset_profile import profile_source
-from ..tabular.forecast_proposal import ForecastChoices, propose_forecast
 from ..tabular.io.growing_file_reader import has_unterminated_line
 from ..tabular.io.non_data_row_filter import INCOMPLETE
 from ..tabular.io.source_spec import Source
-from ..tabular.new_task_request import propose_card
-from ..tabular.readings import Readings, read_readings
-from .dataset_registration import add_saved_recodes
+from ..tabular.log_tail import FullReadNeeded, LogTail
+from ..tabular.readings import Readings, order_log, parse_log, resample
+from ..tabular.recent_readings import RecentReadings
+from .live_logs import decode_state, encode_state, open_live_log
 from .remembered_headers import restore_header
 
 STALE_INTERVALS: Final = 3
@@ -60,14 +61,54 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
         return {}, _propose(settings)
     began = time.process_time()
     card = open_built_in_task(settings["card"])
-    statistics = {name.removeprefix("statistics/"): array for name, array in arrays.items()}
-    readings = read_live_log(card, settings.get("home"), settings["source"], settings["map"])
-    report = build_report(card, readings, fit_fleet_model(card, statistics))
-    return {}, {"report": msgspec.json.encode(report), "duration_s": time.process_time() - began}
+    settled, tail = open_live_log(card, settings.get("home"), settings["source"], settings["map"])
+    log = parse_log(card, settled, settings["map"])
+    readings = resample(order_log(log), get_settings(card), card.columns[1].name)
+    report = build_report(card, _note_incomplete_line(readings, settled), _fit_from_arrays(card, arrays))
+    outputs = {}
+    if tail is not None:
+        recent = RecentReadings.from_full_read(card, log, readings, count_needed_periods(get_settings(card)))
+        outputs["tail"] = encode_state((tail, recent))
+    return outputs, {"report": msgspec.json.encode(report), "duration_s": time.process_time() - began}
+
+
+class LiveForecast:
+    """Continues the job `forecasts.compute` from its `settings` and its output `tail`, reading only the lines appended since."""
+
+    def __init__(self, settings: Mapping[str, Any], encoded_tail: NDArray[Any]) -> None:
+        self._task = open_built_in_task(settings["card"])
+        self._source = Source.parse(settings["source"])
+        self._mapping = settings["map"]
+        self._tail, self._recent = decode_state(encoded_tail, tuple[LogTail, RecentReadings])
+        self._outlooks = OutlookCache()
+        self.path = self._tail.file.path
+
+    def renew(self, arrays: Arrays) -> bytes | None:
+        """Return the current report as JSON, or None if the log must be read in full. `arrays` are those of the task's model."""
+        try:
+            before, after = self._tail.advance()
+            self._recent.extend(self._task, self._mapping, before, after)
+            readings = self._recent.resample(self._task)
+            if self._tail.has_incomplete_line:
+                readings = replace(readings, notes=(*readings.notes, INCOMPLETE.format(file=self._source.label)))
+            report = build_report(self._task, readings, _fit_from_arrays(self._task, arrays), self._outlooks.compute)
+        except (FullReadNeeded, DataError):
+            return None
+        return msgspec.json.encode(report)
+
+
+def _fit_from_arrays(task: Task, arrays: Arrays) -> FleetModel | None:
+    return fit_fleet_model(task, {name.removeprefix("statistics/"): array for name, array in arrays.items()})
 
 
 def _propose(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return the request for a new forecast task on a source, without its name, and notes on what was chosen."""
+    # The daemon imports this module too, and has no use for these.
+    from ..tabular.dataset_profile import profile_source
+    from ..tabular.forecast_proposal import ForecastChoices, propose_forecast
+    from ..tabular.new_task_request import propose_card
+    from .dataset_registration import add_saved_recodes
+
     recodes = add_saved_recodes(settings["home"], settings["source"], {"map": {}})["map"]
     source = restore_header(settings["home"], settings["source"])
     profile = profile_source(source, overrides=recodes)
@@ -81,13 +122,15 @@ def read_live_log(task: Task, home: Path | str | None, source: str, mapping: Map
     A last line without a newline is skipped even if it looks complete. A logger that buffers its output can stop within a number for
     hours, and the whole forecast starts from the last reading.
     """
-    parsed = Source.parse(source)
-    is_growing = has_unterminated_line(parsed)
-    readings = read_readings(task, restore_header(home, source), mapping, is_growing=is_growing)
-    if not is_growing:
+    settled, _ = open_live_log(task, home, source, mapping)
+    timed = order_log(parse_log(task, settled, mapping))
+    return _note_incomplete_line(resample(timed, get_settings(task), task.columns[1].name), settled)
+
+
+def _note_incomplete_line(readings: Readings, source: Source) -> Readings:
+    if not has_unterminated_line(source):
         return readings
-    note = INCOMPLETE.format(file=parsed.label)
-    return replace(readings, notes=(*readings.notes, note))
+    return replace(readings, notes=(*readings.notes, INCOMPLETE.format(file=source.label)))
 
 
 def fit_fleet_model(task: Task, statistics: Arrays | None) -> FleetModel | None:
@@ -102,19 +145,21 @@ def fit_fleet_model(task: Task, statistics: Arrays | None) -> FleetModel | None:
     return model.fleet_model
 
 
-def forecast_readings(task: Task, readings: Readings, model: FleetModel | None) -> tuple[list[datetime], Outlook]:
+def forecast_readings(
+    task: Task, readings: Readings, model: FleetModel | None, compute: OutlookFunction = compute_outlook
+) -> tuple[list[datetime], Outlook]:
     """Return the times of the steps after the last reading, and their forecasts. Raises DataError if no period is complete."""
     settings = get_settings(task)
     if not len(readings.series):
         raise DataError(f"The readings do not cover one whole step of {format_span(settings.step)} yet.", "wait for more readings")
     times, leads = readings.list_next_steps(settings.horizon)
-    return times, compute_outlook(readings.series, settings, model, leads)
+    return times, compute(readings.series, settings, model, leads)
 
 
-def build_report(task: Task, readings: Readings, model: FleetModel | None) -> ForecastReport:
+def build_report(task: Task, readings: Readings, model: FleetModel | None, compute: OutlookFunction = compute_outlook) -> ForecastReport:
     """Forecast a device's readings with the fleet's model, if there is one. Raises DataError if no period is complete."""
     settings = get_settings(task)
-    times, outlook = forecast_readings(task, readings, model)
+    times, outlook = forecast_readings(task, readings, model, compute)
     steps = [
         ForecastStep(_format_time(moment, settings.step), _round(forecast), _round_or_none(low), _round_or_none(high))
         for moment, forecast, low, high in zip(times, outlook.forecast, outlook.low, outlook.high, strict=True)
@@ -130,6 +175,7 @@ def build_report(task: Task, readings: Readings, model: FleetModel | None) -> Fo
         step_s=settings.step,
         horizon=settings.horizon,
         is_counter=readings.is_counter,
+        is_amount=settings.readings == "amount" and not readings.is_counter,
         method=outlook.scores.best,
         explanation=explain_method(outlook.scores, settings.step, has_model=model is not None),
         errors={method: _round(error) for method, error in outlook.scores.errors.items()},

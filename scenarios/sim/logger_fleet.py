@@ -7,17 +7,16 @@ from typing import Any
 
 import numpy as np
 
-from peer.core.events import RowsAppended, RowsChanged
+from peer.core.events import RowsAppended
 from peer.learning.encoded_dataset import Rows
 
 from .secagg_test_network import Consortium, Device
 
 
 class LoggerFleet:
-    """Devices with tables of the given `sizes` that have trained one task. Without `is_paced`, they read every new row at once."""
+    """Devices with tables of the given `sizes` that have trained one task."""
 
-    def __init__(self, sizes: Sequence[int], updates: str, *, is_paced: bool = True, **fields: Any) -> None:
-        self._is_paced = is_paced
+    def __init__(self, sizes: Sequence[int], updates: str, **fields: Any) -> None:
         self.network = Consortium(len(sizes))
         self.devices = self.network.devices
         for device, size in zip(self.devices, sizes, strict=True):
@@ -39,10 +38,7 @@ class LoggerFleet:
         new = self.network.draw_rows(n_rows)
         device.trainer.rows = Rows(np.concatenate([device.rows.X, new.X]), np.concatenate([device.rows.y, new.y]))
         n_read = device.node.ledger.context.table.supported[self.task].facts["train_rows"]
-        if self._is_paced:
-            device.feed(RowsAppended(self.task, len(device.rows) - n_read, n_read))
-        else:
-            device.feed(RowsChanged(self.task))
+        device.feed(RowsAppended(self.task, len(device.rows) - n_read, n_read))
 
     def log(self, n_rows: int, devices: Sequence[Device] | None = None, interval_s: float = 60.0) -> None:
         """Let the devices append one row per interval, each at a different moment."""

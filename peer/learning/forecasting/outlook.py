@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -33,11 +35,36 @@ class Outlook:
     unusual: list[UnusualReading]
 
 
+OutlookFunction = Callable[[Series, Forecast, FleetModel | None, Integers], Outlook]
+
+
+class OutlookCache:
+    """Repeats the last outlook while its inputs stay the same, as they do for all readings of a step but the last."""
+
+    def __init__(self) -> None:
+        self._last: tuple[bytes, Outlook] | None = None
+
+    def compute(self, series: Series, settings: Forecast, model: FleetModel | None, leads: Integers) -> Outlook:
+        """Return the result of `compute_outlook`. The settings must be the same in all calls."""
+        digest = hashlib.sha256()
+        for array in (series.periods, series.values, leads):
+            digest.update(array.tobytes())
+        if model is not None:
+            digest.update(np.append(model.coefficients, model.naive_error_ratio).tobytes())
+        if self._last is None or self._last[0] != digest.digest():
+            self._last = digest.digest(), compute_outlook(series, settings, model, leads)
+        return self._last[1]
+
+
+def count_needed_periods(settings: Forecast) -> int:
+    """Return the number of latest periods on which an outlook depends."""
+    return count_lookback_periods(settings) + ERROR_CYCLES * count_cycle_periods(settings.step) + settings.horizon + 1
+
+
 def build_predictor(series: Series, settings: Forecast, model: FleetModel | None) -> Predictor:
     """Prepare the forecasts from the recent periods of a series that is not empty."""
-    lookback = count_lookback_periods(settings) + ERROR_CYCLES * count_cycle_periods(series.step_s) + settings.horizon
     last = int(series.periods[-1])
-    recent = series.between(last - lookback, last)
+    recent = series.between(last - count_needed_periods(settings) + 1, last)
     glitches = _find_glitches(recent)
     return Predictor(History(recent, glitches), settings, model, _find_floor(np.delete(recent.values, glitches)))
 

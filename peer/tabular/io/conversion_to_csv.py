@@ -16,6 +16,8 @@ from ...learning.errors import DataError
 MAX_FILE_BYTES: Final = 256 * 1024 * 1024
 """Maximum size of a source as text. Parsed values take up to four times as much memory, which a 1 GB device can still hold."""
 
+SIZE_ADVICE: Final = "move the oldest rows or files elsewhere, or leave out columns"
+
 MAX_FILE_COLUMNS: Final = 4096
 """Maximum number of columns in a file. A task uses at most 1,024, but a file may have unused columns."""
 
@@ -44,7 +46,7 @@ class ConvertedText:
 def check_text_size(name: str, size_bytes: int) -> None:
     """Raise DataError if a source's text exceeds MAX_FILE_BYTES."""
     if size_bytes > MAX_FILE_BYTES:
-        raise DataError(f"{name} holds more than {MAX_FILE_BYTES // 2**20} MiB as text, which is the limit.", "leave out rows or columns")
+        raise DataError(f"{name} holds more than {MAX_FILE_BYTES // 2**20} MiB as text, which is the limit.", SIZE_ADVICE)
 
 
 def check_column_count(name: str, count: int) -> None:

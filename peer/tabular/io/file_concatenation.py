@@ -8,10 +8,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from ...learning.errors import DataError
+from ...learning.errors import DataError, describe_os_error
 from ...learning.measurement_units import needs_unit_conversion
 from .conversion_to_csv import check_column_count, check_text_size
-from .file_listing import FileListing
+from .file_listing import FileListing, measure_text_size
 from .growing_file_reader import ProgressCallback
 from .non_data_row_filter import IrregularLines
 from .repeated_files import Repetition, find_repetitions
@@ -60,6 +60,8 @@ def concatenate_files(source: Source, listing: FileListing, read: Callable[[Sour
     The table's notes account for every entry of the listing, as read, skipped or repeated. Raises DataError if no file has rows, or if
     their columns or number formats are incompatible.
     """
+    if source.newest_bytes is not None:
+        listing = replace(listing, files=_select_newest(listing.files, source.newest_bytes))
     opened = list(_open_files(source, listing.files, read, is_growing=is_growing))
     if not opened:
         skipped = "".join(f" {note}" for note in _describe_skipped(listing, opened))
@@ -86,6 +88,21 @@ def concatenate_files(source: Source, listing: FileListing, read: Callable[[Sour
         derived=_ConcatenatedRows(tables, names),
         skipped_copies=tuple(copy.label for copy in copies),
     )
+
+
+def _select_newest(files: Sequence[Path], min_bytes: int) -> list[Path]:
+    """Return the most recently modified files that together hold `min_bytes` of text, in their given order."""
+    selected = set()
+    size_bytes = 0
+    try:
+        for file in sorted(files, key=lambda file: file.stat().st_mtime_ns, reverse=True):
+            selected.add(file)
+            size_bytes += measure_text_size(file)
+            if size_bytes >= min_bytes:
+                break
+    except OSError as error:
+        raise DataError(f"{error.filename} cannot be read: {describe_os_error(error)}.") from None
+    return [file for file in files if file in selected]
 
 
 def _check_compatible(tables: Sequence[Table]) -> None:
@@ -152,7 +169,8 @@ def _open_files(source: Source, files: Sequence[Path], read: Callable[[Source, b
         stamp = Source(str(file)).stat()
         if stamp is not None and stamp[1]:
             stamps[file] = stamp
-    check_text_size(source.label, sum(stamp[1] for stamp in stamps.values()))
+    if source.newest_bytes is None:
+        check_text_size(source.label, sum(stamp[1] for stamp in stamps.values()))
     newest = max(stamps.values(), default=None)
     size_bytes = 0
     for file, stamp in stamps.items():

@@ -17,6 +17,7 @@ from typing import Final
 from ...learning.errors import DataError
 from .conversion_to_csv import ConvertedText, check_text_size
 from .file_listing import select_table_names
+from .log_excerpts import TextSource, read_excerpt
 from .source_spec import Source
 from .structured_file_readers import choose_part, read_json, read_parquet, read_sqlite, read_statistics_file
 from .workbooks import ARCHIVE_ERRORS, load_sheet
@@ -58,7 +59,34 @@ def load_converted(source: Source) -> ConvertedText | None:
         raise DataError(
             f"{path.name} holds JSON, although it is named as a CSV file.", f"if it holds your rows, rename it to {path.stem}.jsonl"
         )
+    if kind in (None, "json"):
+        excerpt = _load_excerpt(source)
+        if excerpt is not None and kind == "json":
+            return read_json(path.name, excerpt.removeprefix(codecs.BOM_UTF8))
+        if excerpt is not None:
+            return ConvertedText(excerpt)
     return None if kind is None else _convert_cached(path, part, kind, source.stat())
+
+
+def has_text_lines(path: Path) -> bool:
+    """Return True if a file is delimited text or JSON, so that its lines can be read separately. Raises OSError."""
+    with path.open("rb") as file:
+        start = file.read(SIGNATURE_BYTES)
+    return _detect_format(start) in (None, "json") and not start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+
+
+def _load_excerpt(source: Source) -> bytes | None:
+    """Return the complete lines that a source selects from a text file, or None if it selects the whole file."""
+    if isinstance(source, TextSource):
+        return source.text
+    if source.newest_bytes is None:
+        return None
+    size_bytes = source.path.stat().st_size
+    if size_bytes <= source.newest_bytes:
+        return None
+    check_text_size(source.label, source.newest_bytes)
+    text = read_excerpt(source.path, size_bytes - source.newest_bytes, size_bytes)
+    return text[: text.rfind(b"\n") + 1]
 
 
 def _detect_format(start: bytes) -> str | None:

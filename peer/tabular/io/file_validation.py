@@ -19,9 +19,10 @@ from typing import Final
 from ...learning.errors import DataError, describe_os_error
 from .codepages import EncodingSample, detect_code_page
 from .conversion_to_csv import MAX_FILE_BYTES as MAX_FILE_BYTES
-from .conversion_to_csv import ConvertedText
-from .file_formats import load_converted
+from .conversion_to_csv import SIZE_ADVICE, ConvertedText
+from .file_formats import has_text_lines, load_converted
 from .growing_file_reader import CHUNK_BYTES, open_prefix
+from .log_excerpts import TextSource
 from .source_spec import Source, SourceLike, stat_source
 
 BINARY_FORMATS: Final = {
@@ -76,16 +77,22 @@ def validate_file(source: Source) -> tuple[Path, int, ConvertedText | None]:
         raise DataError(f"{name} is not a file but a device or pipe.")
     if status.st_size == 0:
         raise DataError(f"{source.label} is empty.")
-    if status.st_size > MAX_FILE_BYTES:
-        limit = MAX_FILE_BYTES // 2**20
-        raise DataError(f"{source.label} has {status.st_size / 2**20:,.0f} MiB; the limit is {limit} MiB.")
     if not os.access(path, os.R_OK):
         raise DataError(f"{name} cannot be read: permission denied.", shlex.join(["chmod", "u+r", str(path)]))
     try:
+        _check_file_size(source, status.st_size)
         converted = load_converted(source)
     except OSError as error:
         raise DataError(f"{name} cannot be read: {describe_os_error(error)}.") from None
     return path, status.st_size if converted is None else len(converted.text), converted
+
+
+def _check_file_size(source: Source, size_bytes: int) -> None:
+    if size_bytes <= MAX_FILE_BYTES:
+        return
+    is_partial = isinstance(source, TextSource) or source.newest_bytes is not None
+    if not is_partial or not has_text_lines(source.path):
+        raise DataError(f"{source.label} has {size_bytes / 2**20:,.0f} MiB; the limit is {MAX_FILE_BYTES // 2**20} MiB.", SIZE_ADVICE)
 
 
 def join_sheet_source(source: str, name: str | None) -> str:

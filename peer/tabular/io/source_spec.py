@@ -18,7 +18,7 @@ from urllib.parse import quote, unquote
 
 from .file_listing import list_files
 
-OPTION: Final = re.compile(r"#(header|names|pivot|carry)=([^#/]*)$")
+OPTION: Final = re.compile(r"#(header|names|newest|pivot|carry)=([^#/]*)$")
 
 BUNDLED_PREFIX: Final = "sklearn:"
 
@@ -37,7 +37,8 @@ class Source:
     part : str, optional
         The sheet, database table or archive member.
     layout : mapping of str to str
-        The options "header", "pivot" and "carry", where they are given. The trainer adds "names", the header for files that lack one.
+        The options "header", "pivot" and "carry", where they are given. The trainer adds "names", the header for files that lack one,
+        and "newest", the number of bytes to read from the end of a log that exceeds the size limit.
     """
 
     location: str
@@ -67,6 +68,12 @@ class Source:
     def is_bundled(self) -> bool:
         """True for a dataset that comes with scikit-learn and has no file."""
         return self.location.startswith(BUNDLED_PREFIX)
+
+    @property
+    def newest_bytes(self) -> int | None:
+        """The number of bytes to read from the end of the source, or None to read all of it."""
+        option = self.layout.get("newest", "")
+        return int(option) if option.isdecimal() else None
 
     @property
     def path(self) -> Path:
