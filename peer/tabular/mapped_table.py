@@ -29,6 +29,7 @@ from .io.table import Table, capitalize_first, quote_cell
 from .io.tokenizer import Block
 from .number_format_inference import infer_column_formats
 from .private_reading import check_private_table, fix_private_date_format
+from .settled_source import SettledSource
 from .unit_conversion import Conversion, detect_unit, plan_conversions, written_unit
 
 BOOLEAN_CELLS: Final = {"true": 1.0, "false": 0.0} | dict.fromkeys(MISSING, np.nan)
@@ -159,6 +160,8 @@ def _infer_formats(
 ) -> tuple[Table, DateFormats]:
     """Return the table with its number formats, and the formats of the columns that are read as timestamps."""
     dated = [column.name for column in request.select("timestamp") if column.name in places]
+    if isinstance(table.source, SettledSource):
+        return table, {name: table.source.date_formats.get(table.names[places[name]]) for name in dated}
     detectors = {name: DateFormatDetector(allow_unix=True) for name in dated}
     inferred = infer_column_formats(
         table,

@@ -316,7 +316,7 @@ def _create_predictor(task: Task, split: DatasetSplit | None, baselines: Mapping
 def _count_missing(task: Task, rows: Rows) -> int:
     """Count missing values in the source columns, so that a date counts once however many features it yields."""
     first = {column.origin: k for k, column in reversed(list(enumerate(task.columns)))}
-    return int(np.isnan(rows.X[:, list(first.values())]).sum())
+    return sum(int(np.isnan(rows.X[:, k]).sum()) for k in first.values())
 
 
 def select_prefixed(prefix: str, arrays: Arrays) -> dict[str, Any]:
