@@ -25,7 +25,7 @@ from ..core.events import TaskId, Train, Trained
 from ..learning.forecasting.report import EncodedReport
 from ..tabular.io.source_spec import stat_source
 from .append_tracker import LogState
-from .log_follower import Continuation, LogFollower
+from .log_follower import Continuation, LogFollower, hash_model
 
 NO_TASK: Final = TaskId(b"")
 """The task of a job that needs no opened rows."""
@@ -151,8 +151,7 @@ class ForecastCache:
             source = inputs.settings["source"]
             stamp = stat_source(source)
             state = await asyncio.to_thread(self._observe, source)
-            model = hash(tuple(array.tobytes() for array in inputs.arrays.values()))
-            version = (inputs.settings, stamp, state.generation, model)
+            version = (inputs.settings, stamp, state.generation, hash_model(inputs.arrays))
             if version == entry.version and time.monotonic() < entry.retry_at:
                 return
             if not await self._follow(entry, inputs, state):

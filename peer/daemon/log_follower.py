@@ -28,6 +28,11 @@ MAX_AGE_S: Final = 86_400.0
 _THREAD: Final = ThreadPoolExecutor(1, "tail")
 
 
+def hash_model(arrays: Arrays) -> int:
+    """Return a number that changes with a model's arrays."""
+    return hash(tuple(array.tobytes() for array in arrays.values()))
+
+
 class Continuation(Protocol):
     """A result that can be brought up to date from the lines that were appended to the file `path`."""
 

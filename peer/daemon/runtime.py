@@ -59,6 +59,7 @@ from .dataset_catalog import find_budget_aliases
 from .device_conditions import DeviceConditionMonitor
 from .forecast_cache import ForecastCache, ForecastInputs
 from .model_update_times import ModelUpdateTimes
+from .newest_predictions import NewestPredictions
 from .software_updater import UpdateAgent
 from .trainer import Trainer
 
@@ -117,6 +118,7 @@ class PeerRuntime:
         self._transport: Transport
         self._trainer: Trainer
         self.forecasts = ForecastCache(self._get_forecast_inputs, lambda job: self._trainer.run(job), self._watch.observe)
+        self._newest_predictions = NewestPredictions(lambda job: self._trainer.run(job), self._watch.observe)
 
     async def start(self, port: int) -> None:
         """Open the database, listen on `port` and start the peer's components. On ConfigError or ControlError, nothing is left open."""
@@ -200,8 +202,13 @@ class PeerRuntime:
         Return the trainer's result, or None if there is no model yet.
         """
         arrays = self.node.get_model_arrays(task)
-        settings = {"serving": self._sources.table(task, self._name(task)).serving, **settings}
-        return await self._trainer.run(Train(task, job, arrays, {"card": self.node.card(task), **settings})) if arrays is not None else None
+        if arrays is None:
+            return None
+        serving = self._sources.table(task, self._name(task)).serving
+        request = Train(task, job, arrays, {"card": self.node.card(task), "serving": serving, **settings})
+        if job == "newest":
+            return await self._newest_predictions.run(request)
+        return await self._trainer.run(request)
 
     async def read_file(self, job: str, settings: Mapping[str, Any]) -> Trained:
         """Inspect a local data file in the worker process and return the result. `job` names the operation, such as "preview"."""

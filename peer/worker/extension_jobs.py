@@ -15,6 +15,7 @@ EXTENSION_JOBS: Final[dict[str, str]] = {
     "ledger": "peer.worker.release_rule.jobs",
     "custom": "peer.worker.app_steps",
     "forecasts": "peer.worker.forecasts",
+    "predictions": "peer.worker.live_predictions",
     "studies": "peer.worker.studies",
     "vertical": "peer.vertical.jobs",
 }
