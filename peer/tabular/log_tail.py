@@ -118,6 +118,8 @@ class LogTail:
             text = file.read(MAX_APPENDED_BYTES)
         if len(text) == MAX_APPENDED_BYTES:
             raise FullReadNeeded("too much was appended")
+        if text.endswith(b"}"):
+            raise FullReadNeeded("a JSON record counts even without its newline")
         end = _find_last_line_end(text)
         self.has_incomplete_line = end < len(text)
         return text[:end]
@@ -136,7 +138,7 @@ class LogTail:
         complete = {name: columns.get(name, [""] * n_rows) for name in self.forms}
         table = MemorySource(self.file.location, columns=complete).open()
         table = replace(table, forms=tuple(self.forms.values()), units=self.units, has_decimal_comma=self.has_decimal_comma)
-        return SettledSource(self.file.location, table=table, date_formats=self.date_formats)
+        return SettledSource(self.file.location, layout=self.file.layout, table=table, date_formats=self.date_formats)
 
 
 def open_log(task: Task, source: Source, mapping: Mapping[str, str]) -> tuple[SettledSource, LogTail | None]:

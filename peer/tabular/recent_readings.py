@@ -90,6 +90,8 @@ class RecentReadings:
             return
         if np.abs(np.diff(new_times_s, prepend=self.log.times_s[-1])).max() > MAX_JUMP_S:
             raise FullReadNeeded("the times jump")
+        if "pivot" in after.layout and np.isin(new_times_s, self.log.times_s).any():
+            raise FullReadNeeded("the pivot merges a new line into an earlier row")
         if self.first_open_period is not None and new_times_s.min() < self.first_open_period * self.full_read.series.step_s:
             raise FullReadNeeded("a new reading belongs to an old period")
         times_s = np.concatenate([self.log.times_s, new_times_s])

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from peer.api_client import ControlError
@@ -173,6 +173,8 @@ ACTIONS = st.one_of(
 @pytest.mark.slow
 @settings(max_examples=int(os.environ.get("CHINWAG_LOG_EXAMPLES", "12")), deadline=None)
 @given(st.sampled_from(list(LAYOUTS)), st.sampled_from([40, 1100]), st.booleans(), st.lists(ACTIONS, min_size=6, max_size=12))
+@example("json", 40, False, [("append_half_line", 1), ("append", 1)])
+@example("long", 1100, False, [("rotate", "rename"), ("append_value", "1.476"), ("move_clock", -2)])
 def test_followed_log_gives_the_forecast_of_a_full_read(layout, n_readings, is_counter, actions):
     with tempfile.TemporaryDirectory() as folder:
         logger = Logger(folder, layout, n_readings, is_counter)
