@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -55,7 +56,9 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
             out.next(other.command)
         return
     if not match_tasks(requests, task):
-        response = control.post("/approvals", timeout_s=READ_TIMEOUT_S)
+        # The daemon may still run an earlier release, which lacks this route and lets no rows wait unread.
+        with suppress(ControlError):
+            response = control.post("/approvals", timeout_s=READ_TIMEOUT_S)
         requests = response["approvals"]
     candidates = match_tasks(requests, task) or match_tasks(response.get("optional", []), task)
     if not candidates and not is_per_site:

@@ -40,6 +40,7 @@ async def tour_lifecycle_routes(folder):
         file.write_text("".join(file.read_text().splitlines(keepends=True)[:-1]))
         await post(third, f"/tasks/{task}/accept")
         await until(third, lambda response: bool(response["approvals"]), "/approvals")
+        assert (await post(third, "/approvals"))["approvals"]
         with pytest.raises(ControlError, match="has changed"):
             await post(third, "/approvals/risk", {"exposes": "Nothing."})
         assert (await post(third, "/approvals/risk"))["kind"] == "correction"
