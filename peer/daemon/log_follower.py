@@ -18,6 +18,7 @@ import numpy as np
 
 from protocol.tensors import Arrays
 
+from ..worker.free_memory import release_free_memory
 from .append_tracker import LogState
 
 log = logging.getLogger(__name__)
@@ -77,5 +78,6 @@ class LogFollower:
         began = time.thread_time()
         with np.errstate(all="ignore"):
             result = self._continuation.renew(arrays)
+        release_free_memory()
         self.duration_s = time.thread_time() - began
         return result

@@ -37,6 +37,7 @@ import numpy as np
 from protocol.tensors import Arrays
 
 from ..core.events import TaskId, Train, Trained
+from ..worker.free_memory import release_free_memory
 from .startup import permanent_imports
 
 LENGTHS: Final = struct.Struct("<IQ")
@@ -205,6 +206,7 @@ class Trainer:
                 self._needed_until = {key: until for key, until in self._needed_until.items() if until > time.monotonic()}
                 if not self._needed_until:
                     await self._stop_worker()
+                    release_free_memory()
 
     async def _run_with_retry(self, job: Train) -> Trained:
         async with self._lock:

@@ -32,6 +32,7 @@ from ..tabular.loader import read_rows, read_rows_and_table
 from ..tabular.rare_categories import describe_rare_categories
 from ..tabular.readings import read_readings
 from ..tabular.train_test_split_keys import SplitColumns, choose_hashed_columns, format_split_advice, read_groups, read_split_columns
+from .free_memory import release_free_memory
 
 KEY_BITS: Final = 48
 """Size of a split key, small enough for any JSON tool to preserve it."""
@@ -83,6 +84,7 @@ def load_split(task: Task, settings: Mapping[str, Any], on_progress: ProgressCal
     mapping, fraction = settings.get("map") or {}, float(settings.get("holdout", 0.2))
     options: dict[str, Any] = {"is_growing": bool(settings.get("is_growing")), "on_progress": on_progress}
     rows, table, is_kept = read_rows_and_table(task, settings["source"], mapping, **options)
+    release_free_memory()
     rows = replace(rows, positions=np.flatnonzero(is_kept))
     suggested: dict[str, str]
     if task.epsilon is not None:

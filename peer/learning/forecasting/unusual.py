@@ -124,8 +124,11 @@ def _compute_run_limit(run_lengths: Integers, n_ignored: int) -> float:
 
 def _find_large_value(values: Floats, n_ignored: int) -> float:
     """Return the largest value after the `n_ignored` largest, which may be earlier faults."""
-    rank = max(len(values) - 1 - n_ignored, 0)
-    return float(np.partition(values, rank)[rank])
+    # Few values are ignored, and `np.partition` is slow on run lengths, which are nearly all equal.
+    remaining = values.copy()
+    for _ in range(min(n_ignored, len(values) - 1)):
+        remaining[remaining.argmax()] = -np.inf
+    return float(remaining.max())
 
 
 def _find_smallest_change(values: Floats) -> float:

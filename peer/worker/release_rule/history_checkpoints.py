@@ -16,6 +16,7 @@ import numpy as np
 
 from ...learning.secagg.table_cell_hashes import Cells, Indices
 from ..dataset_snapshots import SnapshotStore, View
+from ..free_memory import release_free_memory
 from .release_history import Release, ReleaseHistory, Remembered
 from .row_blocks import Cover, RowBlocks
 from .row_matching import RowTable
@@ -101,6 +102,7 @@ class HistoryTracker:
             self._replayed_rows += len(view.cells)
 
     def _save(self, store: SnapshotStore, included: set[Release]) -> None:
+        release_free_memory()
         store.write_history(self._name, msgspec.msgpack.encode(_encode(self.history, included)))
         self.included = included
         self.replayed = []
@@ -132,6 +134,7 @@ def read_released_rows(store: SnapshotStore, scope: bytes) -> list[Cells]:
 
 
 def _read_checkpoint(store: SnapshotStore, name: str) -> _Checkpoint | None:
+    release_free_memory()
     try:
         return msgspec.msgpack.decode(store.read_history(name), type=_Checkpoint)
     except msgspec.DecodeError:
