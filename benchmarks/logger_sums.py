@@ -10,13 +10,13 @@ from __future__ import annotations
 
 import sys
 
-from scenarios.sim.logger_fleet import LoggerFleet
+from scenarios.sim.paced_loggers import PacedLoggers
 
 N_DEVICES = 20
 
 
 def main(updates: str = "immediate", interval: str = "60") -> None:
-    fleet = LoggerFleet([10_080 + 50 * number for number in range(N_DEVICES)], updates, wait_for_absent=86_400)
+    fleet = PacedLoggers([10_080 + 50 * number for number in range(N_DEVICES)], updates, wait_for_absent=86_400)
     for device in fleet.devices:
         fleet.append(device, 1 + 5 * device.number)
     n_earlier = fleet.count_sums()

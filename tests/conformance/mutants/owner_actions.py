@@ -43,8 +43,8 @@ ROWS = (
     Mutant(
         "trains-on-test-rows",
         "peer/worker/dataset_split.py",
-        "train, test = rows.take(np.flatnonzero(~is_test)),",
-        "train, test = rows,",
+        "train = rows.take(slice(n_train))",
+        "train = rows",
         ("7.2.4",),
     ),
     Mutant(
