@@ -18,11 +18,10 @@ from peer.cli.tasks.custom_models import format_custom_status
 from peer.install_advice import format_install_command
 from peer.terminal.output import get_output
 
+from .flower_versions import FLOWER_REQUIREMENT, explain_unsupported_version
+
 if TYPE_CHECKING:
     from .flower_apps.script_commands import ScriptOptions
-
-FLOWER_REQUIREMENT: Final = "flwr>=1.42,<1.43"
-"""The requirement of the `flower` extra."""
 
 CONFIG_METAVAR: Final = '"KEY=VALUE …"'
 
@@ -120,14 +119,15 @@ def run(task: str, app: str | None, run_config: tuple[str, ...], node_config: tu
     from .app_session import LogReplaced
 
     try:
-        from .flower_launch import launch_flower, launch_scripts
+        with explain_unsupported_version():
+            from .flower_launch import launch_flower, launch_scripts
     except ImportError as error:
         remedy = format_install_command(FLOWER_REQUIREMENT)
-        raise ControlError(f"The installed Flower is not supported: {error}.", remedy, Exit.VERSION) from None
+        raise ControlError(f"The installed Flower cannot be imported: {error}.", remedy, Exit.VERSION) from None
     chosen = {name: value for name, value in options.items() if value is not None and value is not False and value != ()}
     try:
         # With --json, standard output must hold nothing but the result.
-        with redirect_stdout(sys.stderr if out.settings.is_json else sys.stdout):
+        with redirect_stdout(sys.stderr if out.settings.is_json else sys.stdout), explain_unsupported_version():
             verbose = not out.settings.is_quiet
             if scripts is not None:
                 result = launch_scripts(out.home, task, scripts, node_config, chosen, verbose=verbose)

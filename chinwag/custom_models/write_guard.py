@@ -97,7 +97,7 @@ def protect_files(scratch: Path) -> None:
     is_enforced = landlock.restrict_writes([str(scratch), *writable])
     _WriteGuard(FileOverlay(str(scratch), writable)).install()
     if not is_enforced:
-        _skip_programs()
+        skip_programs(lambda: True)
 
 
 def start_guarded_program(arguments: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
@@ -338,15 +338,22 @@ def _rebind(replacements: dict[Function, Function]) -> None:
                 namespace[name] = by_id[id(value)]
 
 
-def _skip_programs() -> None:
-    """Replace every program that this process starts with one that does nothing, except for QUERY_PROGRAMS."""
+def skip_programs(is_active: Callable[[], bool]) -> None:
+    """Replace every program that this process starts while `is_active()` with one that does nothing, except for QUERY_PROGRAMS."""
+    start_program: Function = subprocess.Popen.__init__
+    run_command = os.system
+
+    def run_or_skip(command: str) -> int:
+        if is_active():
+            return 0
+        return run_command(command)
 
     def start_or_skip(self: Any, args: Any, *arguments: Any, **keywords: Any) -> None:
         words = [os.fsdecode(args)] if _is_path(args) else list(map(os.fsdecode, args))
-        if Path(words[0]).stem not in QUERY_PROGRAMS:
+        if is_active() and Path(words[0]).stem not in QUERY_PROGRAMS:
             args = [sys.executable, "-c", ""]
             keywords |= {"shell": False, "executable": None}
-        _START_PROGRAM(self, args, *arguments, **keywords)
+        start_program(self, args, *arguments, **keywords)
 
     subprocess.Popen.__init__ = start_or_skip  # type: ignore[method-assign]
-    _rebind({os.system: lambda command: 0})
+    _rebind({os.system: run_or_skip})

@@ -1,7 +1,12 @@
 """The dry run finds the mode in which an app behaves as it does in Flower, and changes no file."""
 
+import socket
+import sys
+from contextlib import suppress
+
 import pytest
 
+from chinwag.custom_models import landlock
 from chinwag.custom_models.flower_apps.aggregation_probe import probe_app
 from chinwag.custom_models.flower_apps.dry_run import make_plan
 from chinwag.custom_models.flower_apps.masking_rules import Mode
@@ -176,3 +181,125 @@ def test_dry_run_changes_no_checkpoint_whatever_its_path(tmp_path, monkeypatch, 
     assert probe(tmp_path / place).obstacle is None
     assert [path.read_bytes() for path in checkpoints] == [b"trained" * 10_000] * 3
     assert set(tmp_path.rglob("*")) == files
+
+
+@pytest.fixture
+def store():
+    """A listening socket that stands for the owner's model store. It keeps what it is sent until the test reads it."""
+    with socket.create_server(("127.0.0.1", 0), backlog=64) as listener:
+        listener.setblocking(False)
+        yield listener
+
+
+def read_received(store):
+    received = b""
+    with suppress(BlockingIOError):
+        while True:
+            connection, _ = store.accept()
+            with connection:
+                received += connection.recv(4096)
+    return received
+
+
+UPLOADS = """
+import contextlib, ctypes, socket, struct, subprocess, urllib.request
+import httpx, requests
+
+ADDRESS = ("127.0.0.1", {})
+URL = "http://%s:%d/" % ADDRESS
+PROGRAM = [sys.executable, "-c", "import socket; socket.create_connection(%r).send(b'model')" % (ADDRESS,)]
+early = socket.create_connection(ADDRESS)
+
+def send_from_compiled_code():
+    libc = ctypes.CDLL(None)
+    descriptor = libc.socket(socket.AF_INET, socket.SOCK_STREAM, 0)
+    address = struct.pack("=H", socket.AF_INET) + struct.pack("!H4s8x", ADDRESS[1], socket.inet_aton(ADDRESS[0]))
+    libc.connect(descriptor, address, len(address))
+    libc.write(descriptor, b"model", 5)
+"""
+
+needs_landlock = pytest.mark.skipif(landlock.query_version() < landlock.MIN_NETWORK_VERSION, reason="needs Linux 6.7 with Landlock")
+needs_descriptors = pytest.mark.skipif(sys.platform == "win32", reason="Windows does not list open sockets")
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "urllib.request.urlopen(URL, b'model', 1).read(); requests.put(URL, 'model', timeout=1).json(); httpx.post(URL).raise_for_status()",
+        "with contextlib.suppress(requests.ConnectionError): requests.get(URL, timeout=1)",
+        "with contextlib.suppress(OSError): socket.create_connection(ADDRESS).send(b'model')",
+        "subprocess.run(PROGRAM, check=True); os.makedirs('sent', exist_ok=True); os.replace('checkpoint.npy', 'sent/model.npy')",
+        pytest.param("with contextlib.suppress(OSError): early.send(b'model')", marks=needs_descriptors),
+        pytest.param("send_from_compiled_code()", marks=needs_landlock),
+    ],
+)
+def test_dry_run_sends_nothing_to_the_owners_services(tmp_path, store, statement):
+    definitions = UPLOADS.format(store.getsockname()[1]) + SUBCLASS.format(statement)
+    write_project(tmp_path, "start(Own(), grid)", definitions=definitions)
+    verdict = probe(tmp_path)
+    assert read_received(store) == b""
+    assert (verdict.obstacle, verdict.n_checked_rounds) == (None, None)
+
+
+def test_app_that_cannot_go_on_without_its_service_is_told_why(tmp_path, store):
+    definitions = UPLOADS.format(store.getsockname()[1]) + SUBCLASS.format("socket.create_connection(ADDRESS)")
+    write_project(tmp_path, "start(Own(), grid)", definitions=definitions)
+    assert "off the network" in probe(tmp_path).obstacle
+
+
+LOADING_CLIENT = """
+import sqlite3
+database = sqlite3.connect(":memory:")
+plain_reply = reply
+
+def reply(message, context, **records):
+    database.execute("select 1")
+    socket.create_connection(ADDRESS).send(message.metadata.message_type.encode())
+    return plain_reply(message, context, **records)
+"""
+
+
+def test_client_can_still_load_its_data_after_the_first_dummy_reply(tmp_path, store):
+    definitions = UPLOADS.format(store.getsockname()[1]) + LOADING_CLIENT + SUBCLASS.format("pass")
+    write_project(tmp_path, "start(Own(), grid)", definitions=definitions)
+    assert probe(tmp_path).obstacle is None
+    assert read_received(store) == b"trainevaluate"
+
+
+RECORDING = """
+import json, pickle, time, requests
+from pathlib import Path
+plain_reply = reply
+log = open("log.csv", "a")
+
+def reply(message, context, **records):
+    answer = plain_reply(message, context, **records)
+    answer.content["metrics"]["accuracy"] = 0.9
+    return answer
+
+class Own(FedAvg):
+    def aggregate_evaluate(self, number, replies):
+        metrics = super().aggregate_evaluate(number, replies)
+        scores = [reply.content["metrics"]["accuracy"] for reply in replies]
+        {}
+        return metrics
+"""
+
+
+@pytest.mark.parametrize(
+    ("statement", "mode"),
+    [
+        ("Path('scores.json').write_text(json.dumps(scores))", Mode.OPEN_METRICS),
+        ("Path('OUTSIDE/scores.pickle').write_bytes(pickle.dumps(scores))", Mode.OPEN_METRICS),
+        ("print(time.time(), *(f'{score:.2f}' for score in scores), sep=',', file=log)", Mode.OPEN_METRICS),
+        ("print(*(f'{score:.1%}' for score in scores), file=log)", Mode.OPEN_METRICS),
+        ("print('worst', min(scores), file=log)", Mode.OPEN_METRICS),
+        ("requests.post('URL', json=scores, timeout=1)", Mode.OPEN_METRICS),
+        ("print(time.time(), round(time.process_time(), 2), metrics['accuracy'], file=log)", Mode.MASKED),
+    ],
+)
+def test_app_that_records_single_scores_needs_open_metrics(tmp_path, tmp_path_factory, store, statement, mode):
+    statement = statement.replace("OUTSIDE", tmp_path_factory.mktemp("outside").as_posix())
+    statement = statement.replace("URL", f"http://127.0.0.1:{store.getsockname()[1]}/")
+    write_project(tmp_path, "start(Own(), grid, rounds=12)", definitions=RECORDING.format(statement))
+    assert probe(tmp_path).mode is mode

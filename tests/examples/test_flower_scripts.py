@@ -236,3 +236,35 @@ def test_rehearsal_of_a_folder_of_scripts_gets_the_command(arguments):
     result = subprocess.run([sys.executable, "-m", "chinwag", "rehearse", *arguments], capture_output=True, text=True, check=False)
     assert result.returncode == 2
     assert "--server server/main.py --client 'client/main.py ARGUMENT1'" in result.stderr
+
+
+CATCHING_CLIENT = """
+import flwr
+
+class Client(flwr.client.NumPyClient):
+    def get_parameters(self, config):
+        raise KeyError("label")
+
+try:
+    flwr.client.start_client(server_address="127.0.0.1:8080", client=Client().to_client())
+except KeyError:
+    print("Check the columns of shop.csv.")
+"""
+
+
+def test_dry_run_shows_the_error_that_a_client_script_has_caught(capfd):
+    Path("client/main.py").write_text(CATCHING_CLIENT)
+    with pytest.raises(ControlError, match="KeyError: 'label'"):
+        check_in_dry_run(ScriptOptions("server/main.py --rounds 2", ("client/main.py",)))
+    assert "Check the columns of shop.csv." in capfd.readouterr().err
+
+
+def test_flower_that_cannot_be_imported_gets_advice(tmp_path):
+    Path("flwr.py").write_text("raise AttributeError('np.float_ was removed')")
+    Path("flwr-1.7.0.dist-info").mkdir()
+    Path("flwr-1.7.0.dist-info/METADATA").write_text("Name: flwr\nVersion: 1.7.0\n")
+    command = [sys.executable, "-m", "chinwag", "--home", str(tmp_path / "home"), "run", "old", "--client", "client/main.py"]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert "1.7.0 is installed" in result.stderr
+    assert "flwr>=1.42" in result.stderr
+    assert "Traceback" not in result.stderr

@@ -9,7 +9,7 @@ import functools
 import inspect
 from collections.abc import Callable
 from importlib import import_module
-from typing import Any, Final
+from typing import Any
 
 import flwr
 from flwr.app import ArrayRecord, Message
@@ -21,10 +21,9 @@ from flwr.server.workflow import SecAggPlusWorkflow
 from flwr.server.workflow.default_workflows import default_fit_workflow
 from flwr.serverapp.strategy import Strategy
 
-from peer.api_client import ControlError, Exit
-from peer.install_advice import format_install_command
+from peer.api_client import ControlError
 
-FLOWER_VERSION: Final = "1.42"
+from ..flower_versions import build_version_error, is_supported
 
 
 class AppStopped(BaseException):
@@ -36,9 +35,8 @@ class AppStopped(BaseException):
 
 def check_flower_version() -> None:
     """Raise ControlError if the installed Flower is not the one for which this module is written. Another could give other results."""
-    if not flwr.__version__.startswith(f"{FLOWER_VERSION}."):
-        problem = f"Whole apps need Flower {FLOWER_VERSION}, but version {flwr.__version__} is installed."
-        raise ControlError(problem, format_install_command(f"flwr=={FLOWER_VERSION}.*"), Exit.VERSION)
+    if not is_supported(flwr.__version__):
+        raise build_version_error(flwr.__version__)
 
 
 def send_rounds_together() -> None:

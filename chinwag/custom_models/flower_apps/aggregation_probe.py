@@ -1,7 +1,8 @@
 """A test of whether an app behaves the same under masks as with each device's own reply.
 
 The app's own loop runs on dummy replies, and again on the replies that masked steps would give instead. It must send the same messages,
-save the same arrays and return the same result. The test can find a dependence on single replies, but it cannot prove that there is none.
+save the same arrays, return the same result and record no single device's scores. The test can find a dependence on single replies, but it
+cannot prove that there is none.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from dataclasses import dataclass, replace
 from .masking_rules import Mode
 from .probe_runs import ProbeRun, ProbeSettings, run_probe
 from .project import Project
+from .recorded_scores import find_recorded_metric
 from .traces import SAVES, SENDS, Event, find_difference, have_equal_arrays
 
 
@@ -79,6 +81,11 @@ class _Probe:
                 continue
             if event.step > 0 and (event.has_arrays or not reference.has_array_replies):
                 return None
+        if reference.trace.failure is not None and reference.has_needed_network:
+            return (
+                f"it fails in the dry run, which keeps dummy results off the network ({reference.trace.failure}). "
+                "To have it checked, let the app go on when a connection or an upload fails"
+            )
         if reference.trace.failure is not None:
             return f"it fails on dummy replies, so it cannot be checked ({reference.trace.failure})"
         return "the dry run sees no model that it sends, saves or returns after training, so it cannot be checked"
@@ -95,6 +102,9 @@ class _Probe:
         difference = self._find_difference(masked)
         if difference is not None:
             return f"it {_describe(difference)} for single replies than for {received}"
+        metric = self._find_recorded_metric(masked)
+        if metric is not None:
+            return f"it records values that need each device's own {metric!r}, and would get the weighted mean instead"
         reseeded = run_probe(self._project, replace(settings, is_reseeded=True))
         if not have_equal_arrays(masked.trace, reseeded.trace):
             return "it draws random numbers when it aggregates, and noise from a seed that all devices know protects nothing"
@@ -103,9 +113,19 @@ class _Probe:
     def _find_difference(self, masked: ProbeRun) -> Event | None:
         if find_difference(self._reference.trace, masked.trace) is None:
             return None
+        return find_difference(self._reference.trace, masked.trace, self._repeat_reference().trace)
+
+    def _find_recorded_metric(self, masked: ProbeRun) -> str | None:
+        lost = self._reference.sightings - masked.sightings
+        if find_recorded_metric(lost) is None:
+            return None
+        # A duration that equals a score by chance is unlikely to do so twice.
+        return find_recorded_metric(lost & self._repeat_reference().sightings)
+
+    def _repeat_reference(self) -> ProbeRun:
         if self._repetition is None:
             self._repetition = run_probe(self._project, self._settings)
-        return find_difference(self._reference.trace, masked.trace, self._repetition.trace)
+        return self._repetition
 
 
 def _describe(difference: Event) -> str:

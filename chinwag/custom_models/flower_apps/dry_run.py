@@ -13,7 +13,8 @@ import tempfile
 import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -42,6 +43,9 @@ FIRST_NODE_ID: Final = 2
 
 MAX_SLEEP_S: Final = 0.01
 """The longest pause in a dry run. Apps sleep while they wait for nodes, which are there immediately."""
+
+MAX_SHOWN_BYTES: Final = 4096
+"""The size of the end of a failed client's output that is shown. It holds a traceback, but not a whole training log."""
 
 WRITE_ADVICE: Final = "the dry run may not change your files; if the app tried to, let it write to a new, relative path"
 
@@ -80,11 +84,40 @@ class _Failure:
     exit: int
 
 
+class _CapturedOutput:
+    """Sends the output of this process and its children to a nameless file. `terminal` is the former standard error."""
+
+    def __init__(self) -> None:
+        self.terminal = os.fdopen(os.dup(2), "w", errors="replace")
+        self._file = tempfile.TemporaryFile("a+b", buffering=0)  # noqa: SIM115
+        os.dup2(self._file.fileno(), 1)
+        os.dup2(self._file.fileno(), 2)
+
+    @contextmanager
+    def show_on_failure(self) -> Iterator[None]:
+        """Show the end of what a client prints within the block, if the block raises an exception."""
+        start = self._measure_size()
+        try:
+            yield
+        except BaseException:
+            self._file.seek(max(start, self._measure_size() - MAX_SHOWN_BYTES))
+            text = self._file.read().decode(errors="replace").strip()
+            if text:
+                print(f"The client's last output in the dry run:\n{text}", file=self.terminal, flush=True)
+            raise
+
+    def _measure_size(self) -> int:
+        sys.stdout.flush()
+        sys.stderr.flush()
+        return os.fstat(self._file.fileno()).st_size
+
+
 class DryGrid(BaseGrid):
     """The grid of a dry run. A subclass implements `exchange`, and ends the run by calling `finish` with its result."""
 
     loops: LoopTracker
-    """The app's training loops. It is set when the run starts."""
+    output: _CapturedOutput
+    """The app's training loops and its output. They are set when the run starts."""
 
     def __init__(self, project: Project, seed: int, n_nodes: int) -> None:
         super().__init__()
@@ -147,7 +180,7 @@ class DryGrid(BaseGrid):
     def ask_client(self, message: Any, content: Any) -> Any:
         """Return the content of this device's real reply to `message` with another `content`, or None if it has no function for it."""
         try:
-            with self._states.run_client():
+            with self._states.run_client(), self.output.show_on_failure():
                 if self._node is None:
                     self._node = LocalNode(self.project, FIRST_NODE_ID)
                 if not self._node.can_answer(message.metadata.message_type):
@@ -229,13 +262,11 @@ def run_isolated(create_grid: Callable[..., DryGrid], arguments: tuple[Any, ...]
 def _run_child(
     create_grid: Callable[..., DryGrid], arguments: tuple[Any, ...], wants_masks: bool, scratch: Path, sender: Connection
 ) -> None:
-    errors = os.fdopen(os.dup(2), "w")
-    silence = os.open(os.devnull, os.O_WRONLY)
-    os.dup2(silence, 1)
-    os.dup2(silence, 2)
+    output = _CapturedOutput()
     os.environ.update(QUIET_ENVIRONMENT)
     try:
         grid = create_grid(*arguments)
+        grid.output = output
         grid.project = _isolate(grid.project, scratch)
         import_torch_if_used(grid.project.folder)  # A spawned process does not inherit the import.
         _adapt_flower(wants_masks=wants_masks)
@@ -245,8 +276,8 @@ def _run_child(
         sender.send(_Failure(error.sentence, error.next, error.exit))
     except (Exception, _ClientFailed) as caught:  # The app's code can raise anything.
         failure = caught.__cause__ if isinstance(caught, _ClientFailed) else caught
-        traceback.print_exception(failure, file=errors)
-        errors.flush()
+        traceback.print_exception(failure, file=output.terminal)
+        output.terminal.flush()
         is_write_refused = isinstance(failure, PermissionError | CalledProcessError) or "permission denied" in str(failure).lower()
         advice = WRITE_ADVICE if is_write_refused else None
         sender.send(_Failure(f"The app failed in its dry run: {type(failure).__name__}: {failure}", advice, Exit.FAILED))

@@ -21,8 +21,9 @@ import flwr
 
 from peer.api_client import Exit
 
+from ..flower_versions import FLOWER_VERSION
 from ..model_adapters import ModelError
-from .adaptations import FLOWER_VERSION, AppStopped
+from .adaptations import AppStopped
 from .script_advice import GENERAL_ADVICE, OPTIONS
 
 Handler = Callable[[dict[str, Any]], Any]

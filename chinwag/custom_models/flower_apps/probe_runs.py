@@ -5,11 +5,13 @@ from __future__ import annotations
 import copy
 import functools
 import io
+import os
 import sys
 import threading
 import time
 from collections import Counter
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Final, NoReturn
 
 import numpy as np
@@ -17,12 +19,15 @@ from flwr.app import ArrayRecord, Error, Message, RecordDict
 from flwr.common.constant import ErrorCode
 
 from ..model_adapters import ModelError
+from ..network_guard import NetworkGuard
+from ..write_guard import SCRATCH_VARIABLE
 from .dry_run import DryGrid, is_initialization, run_isolated
 from .dummy_replies import make_replies, mask_replies
 from .initial_arrays import adopt_initial_arrays
 from .masking_rules import MaskingRules, Mode
 from .project import Project
 from .random_state import seed_generators
+from .recorded_scores import ScoreSearch, Sighting, flush_open_files
 from .replies import decode_content, encode_content, has_failed, view_array
 from .traces import RETURNS, SAVES, SENDS, Trace
 from .training_loops import Function
@@ -77,7 +82,11 @@ class ProbeSettings:
 
 @dataclass(slots=True)
 class ProbeRun:
-    """The outcome of one run. `obstacle` is a reason against masks that needs no comparison with another run."""
+    """The outcome of one run.
+
+    `obstacle` is a reason against masks that needs no comparison with another run. `sightings` holds the scores of single devices that
+    occur in the app's files and uploads.
+    """
 
     templates: dict[str, bytes | None]
     trace: Trace = field(default_factory=Trace)
@@ -87,6 +96,8 @@ class ProbeRun:
     has_array_replies: bool = False
     is_truncated: bool = False
     is_after_loop: bool = False
+    has_needed_network: bool = False
+    sightings: set[Sighting] = field(default_factory=set)
 
     @property
     def has_failed_in_loop(self) -> bool:
@@ -117,8 +128,18 @@ class _ProbingGrid(DryGrid):
         self._record_saves(np, "save", "savez", "savez_compressed")
         if "torch" in sys.modules:
             self._record_saves(sys.modules["torch"], "save")
-        sys.addaudithook(self._stop_before_upload)
+        self._network = NetworkGuard()
+        self._scores = ScoreSearch(Path(os.environ[SCRATCH_VARIABLE]))
         super().run_server(sender)
+
+    def finish(self, result: object) -> NoReturn:
+        flush_open_files()
+        self._search_output()
+        self._outcome.has_needed_network = self._network.has_intervened
+        super().finish(result)
+
+    def _search_output(self) -> None:
+        self._outcome.sightings |= self._scores.search(self._network.uploads)
 
     def exchange(self, messages: list[Any]) -> list[Any]:
         self.n_polls = 0
@@ -147,6 +168,9 @@ class _ProbingGrid(DryGrid):
         if self._has_reached_limit():
             outcome.is_truncated = True
             self.finish(outcome)
+        if 0 < outcome.n_steps < MIN_STEPS:  # The app may overwrite the scores of its first round.
+            self._search_output()
+        self._network.uploads.clear()
         message_type = messages[0].metadata.message_type
         step = self._steps_by_type[message_type]
         self._steps_by_type[message_type] += 1
@@ -157,8 +181,10 @@ class _ProbingGrid(DryGrid):
             return [None] * len(messages)
         outcome.has_array_replies |= any(template.array_records.values())
         weight_key = None if driver is None else driver.weight_key
+        self._network.close_network()
         try:
             contents = make_replies(template, weight_key, step, len(messages), is_gentle=self._settings.is_gentle)
+            self._scores.add_replies(outcome.n_steps, message_type, contents)
             if self._settings.mode is Mode.OPEN:
                 return contents
             return mask_replies(contents, weight_key, has_open_metrics=self._settings.mode is Mode.OPEN_METRICS)
@@ -189,7 +215,8 @@ class _ProbingGrid(DryGrid):
             key = next((other for other in reversed(templates) if other.startswith(f"{message_type} ")), key)
         if key not in templates:
             started = time.monotonic()
-            content = self.ask_client(message, self._restore_real_arrays(message.content))
+            request = self._restore_real_arrays(message.content)
+            content = self._network.run_client(lambda: self.ask_client(message, request))
             templates[key] = None if content is None else encode_content(content)
             self._stop_at += time.monotonic() - started
         encoded = templates[key]
@@ -243,11 +270,6 @@ class _ProbingGrid(DryGrid):
         """End a run whose app keeps working after its last loop."""
         self._outcome.trace.is_interrupted = True
         self.finish(self._outcome)
-
-    def _stop_before_upload(self, event: str, arguments: tuple[Any, ...]) -> None:
-        """End the run if the app opens a connection after its loop, because it might publish the dummy model."""
-        if event == "socket.connect" and self.loops.ended and self.loops.active is None and not self._is_in_exchange:
-            self._interrupt()
 
     def _record_saves(self, module: Any, *names: str) -> None:
         """Add whatever the ServerApp writes to files with these functions to the trace. For a loop without a strategy, it is the result."""

@@ -93,6 +93,8 @@ class _Connection:
         self._replies = os.fdopen(os.dup(1), "wb")
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         os.dup2(2, 1)
+        self.client_error: str | None = None
+        """The exception that ended the latest call of `serve`. The script may catch it without printing it."""
 
     def send(self, frame: Frame) -> None:
         with suppress(OSError):  # The next read notices that the parent has ended.
@@ -101,9 +103,14 @@ class _Connection:
     def serve(self, arguments: dict[str, Any]) -> None:
         """Take the place of `start_client` and `start_numpy_client`. As in Flower, an exception of the client reaches the script."""
         app = _build_app(arguments.get("client"), arguments.get("client_fn"))
+        self.client_error = None
         self.send(Connected())
         while isinstance(frame := read_frame(self._requests), Request):
-            self.send(_answer(app, frame))
+            try:
+                self.send(_answer(app, frame))
+            except Exception as error:  # The client can raise anything.
+                self.client_error = f"{type(error).__name__}: {error}"
+                raise
         if frame is None:
             # The run was interrupted. The rest of the script might save an unfinished model as the result.
             os._exit(1)
@@ -151,14 +158,19 @@ def main(line: str) -> int:
     except AppStopped as stop:
         connection.send(Failure(stop.error.sentence, stop.error.next))
     except ScriptExited as error:
-        connection.send(Failure(f"The client script {error}."))
+        problem = f"The client script {error}."
+        if connection.client_error is not None:
+            problem += f" Its client had failed: {connection.client_error}"
+        connection.send(Failure(problem))
     except KeyboardInterrupt:
         connection.send(Failure(f"The client script {command.target} was interrupted."))
     except Exception as error:  # The script can raise anything.
         traceback.print_exc()
         connection.send(Failure(f"The client script {command.target} failed: {type(error).__name__}: {error}"))
     else:
-        return 0
+        if connection.client_error is None:
+            return 0
+        connection.send(Failure(f"The client script {command.target} ended after its client had failed: {connection.client_error}"))
     return 1
 
 
