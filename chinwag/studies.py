@@ -82,8 +82,8 @@ class Study:
         random_state : int, optional
             The seed of the noise. Seeded noise protects nothing.
         **terms
-            `columns`, `min_cell`, `questions`, `colluders`, `exact_times`, `epsilon`, `categories`, `ranges`, `unit`, `updates` and
-            `max_sites`, as in `chinwag study new`. With more than 32 frames, `max_sites` defaults to 128.
+            `columns`, `min_cell`, `questions`, `colluders`, `exact_times`, `epsilon`, `categories`, `ranges`, `unit`, `units`,
+            `updates` and `max_sites`, as in `chinwag study new`. With more than 32 frames, `max_sites` defaults to 128.
         """
         if isinstance(frames, Mapping):
             sites = list(frames.values())
@@ -221,7 +221,12 @@ class Study:
         """Estimate survival curves, or their values at the times `at`, and compare them with a log-rank test.
 
         `event` is a two-valued column or a condition such as "status == 'dead'". `entry` names the time of delayed entry.
+        `competing` names one or more values of the event's column that rule the event out. The result is then the Aalen-Johansen
+        estimate of the cumulative incidence.
         """
+        competing = options.pop("competing", None)
+        if competing is not None:
+            options["competing"] = [str(value) for value in np.atleast_1d(competing)]
         return StudyResult(*self._ask("km", (time, event), by, bins=bins, times=np.atleast_1d(at), **options))
 
     def cox(self, time: str, event: str, formula: str, baseline: str = "stratified", **options: Any) -> RegressionResult:

@@ -17,6 +17,7 @@ from peer.analytics.plans.manuscript import render_manuscript, save_items
 from peer.analytics.plans.plan_run import PlanRun
 from peer.analytics.plots import is_drawable, render_svg
 from peer.analytics.query_results import Answer, Section
+from peer.analytics.report import render_warnings
 from peer.analytics.tail_probabilities import compute_chi2_p, compute_wald_statistic
 from peer.formatting import escape_unprintable
 from peer.install_advice import format_install_command
@@ -57,6 +58,7 @@ class StudyResult:
         The query text that is shown to every device owner.
     answer : Answer
         The table in `columns` and `table`, and `method`, `devices`, `rows`, `used`, `left_out`, `missing`, `withheld` and `notes`.
+        Its `warnings` name problems in the data that may make the result wrong.
     statistics : dict
         Values that describe the whole table, such as `chi2`, `t`, `df` and `p`.
     share : float or None
@@ -102,13 +104,15 @@ class StudyResult:
     def __repr__(self) -> str:
         from peer.terminal.output import align_columns
 
-        lines = [self.title, self.question, *align_columns(format_table(self.answer))]
+        warnings = [f"Warning: {warning}" for warning in self.answer.warnings]
+        lines = [self.title, self.question, *warnings, *align_columns(format_table(self.answer))]
         for section in format_sections(self.answer):
             lines += ["", section["title"], *align_columns(section["table"])]
         return escape_unprintable("\n".join([*lines, *self._list_footnotes()]).lstrip())
 
     def _repr_html_(self) -> str:
-        parts = [f"<p><b>{escape(self.title)}</b><br>{escape(self.question)}</p>", _to_html(format_table(self.answer))]
+        parts = [f"<p><b>{escape(self.title)}</b><br>{escape(self.question)}</p>", render_warnings(self.answer.warnings)]
+        parts.append(_to_html(format_table(self.answer)))
         parts += [f"<p>{escape(section['title'])}</p>{_to_html(section['table'])}" for section in format_sections(self.answer)]
         parts += [self.to_svg() or "", f"<p>{'<br>'.join(map(escape, self._list_footnotes()))}</p>"]
         return "".join(parts)
@@ -213,7 +217,7 @@ class PlanResults(Mapping[str, StudyResult]):
         return len(self._results)
 
     def report(self, path: str | Path, *, rounded: bool = False) -> None:
-        """Write the plan's tables, figures and methods to one HTML file. `rounded` rounds counts and estimates for publication."""
+        """Write the plan's tables, figures and methods to one HTML file. `rounded` rounds the counts for publication."""
         Path(path).write_text(render_manuscript(self._run, is_rounded=rounded), encoding="utf-8")
 
     def save_items(self, folder: str | Path, *, rounded: bool = False) -> list[Path]:

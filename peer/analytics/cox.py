@@ -19,6 +19,7 @@ from ..expressions.query_text import format_term, format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from .cox_likelihood import Stratum
 from .design_matrix import Design, build_model_design, find_model_rows
+from .event_counts import add_event_counts
 from .glm_likelihood import MAX_LOG_RATE
 from .joint_tests import add_joint_tests
 from .life_tables import FollowUp, compute_exposure, find_intervals, tabulate_exact_times
@@ -80,6 +81,7 @@ def fit_cox(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[Ans
         yield from add_joint_tests(answer, query, design, None)
     else:
         answer = yield from _fit_stratified(design, query, rows, events, suppressor)
+    yield from add_event_counts(answer, design.frame, query, rows.event.astype(float), suppressor)
     answer.name_event(event)
     answer.references = design.references
     answer.notes += design.notes + list_entry_notes(query)

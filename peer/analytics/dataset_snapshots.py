@@ -28,6 +28,7 @@ from ..tabular.mapped_table import map_table
 from ..tabular.private_reading import check_private_source
 from ..tabular.typed_columns import clean_label as clean_label
 from ..tabular.typed_columns import read_typed_columns
+from ..tabular.unit_conversion import UnconfirmedUnit, list_unconfirmed_units
 
 PERSON: Final = ""
 """The key of the privacy unit's identifiers in a frame. It is not a valid column name, so no query can refer to it."""
@@ -39,6 +40,7 @@ class StudyRows(NamedTuple):
     frame: Frame
     notes: list[str]
     units: dict[str, str]
+    unconfirmed_units: list[UnconfirmedUnit]
 
 
 def infer_columns(
@@ -96,7 +98,8 @@ def _read_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> 
         frame = replace(frame, values={**frame.values, PERSON: identifiers})
     units = {name + UNIT_KEY_SUFFIX: given.name for name, (given, _) in mapped.conversions.items()}
     undeclared = {key: unit for key, unit in units.items() if key not in mapped.mapping}
-    return StudyRows(frame, mapped.describe() + notes, undeclared)
+    unconfirmed = list_unconfirmed_units(request, mapped.table, mapped.mapping, mapped.locations)
+    return StudyRows(frame, mapped.describe() + notes, undeclared, unconfirmed)
 
 
 def _request_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> ColumnRequest:

@@ -166,10 +166,32 @@ def describe_variables(frame: Frame, query: Query, suppressor: Suppressor) -> Al
     answer = build_answer(method, ["variable", "level", *list_group_names(query)], DESCRIBE_COLUMNS, rows)
     if frame.revision >= 3 and shown:
         body = answer.table[len(groups) :]
+        if frame.revision >= 4:
+            answer.suppressed -= yield from _show_empty_groups(frame, query, body, suppressor)
         answer.sections.append((yield from _count_missing(frame, query, body, sizes > 0, suppressor)))
         if query.by:
             answer.sections.append((yield from _describe_overall(frame, query, body, sizes[sizes > 0].sum(), suppressor)))
     return answer
+
+
+def _show_empty_groups(frame: Frame, query: Query, body: Sequence[list[Cell]], suppressor: Suppressor) -> Algorithm[int]:
+    """Set the counts in `body` to 0 where a shown group has no value of a variable at all, and return the number of changed rows.
+
+    Such a group has nobody to protect, and need not hide the overall column.
+    """
+    cells, groups = frame.group(query.by)
+    local = []
+    for variable in query.values:
+        counts = count_cells(cells[~frame.is_missing(variable)], len(groups))
+        local.append((counts > 0) | frame.get_withheld(variable, len(groups)))
+    has_values = yield from suppressor.test_any(local)
+    pairs = product(map(format_variable, query.values), groups)
+    empty = set(compress(pairs, ~has_values.ravel()))
+    count_index = 2 + len(query.by)
+    changed = [row for row in body if (row[0], tuple(row[2:count_index])) in empty]
+    for row in changed:
+        row[count_index] = 0
+    return len(changed)
 
 
 def _count_missing(
@@ -215,12 +237,14 @@ def _describe_overall(frame: Frame, query: Query, body: Sequence[Sequence[Any]],
     for (name, level), cells in parts.items():
         if (name, level) not in complete:
             rows.append([name, level, HIDDEN, *[None] * 6])
+        elif not any(count for count, _ in cells):
+            rows.append([name, level, 0, *[None] * 6])
         elif not level:
             n, *values = summaries[name]
             rows.append([name, level, n, None, *values])
         else:
             n = sum(count for count, _ in cells)
-            denominator = sum(round(100 * count / percent) for count, percent in cells)
+            denominator = sum(round(100 * count / percent) for count, percent in cells if count)
             rows.append([name, level, n, 100 * n / denominator, *[None] * 5])
     return build_section(OVERALL, ["variable", "level"], DESCRIBE_COLUMNS, rows)
 

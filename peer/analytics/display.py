@@ -6,15 +6,21 @@ import csv
 import io
 import math
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import compress, groupby
 from typing import Any, Final
 
+from .interval_precision import extend_precision, format_inference
 from .labels import Labels
-from .query_results import MISSING_VALUES, OVERALL, Answer, Cell, Section
+from .query_results import HIDDEN, MISSING_VALUES, OVERALL, Answer, Cell, Section
 from .titles import format_header
 
 BLANK: Final = "–"
+
+DIGITS: Final = 4
+"""The significant digits of a displayed number."""
+
+ROW_PERCENT_NOTE: Final = "Percentages are of each row's total."
 
 MAX_DECIMALS: Final = 7
 """Estimates that need more are written with an exponent."""
@@ -32,7 +38,7 @@ def format_cell(cell: Cell) -> str:
     """Format a table cell for display. Floats get four significant digits, except that those from 1e4 to 1e12 are shown as integers."""
     if cell is None or isinstance(cell, str):
         return BLANK if cell is None else cell
-    return f"{cell:.0f}" if isinstance(cell, int) or 1e4 <= abs(cell) < 1e12 else f"{cell:.4g}"
+    return f"{cell:.0f}" if isinstance(cell, int) or 1e4 <= abs(cell) < 1e12 else f"{cell:.{DIGITS}g}"
 
 
 def choose_decimals(margins: Iterable[float], *, is_ratio: bool = False) -> int:
@@ -57,20 +63,30 @@ def format_fixed(cell: Cell, decimals: int) -> str:
     return f"{cell:z.{decimals}f}"
 
 
+def format_estimate(value: Cell, low: Cell, high: Cell, decimals: int, no_effect: float | None) -> list[str]:
+    """Format an estimate and its bounds with at least `decimals` decimals, and with more if the interval needs them."""
+    decimals = extend_precision(decimals, "f", [low, high], no_effect)
+    return [format_fixed(cell, decimals) for cell in (value, low, high)]
+
+
+def _format_row(names: Sequence[str], cells: Sequence[Cell]) -> list[str]:
+    return list(map(_format_named, names, format_inference(names, cells, DIGITS)))
+
+
 def _format_named(name: str, cell: Cell) -> str:
     return "<0.0001" if name == "p" and isinstance(cell, float) and cell < 1e-4 else format_cell(cell)
 
 
 def format_table(answer: Answer) -> list[list[str]]:
     """Format a query result as rows of strings, header first. Descriptive summaries and cross-tabulations get one column per group."""
-    rows = [list(map(_format_named, answer.columns, row)) for row in answer.table]
+    rows = [_format_row(answer.columns, row) for row in answer.table]
     if is_table_one(answer):
         return _pivot("variable", _list_table_one_cells(answer))
     if answer.kind in ("glm", "cox") and answer.columns[0] == "term":
         for row in rows:
             row[0] = Labels().name_term(row[0], answer.references)
     if answer.kind == "crosstab" and answer.keys == 2:
-        return _pivot(answer.columns[0], [(row[0], _format_level(answer.columns[1], row[1]), row[2]) for row in rows])
+        return _pivot(answer.columns[0], _list_crosstab_cells(answer))
     if answer.kind == "discover" and len(answer.columns) == 4:
         return _summarize_schema(rows)
     is_curve = answer.kind == "km" and not answer.has_stated_times
@@ -88,6 +104,21 @@ def format_table(answer: Answer) -> list[list[str]]:
     return [list(compress(row, shown)) for row in [_format_headers(answer), *rows]]
 
 
+def _list_crosstab_cells(answer: Answer) -> list[tuple[str, str, str]]:
+    """Return the row, the column and the text of each cell. A row with a suppressed cell has no percentages, which would reveal it."""
+    cells = []
+    for label, group in groupby(answer.table, lambda row: format_cell(row[0])):
+        rows = list(group)
+        counts = [row[2] for row in rows if isinstance(row[2], int | float) and row[2] >= 0]
+        has_total = len(counts) == len(rows) and sum(counts) > 0
+        for index, row in enumerate(rows):
+            text = format_cell(row[2])
+            if has_total:
+                text += f" ({counts[index] / sum(counts):.1%})"
+            cells.append((label, _format_level(answer.columns[1], format_cell(row[1])), text))
+    return cells
+
+
 def is_table_one(answer: Answer) -> bool:
     return answer.kind == "describe" and len(answer.columns) - 7 == answer.keys >= 2
 
@@ -102,7 +133,7 @@ def format_sections(answer: Answer) -> list[dict[str, Any]]:
     for section in answer.sections:
         if section.title in (OVERALL, MISSING_VALUES):
             continue
-        rows = [list(map(_format_named, section.columns, row)) for row in section.table]
+        rows = [_format_row(section.columns, row) for row in section.table]
         if section.title == "Heterogeneity":
             for row in rows:
                 row[0] = Labels().name_term(row[0], answer.references)
@@ -115,6 +146,7 @@ def format_display(answer: Answer, share: float | None) -> dict[str, Any]:
     from .plots import is_drawable
 
     return {
+        "warnings": list(answer.warnings),
         "table": format_table(answer),
         "statistics": format_statistics(answer),
         "sections": format_sections(answer),
@@ -184,6 +216,13 @@ def reveals_small_missing_count(answer: Answer) -> bool:
     return False
 
 
+def mark_absent_summary(count: Cell) -> str:
+    """Return the text in place of a mean or median of `count` values. The marker of a small count would read like a measurement."""
+    if isinstance(count, str):
+        return HIDDEN
+    return BLANK
+
+
 def _format_summary(row: list[Cell], heading: str) -> Iterator[tuple[str, str, str]]:
     variable, level, n, percent, mean, sd, q1, median, q3 = map(format_cell, row)
     if level:
@@ -191,7 +230,7 @@ def _format_summary(row: list[Cell], heading: str) -> Iterator[tuple[str, str, s
     elif variable == "rows" and mean == BLANK:
         yield variable, heading, n
     else:
-        absent = BLANK if n.isdecimal() else n
+        absent = mark_absent_summary(row[2])
         yield f"{variable}, mean (SD)", heading, absent if mean == BLANK else f"{mean} ({sd})"
         yield f"{variable}, median [Q1, Q3]", heading, absent if median == BLANK else f"{median} [{q1}, {q3}]"
 
@@ -203,7 +242,8 @@ def _pivot(corner: str, cells: list[tuple[str, str, str]]) -> list[list[str]]:
 
 
 def format_statistics(answer: Answer) -> str:
-    parts = [f"{format_header(name)} = {_format_named(name, value)}" for name, value in answer.statistics.items()]
+    texts = _format_row(list(answer.statistics), list(answer.statistics.values()))
+    parts = [f"{format_header(name)} = {text}" for name, text in zip(answer.statistics, texts, strict=True)]
     return ", ".join(part.replace("= <0.", "< 0.") for part in parts)
 
 
@@ -211,8 +251,46 @@ def _describe_rows(answer: Answer) -> str:
     """Return a phrase such as "600 rows (570 used; left out: 30 with a missing value)"."""
     if not answer.left_out:
         return f"{answer.rows:,} rows"
-    reasons = ", ".join(f"{count} {reason}" for reason, count in answer.left_out.items())
-    return f"{answer.rows:,} rows ({answer.used} used; left out: {reasons})"
+    return f"{answer.rows:,} rows ({answer.used} used; left out: {describe_left_out(answer)})"
+
+
+def describe_left_out(answer: Answer) -> str:
+    """Return a phrase such as "30 with a missing value, 6 with a weight of 0"."""
+    parts = []
+    for reason, count in answer.left_out.items():
+        if count == HIDDEN:
+            count = "those"
+        parts.append(f"{count} {reason}")
+    return ", ".join(parts)
+
+
+def list_reading_notes(answer: Answer, labels: Labels) -> list[str]:
+    """Return the sentences that say which outcomes a survival analysis has censored, and what percentages refer to."""
+    notes = []
+    if answer.kind == "crosstab":
+        notes.append(ROW_PERCENT_NOTE)
+    if answer.competing:
+        notes.append(f"Competing events: {'; '.join(map(labels.name_outcome, answer.competing))}.")
+    if answer.censored:
+        notes.append(f"Treated as censored: {'; '.join(map(labels.name_outcome, answer.censored))}.")
+    if may_censor_competing_events(answer):
+        notes.append("If one of these rules out the event, one minus the survival overstates its cumulative incidence.")
+    return notes
+
+
+def may_censor_competing_events(answer: Answer) -> bool:
+    return "survival" in answer.columns[answer.keys :] and len(answer.censored) > 1
+
+
+def _describe_missing(answer: Answer) -> str:
+    """List the numbers of missing values, except for the totals that the answer's own Table 1 hides."""
+    in_table = list_missing_counts(answer)
+    parts = []
+    for name, count in answer.missing.items():
+        if in_table.get(name, {}).get(OVERALL) == HIDDEN:
+            count = HIDDEN
+        parts.append(f"{name} ({count})")
+    return ", ".join(parts)
 
 
 def list_footnotes(answer: Answer, share: float | None) -> list[str]:
@@ -222,7 +300,7 @@ def list_footnotes(answer: Answer, share: float | None) -> list[str]:
     """
     facts = [f"{answer.devices} devices"] if answer.devices else []
     if answer.rows is not None:
-        missing = ", ".join(f"{name} ({count})" for name, count in answer.missing.items())
+        missing = _describe_missing(answer)
         if answer.undecided:
             missing = f"{missing}, and in the filter" if missing else "only in the filter"
         facts += [_describe_rows(answer), f"missing: {missing or 'none'}", f"suppressed cells: {answer.suppressed or 'none'}"]
@@ -234,10 +312,20 @@ def list_footnotes(answer: Answer, share: float | None) -> list[str]:
         if is_abridged
         else []
     )
-    footnotes = [f"{answer.method}.", *([f"{'; '.join(facts)}."] if facts else []), *answer.notes, *abridged]
+    footnotes = [f"{answer.method}.", *([f"{'; '.join(facts)}."] if facts else []), *answer.notes]
+    footnotes += list_reading_notes(answer, Labels())
+    if may_censor_competing_events(answer) and share is None:
+        footnotes.append("To estimate that, name the competing events with --competing.")
+    footnotes += abridged
     if reveals_small_missing_count(answer):
         footnotes.append(MISSING_COUNT_WARNING)
     return footnotes
+
+
+def list_site_footnotes(entry: Mapping[str, Any], answer: Answer) -> list[str]:
+    """Return the footnotes on sites and snapshots that the daemon has appended to those of an entry's unchanged `answer`."""
+    n_own_footnotes = len(list_footnotes(answer, entry["share"]))
+    return list(entry["display"]["footnotes"][n_own_footnotes:])
 
 
 def format_csv(answer: Answer) -> str:

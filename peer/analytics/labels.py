@@ -9,7 +9,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from .query_results import Answer, Plot
+from .event_captions import compare_events, name_event_captions
+from .query_results import ALL_ROWS, EVENTS, OVERALL, Answer, Plot, Series
 
 WRAPPED_NAME: Final = re.compile(r"C\((.+)\)|cut\((.+?)(?:, [-+.e\d]+)+\)")
 """A column inside a function that only groups its values."""
@@ -44,6 +45,14 @@ class Labels:
         """Return a name such as "Sex: female, Stage: II"."""
         pairs = zip(variables, levels, strict=True)
         return ", ".join(f"{self.name_variable(variable)}: {self.name_level(variable, str(level))}" for variable, level in pairs)
+
+    def name_outcome(self, outcome: str) -> str:
+        """Return an outcome such as "status = 2" with the labels of its variable and its category, if it has any."""
+        variable, _, level = outcome.replace(" == ", " = ", 1).partition(" = ")
+        if level and (variable in self.variables or variable in self.levels):
+            level = level.strip("'")
+            return f"“{self.name_cell([variable], [level])}”"
+        return outcome
 
     def name_term(self, term: str, references: Mapping[str, str]) -> str:
         """Return a name such as "ER status: positive vs negative" for the coefficient "er[T.positive]"."""
@@ -111,5 +120,40 @@ def _label_panel(plot: Plot, answer: Answer, labels: Labels) -> Plot:
         for term in dict.fromkeys(str(row[0]) for row in answer.table):
             for word in ("of", "mean"):
                 axis = axis.replace(f"{word} {term} with", f"{word} {labels.name_term(term, answer.references)} with")
-    series = [replace(each, name=names.get(each.name, each.name)) for each in plot.series]
+    series = [replace(each, name=names.get(each.name, each.name), caption=_caption_series(each, plot, answer)) for each in plot.series]
     return replace(plot, axis=axis, series=series)
+
+
+def _caption_series(series: Series, plot: Plot, answer: Answer) -> str:
+    heading = name_event_captions(answer)
+    if not heading:
+        return ""
+    if answer.keys == 1:
+        events = describe_term_events(answer, series.name)
+    else:
+        _, term = split_forest_axis(plot)
+        events = describe_term_events(answer, term, series.name)
+    if not events:
+        return ""
+    return f"{heading}: {events}"
+
+
+def split_forest_axis(plot: Plot) -> tuple[str, str]:
+    """Return the quantity and the coefficient that one panel of a meta-analysis shows."""
+    quantity, _, term = plot.axis.removesuffix(" with 95% confidence interval").partition(" of ")
+    return quantity, term
+
+
+def describe_term_events(answer: Answer, term: str, group: str | None = None) -> str:
+    """Return the events in the categories that a coefficient compares, or "". `group` names a row of a meta-analysis."""
+    section = answer.get_section(EVENTS)
+    factors = split_term(term)
+    if section is None or len(factors) != 1:
+        return ""
+    if group is not None:
+        fitted = {row[section.keys - 1] for row in section.table} - {OVERALL}
+        pooled = {row[1] for row in answer.table if row[0] == term}
+        # The totals describe a pooled estimate only if no group was left out of it.
+        if group not in fitted and fitted <= pooled:
+            group = OVERALL
+    return compare_events(answer, *factors[0], group) or compare_events(answer, ALL_ROWS, None, group)

@@ -1,16 +1,20 @@
-"""The notes that say which level an answer took as the event, the treated or the reference, and which rows share a level."""
+"""The levels that an answer took as the event, the censored, the treated or the reference, and the rows that share a level."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 
-from protocol.studies.queries import Definition, Query
+from protocol.studies.queries import Definition, Query, Variable
 
 from ..expressions.level_choice import Role, is_open_choice, recognize_reference
-from ..expressions.local_table import Frame
+from ..expressions.local_table import OTHER, Frame
 from ..expressions.query_text import format_comparison
 from ..tabular.train_test_split_keys import IDENTIFIER_NAME
 from .query_results import Answer
+
+MAX_NAMED_OUTCOMES: Final = 12
+"""An event that is defined on a column with more values than this is a threshold on a measurement, whose other values are not listed."""
 
 
 def find_event(kind: str, family: str | None, *, is_propensity: bool) -> tuple[int, Role] | None:
@@ -33,6 +37,8 @@ def add_level_notes(answer: Answer, frame: Frame, query: Query) -> None:
                 f"The labels of {variable.column} do not say which is meant, so the second in sorted order was taken. "
                 "To choose, name the event."
             )
+    if query.kind in ("km", "cox"):
+        _list_other_outcomes(answer, frame, query)
     if answer.references:
         answer.notes += _describe_references(frame, answer.references)
     for variable in (*query.by, *(variable for term in query.terms for variable in term.variables)):
@@ -48,6 +54,28 @@ def add_level_notes(answer: Answer, frame: Frame, query: Query) -> None:
         treated = _find_treated(frame, definition, scores)
         if treated is not None:
             answer.notes.append(f"The weights give the effect in the treated, who are the rows with {treated}.")
+
+
+def _list_other_outcomes(answer: Answer, frame: Frame, query: Query) -> None:
+    """Record which values of the event's column a survival analysis has censored, and which it has taken as competing events."""
+    event = query.values[1]
+    column = frame.schema[event.column]
+    if column.levels is None or column.is_date or (column.is_numeric and len(column.levels) > MAX_NAMED_OUTCOMES):
+        answer.censored.append(f"any other value of {column.name}")
+        return
+    outcomes = Frame.of_levels(column)
+    is_event, _ = outcomes.evaluate_event(event)
+    selected = frame.filter(query.where).list_levels(Variable(column.name))
+    for index, level in enumerate(column.levels):
+        if is_event[index] or level not in selected:
+            continue
+        if query.competing is not None and outcomes.match([query.competing])[index]:
+            answer.competing.append(f"{column.name} = {level}")
+        else:
+            answer.censored.append(f"{column.name} = {level}")
+    # Values that are too rare to be named are censored unless the event is defined by exclusion.
+    if OTHER in selected and event.test is not None and event.test.operator == "in":
+        answer.censored.append(f"{column.name} = {OTHER}")
 
 
 def _describe_references(frame: Frame, references: Mapping[str, str]) -> list[str]:

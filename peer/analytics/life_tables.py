@@ -54,6 +54,7 @@ class LifeTable(NamedTuple):
     """One group's survival life table over all devices: the number at risk and the number of events in each time interval.
 
     `exposed` is the number at risk adjusted for censoring within the interval. `spread` says where in it the events lie.
+    The table of a cumulative incidence also counts the `competing` events, which are then not censored.
     """
 
     times: Floats
@@ -61,6 +62,27 @@ class LifeTable(NamedTuple):
     events: Ints
     exposed: Floats
     spread: EventSpread | None = None
+    competing: Ints | None = None
+
+    @property
+    def all_events(self) -> Ints:
+        """The number of events of any kind in each interval."""
+        if self.competing is None:
+            return self.events
+        return self.events + self.competing
+
+    @property
+    def is_exhausted(self) -> Mask:
+        """A mask of the intervals in which every remaining row has had an event."""
+        return np.asarray((self.all_events == self.at_risk) & (self.all_events > 0))
+
+    def select(self, intervals: Mask) -> LifeTable:
+        table = LifeTable(self.times[intervals], self.at_risk[intervals], self.events[intervals], self.exposed[intervals])
+        if self.spread is not None:
+            table = table._replace(spread=EventSpread(self.spread.centres[intervals], self.spread.widths[intervals]))
+        if self.competing is not None:
+            table = table._replace(competing=self.competing[intervals])
+        return table
 
     def locate_event(self, interval: int, fraction: float) -> float:
         """Estimate the time by which the given fraction of an interval's events has happened."""

@@ -15,7 +15,7 @@ from typing import Final
 
 from ..formatting import escape_unprintable
 from ..pages.charts import ChartScale
-from .display import choose_decimals, format_cell, format_fixed
+from .display import choose_decimals, format_cell, format_estimate, format_fixed
 from .query_results import Plot, Series
 
 MAX_LANES: Final = 40
@@ -25,6 +25,9 @@ MAX_FOREST_LANES: Final = 130
 """A forest plot has one lane for each of up to 128 sites, and two for the pooled estimates."""
 
 MAX_PANELS: Final = 12
+
+INCIDENCE_TOPS: Final = (0.1, 0.2, 0.5)
+"""The upper ends below 1 that the axis of a cumulative incidence can have."""
 
 COLOURS: Final = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000", "#8c564b")
 MARKERS: Final = "●○×+■□▲△"
@@ -98,7 +101,13 @@ def find_x_range(plot: Plot) -> tuple[float, float]:
     return min(values), max(values) if max(values) > min(values) else min(values) + max(abs(values[0]), 1.0)
 
 
-def _find_top(plot: Plot) -> float:
+def find_top(plot: Plot) -> float:
+    """Return the upper end of the y axis. That of a cumulative incidence leaves room for its confidence bands."""
+    if plot.is_incidence:
+        highest = max((high for series in plot.series for _, high in series.band), default=1.0)
+        return next((top for top in INCIDENCE_TOPS if top >= highest), 1.0)
+    if plot.kind == "steps":
+        return 1.0
     return max(max(point[-1] for series in plot.series for point in series.points), 1e-300)
 
 
@@ -139,10 +148,16 @@ def assemble_svg(marks: Sequence[str], notes: Sequence[str], width: int, height:
 
 def _draw_lane_panel(plot: Plot) -> tuple[list[str], int]:
     """Return the SVG elements of a plot with one bar or interval per series, and their height."""
-    bottom = TOP + LANE * len(plot.series)
+    bottom = TOP + sum(map(_measure_lane, plot.series))
     x = ChartScale(*find_x_range(plot), MARGIN, WIDTH - MARGIN, plot.is_log)
     title, height = _draw_axis_title(plot, x, bottom)
     return _draw_x_axis(plot, x, TOP, bottom) + _draw_lanes(plot, x) + title, height
+
+
+def _measure_lane(series: Series) -> int:
+    if series.caption:
+        return LANE + NOTE_LINE
+    return LANE
 
 
 def has_numbers_at_risk(plot: Plot) -> bool:
@@ -154,7 +169,7 @@ def _draw_curve_panel(plot: Plot) -> tuple[list[str], int]:
     has_risk_table = has_numbers_at_risk(plot)
     bottom = TOP + CURVE_HEIGHT
     x = ChartScale(*find_x_range(plot), CURVE_LEFT, WIDTH - MARGIN)
-    y = ChartScale(0.0, _find_top(plot), bottom, TOP)
+    y = ChartScale(0.0, find_top(plot), bottom, TOP)
     ticks = _thin_out(plot.risk_times, x) if has_risk_table else None
     title, height = _draw_axis_title(plot, x, bottom)
     marks = _draw_x_axis(plot, x, TOP, bottom, ticks) + draw_curves(plot, x, y) + title
@@ -224,12 +239,18 @@ def _draw_x_axis(plot: Plot, x: ChartScale, top: int, bottom: int, ticks: Sequen
 def _draw_lanes(plot: Plot, x: ChartScale) -> list[str]:
     """Draw one bar or interval per series. Its label is above it, which leaves the whole width of a phone to the axis."""
     marks = []
-    for index, (series, figures) in enumerate(zip(plot.series, _format_points(plot), strict=True)):
-        baseline = TOP + LANE * index + FONT_SIZE
+    top = TOP
+    for series, figures in zip(plot.series, _format_points(plot), strict=True):
+        baseline = top + FONT_SIZE
+        top += _measure_lane(series)
         if series.weight is not None:
             figures += f", weight {series.weight:.0f}%"
         name = draw_text(8, baseline, shorten(series.name, LINE_CHARS - len(figures)), "start")
         numbers = draw_text(WIDTH - 8, baseline, figures, "end")
+        if series.caption:
+            baseline += NOTE_LINE
+            caption = draw_text(8, baseline, shorten(series.caption, NOTE_CHARS), "start")
+            numbers += f'<g font-size="{NOTE_FONT_SIZE}">{caption}</g>'
         # A white outline keeps the grid lines from crossing the letters.
         marks.append(f'<g stroke="#fff" stroke-width="5" paint-order="stroke">{name}{numbers}</g>')
         marks += draw_estimate(series, x, baseline + 12)
@@ -251,30 +272,46 @@ def draw_estimate(series: Series, x: ChartScale, y: float, colour: str = COLOURS
 
 
 def _format_points(plot: Plot) -> list[str]:
-    """Format the estimate and interval of each series, all with the same number of decimals."""
+    """Format the estimate and interval of each series, with the same number of decimals unless one needs more."""
     points = [series.points[0] for series in plot.series]
     if plot.kind == "counts":
         return [format_cell(value) for (value,) in points]
     decimals = choose_decimals([(high - low) / 2 for _, low, high in points], is_ratio=plot.is_log)
     texts = []
     for value, low, high in points:
-        text = format_fixed(value, decimals)
         if low < high:
-            text += f" [{format_fixed(low, decimals)}, {format_fixed(high, decimals)}]"
+            text = "{} [{}, {}]".format(*format_estimate(value, low, high, decimals, find_reference(plot)))
+        else:
+            text = format_fixed(value, decimals)
         texts.append(text)
     return texts
 
 
+def _name_y_axis(plot: Plot) -> str:
+    if plot.is_incidence:
+        return "Cumulative incidence"
+    if plot.kind == "steps":
+        return "Survival probability"
+    return "Density"
+
+
+def _format_probability(value: float, y: ChartScale) -> str:
+    if y.high < 1:
+        return f"{value:.2f}"
+    return f"{value:.1f}"
+
+
 def draw_curves(plot: Plot, x: ChartScale, y: ChartScale, dashes: Sequence[str] = ("none",)) -> list[str]:
-    title = draw_text(-(y.start + y.end) / 2, x.start - CURVE_LEFT + 16, "Survival probability" if plot.kind == "steps" else "Density")
+    title = draw_text(-(y.start + y.end) / 2, x.start - CURVE_LEFT + 16, _name_y_axis(plot))
     marks = [f'<g transform="rotate(-90)">{title}</g>']
     ticks = y.ticks()
     for tick in ticks:
-        label = f"{tick:.1f}" if plot.kind == "steps" else f"{tick:g}"
+        label = _format_probability(tick, y) if plot.kind == "steps" else f"{tick:g}"
         marks += [f'<path d="M{x.start} {y(tick):.1f}H{x.end}" stroke="#ddd"/>', draw_text(x.start - 8, y(tick) + 4, label, "end")]
     for series, colour, dash in zip(plot.series, cycle(COLOURS), cycle(dashes)):
         if plot.kind == "steps":
-            path = f"M{x.start} {y.end}" + "".join(f"H{x(time):.1f}V{y(value):.1f}" for time, value in series.points)
+            path = f"M{x.start} {y(series.points[0][1]):.1f}"
+            path += "".join(f"H{x(time):.1f}V{y(value):.1f}" for time, value in series.points)
             marks += _draw_band(series, x, y, colour)
             marks.append(f'<path d="{path}" fill="none" stroke="{colour}" stroke-width="2" stroke-dasharray="{dash}"/>')
         else:
@@ -290,7 +327,7 @@ def _draw_band(series: Series, x: ChartScale, y: ChartScale, colour: str) -> lis
     steps = [(x(time), y(low), y(high)) for (time, _), (low, high) in zip(series.points, series.band, strict=True)]
     upper = "".join(f"H{time:.1f}V{high:.1f}" for time, _, high in steps[:-1])
     lower = "".join(f"V{low:.1f}H{time:.1f}" for time, low, _ in reversed(steps[:-1]))
-    return [f'<path d="M{x.start} {y.end}{upper}H{steps[-1][0]:.1f}{lower}z" fill="{colour}" fill-opacity="0.15"/>']
+    return [f'<path d="M{x.start} {steps[0][2]:.1f}{upper}H{steps[-1][0]:.1f}{lower}z" fill="{colour}" fill-opacity="0.15"/>']
 
 
 def render_text(plot: Plot) -> list[str]:
@@ -333,15 +370,16 @@ def _sample_heights(series: Series, positions: list[float]) -> list[float]:
 
 
 def _write_steps(plot: Plot, positions: list[float]) -> list[tuple[str, str]]:
-    grid, y = [[" "] * TEXT_WIDTH for _ in range(TEXT_HEIGHT)], ChartScale(0.0, 1.0, TEXT_HEIGHT - 1, 0)
+    grid = [[" "] * TEXT_WIDTH for _ in range(TEXT_HEIGHT)]
+    y = ChartScale(0.0, find_top(plot), TEXT_HEIGHT - 1, 0)
     for series, marker in zip(plot.series, cycle(MARKERS)):
         for column, value in enumerate(_sample_heights(series, [at for at in positions if at <= series.points[-1][0]])):
             grid[round(y(value))][column] = marker
-    return [(f"{1 - row / (TEXT_HEIGHT - 1):.1f}", "".join(marks)) for row, marks in enumerate(grid)]
+    return [(_format_probability(y.high * (1 - row / (TEXT_HEIGHT - 1)), y), "".join(marks)) for row, marks in enumerate(grid)]
 
 
 def _write_bars(plot: Plot, positions: list[float], lines: int = 4) -> list[tuple[str, str]]:
-    rows, y = [], ChartScale(0.0, _find_top(plot), 0, 8 * lines)
+    rows, y = [], ChartScale(0.0, find_top(plot), 0, 8 * lines)
     for series in plot.series:
         eighths = [round(y(height)) for height in _sample_heights(series, positions)]
         for line in reversed(range(lines)):

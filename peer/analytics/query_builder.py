@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from protocol.studies.queries import MAX_COMPARISONS, MAX_LEVELS, Query, StudyColumn
+from protocol.studies.queries import DATE_UNIT, MAX_COMPARISONS, MAX_LEVELS, Query, StudyColumn
 from protocol.studies.study_definition import (
     LATEST_REVISION,
     MAX_DEVICES,
@@ -29,6 +29,7 @@ from ..expressions.local_table import Frame
 from ..expressions.query_scope import SITE, Scope
 from ..expressions.query_text import format_constant, format_variable
 from ..expressions.text_scanner import describe_unknown_column
+from ..learning.measurement_units import canonicalize_unit, needs_unit_conversion, split_unit_suffix
 from ..privacy.mechanism import GaussianMechanism
 from .descriptive import is_tabulated
 from .differencing_guard import COUNT_KINDS, list_sources
@@ -55,7 +56,7 @@ EXAMPLE_SIZES: Final = (100, 1000, 10_000)
 def build_card(options: StudyOptions, columns: Sequence[StudyColumn], network: bytes, analyst: bytes, nonce: bytes) -> StudyCard:
     """Build a study's public definition from the analyst's options and the column types. It never includes values read from a file."""
     names = [column.name for column in columns]
-    if unknown := [name for name in (*options.categories, *options.ranges) if name not in names]:
+    if unknown := [name for name in (*options.categories, *options.ranges, *options.units) if name not in names]:
         raise StudyError(describe_unknown_column(unknown[0], names))
     if options.ranges and options.epsilon is None:
         raise StudyError("Ranges apply only with --epsilon. An exact study does not clip values.")
@@ -71,7 +72,22 @@ def build_card(options: StudyOptions, columns: Sequence[StudyColumn], network: b
         return StudyCard(network, analyst, nonce, options.name, options.about, declared, *terms, updates, options.max_sites, plan)
 
 
+def _declare_unit(column: StudyColumn, text: str) -> StudyColumn:
+    unit = canonicalize_unit(text)
+    if not column.is_numeric or column.is_date:
+        raise StudyError(f"{column.name} holds no measurements, so it has no unit.")
+    if unit in ("", DATE_UNIT):
+        raise StudyError(f"{text!r} is not a unit for {column.name}. Write one such as g/L.")
+    # A file that has the study's name for a column is taken to be in the study's unit.
+    _, named_unit = split_unit_suffix(column.name)
+    if needs_unit_conversion(named_unit, unit):
+        raise StudyError(f"The name {column.name} states another unit than {unit}. Rename the column, or convert it in a definition.")
+    return replace(column, unit=unit)
+
+
 def _declare_column(column: StudyColumn, options: StudyOptions) -> StudyColumn:
+    if column.name in options.units:
+        column = _declare_unit(column, options.units[column.name])
     levels, bounds = options.categories.get(column.name), options.ranges.get(column.name)
     if levels and column.is_numeric:
         try:
@@ -150,6 +166,7 @@ def build_question(
         names = query.column_names.union(*(earlier.column_names for earlier in compared))
         derivations = find_derivations({column.name: column for column in schema}, names)
         names |= {column.name for derivation in derivations for column in derivation.operands}
+        needs_sites = (has_site and SITE in names) or (card.is_per_site and revision >= 4)
         question = Question(
             study,
             0,
@@ -160,7 +177,7 @@ def build_question(
             _choose_share(card, query, request.spend),
             revision=None if revision == 1 else revision,
             compared=tuple(earlier.encode() for earlier in compared) or None,
-            sites=tuple(sites) if has_site and SITE in names else None,
+            sites=tuple(sites) if needs_sites and sites else None,
             releases=tuple(compared.values()) if compared and revision >= 3 else None,
         )
     check_question(card, question)
@@ -181,6 +198,8 @@ def _choose_share(card: StudyCard, query: Query, requested: float | None) -> flo
 
 
 def _find_needed_revision(query: Query, has_site: bool) -> int:
+    if query.competing is not None:
+        return 4
     if query.needs_revision_3:
         return 3
     if query.needs_revision_2 or (has_site and SITE in query.column_names):

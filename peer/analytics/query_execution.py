@@ -18,16 +18,18 @@ from ..privacy.mechanism import GaussianMechanism
 from . import descriptive, dp_queries
 from .category_discovery import discover_levels, tabulate_schema
 from .cox import fit_cox
-from .differencing_guard import Selection, check_filter, describe_near_filter, withhold_exposed
+from .differencing_guard import MODEL_KINDS, Selection, check_filter, describe_near_filter, withhold_exposed
 from .dp_queries import Allowance
 from .dp_regression import fit_logistic
 from .level_notes import add_level_notes
+from .missing_value_check import describe_lost_rows, find_lost_sites
 from .populations import tabulate_definition, tabulate_flow, tabulate_noisy_flow
 from .propensity import fit_scores, tabulate_balance
-from .query_results import HIDDEN, Answer
+from .query_results import HIDDEN, INCOMPLETE, Answer
 from .query_validation import add_query_columns, build_frame, build_study_frame, check_question, decode_compared
 from .regression import correlate, fit_glm
 from .row_accounting import account_for_rows
+from .scale_check import check_scales
 from .site_regression import fit_by_group
 from .suppression import SMALL, Suppressor, sum_counts
 from .survival import estimate_survival
@@ -81,7 +83,7 @@ def answer_question(
     elif question.query.kind == "define":
         answer = tabulate_definition(build_frame(card, question), question.query)
     else:
-        answer = yield from _answer_exactly(card, question, build_study_frame(card, question, rows, peer), devices, suppressor)
+        answer = yield from _answer_exactly(card, question, build_study_frame(card, question, rows, peer), devices, suppressor, peer)
     answer.kind = question.query.kind
     answer.devices = devices
     add_level_notes(answer, build_frame(card, question), question.query)
@@ -122,7 +124,9 @@ def answer_privately(card: StudyCard, question: Question, frame: Frame, devices:
     return answer
 
 
-def _answer_exactly(card: StudyCard, question: Question, study_frame: Frame, devices: int, suppressor: Suppressor) -> Algorithm[Answer]:
+def _answer_exactly(
+    card: StudyCard, question: Question, study_frame: Frame, devices: int, suppressor: Suppressor, peer: bytes
+) -> Algorithm[Answer]:
     query = question.query
     frame = yield from fit_scores(study_frame, query.definitions or (), suppressor)
     if question.revision is not None:
@@ -151,6 +155,12 @@ def _answer_exactly(card: StudyCard, question: Question, study_frame: Frame, dev
     if frame.revision >= 3:
         answer.devices = devices
         yield from account_for_rows(answer, unfiltered, query, suppressor, is_per_site=card.is_per_site)
+    if frame.revision >= 4:
+        answer.warnings += yield from check_scales(card, question, study_frame, peer)
+    if query.kind in MODEL_KINDS:
+        answer.warnings += describe_lost_rows(answer)
+        if frame.revision >= 4 and INCOMPLETE in answer.left_out:
+            answer.warnings += yield from find_lost_sites(frame, question, peer, suppressor)
     return answer
 
 

@@ -19,12 +19,20 @@ OVERALL: Final = "Overall"
 MISSING_VALUES: Final = "Missing values"
 """The titles of the two sections of a Table 1, which are displayed as part of it."""
 
+EVENTS: Final = "Events"
+ALL_ROWS: Final = "all rows"
+"""The title of a model's section with the events by category, and the variable of its total for a model of rates."""
+
+INCOMPLETE: Final = "with a missing value"
+"""The reason in `Answer.left_out` for the rows that lack a variable."""
+
 
 class Series(msgspec.Struct, omit_defaults=True):
     """One series of a plot. Its points are (x, y) for steps, (left, right, height) for bars and (estimate, low, high) for intervals.
 
     A forest plot draws a series with `is_summary` as a diamond, and shows its percentage `weight` in the pooled estimate. A survival
     curve has a confidence `band` with the (low, high) of each point, and its numbers `at_risk` at the plot's `risk_times`.
+    `caption` gives the events behind an estimate, and is filled in when the plot is labelled.
     """
 
     name: str
@@ -33,13 +41,15 @@ class Series(msgspec.Struct, omit_defaults=True):
     weight: float | None = None
     band: list[tuple[float, float]] = []
     at_risk: list[Cell] = []
+    caption: str = ""
 
 
 class Plot(msgspec.Struct, omit_defaults=True):
     """The data for plotting a query result as step curves, a histogram, confidence intervals or one horizontal bar per count.
 
     For intervals, `reference` is the value that means no effect, and `is_log` selects a logarithmic axis. `panels` holds further
-    plots, which are drawn below this one, each with its own axis. `notes` say what the plot does not show.
+    plots, which are drawn below this one, each with its own axis. `notes` say what the plot does not show. Steps show survival,
+    or with `is_incidence` a cumulative incidence.
     """
 
     kind: Literal["steps", "bars", "intervals", "counts"]
@@ -50,6 +60,7 @@ class Plot(msgspec.Struct, omit_defaults=True):
     panels: list[Plot] = []
     notes: list[str] = []
     risk_times: list[float] = []
+    is_incidence: bool = False
 
     def __post_init__(self) -> None:
         # A stored plot may come from another device, so nothing in it may be able to break the drawing.
@@ -89,6 +100,9 @@ class Answer(msgspec.Struct):
     Each of the `rows` is either `used` or counted in `left_out`, under the first reason that applies. `undecided` counts the further
     rows that lack a value for a criterion of the filter. `withheld` repeats the notes that say what the answer omits, for its plot and
     exports. `references` holds the reference category of each categorical term.
+
+    `censored` and `competing` list the other outcomes of a survival analysis, in the form "status = dead". `warnings` name the problems
+    in the data that may make the result wrong, and are displayed above it.
     """
 
     method: str
@@ -112,6 +126,9 @@ class Answer(msgspec.Struct):
     undecided: dict[str, Cell] = {}
     withheld: list[str] = []
     references: dict[str, str] = {}
+    censored: list[str] = []
+    competing: list[str] = []
+    warnings: list[str] = []
 
     def __post_init__(self) -> None:
         _check_shape(self.columns, self.keys, self.table)

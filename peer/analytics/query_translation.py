@@ -131,6 +131,7 @@ def _translate_question(
     if request.effect and family != "binomial":
         raise StudyError("Odds ratios, risk ratios and risk differences need the binomial family.")
     _resolve_event(values, request, family, scope)
+    competing = _parse_competing(request, values, scope)
     weights = _parse_option(request.weights, scope)
     effect = None if request.effect == "odds_ratio" else request.effect
     default_scale = "km" if has_exact_times else "identity"
@@ -156,6 +157,7 @@ def _translate_question(
         strata=tuple(dict.fromkeys(strata)) or None,
         times=tuple(sorted({float(time) for time in request.times})) or None,
         ph_test=default_scale if request.ph_test == "auto" else request.ph_test,
+        competing=competing,
     )
     if cluster is not None:
         query = _add_identifier(query, "cluster", cluster, scope, columns, revision)
@@ -240,6 +242,22 @@ def _resolve_event(values: list[Variable], request: QuestionRequest, family: str
         subject = "treatment" if role == "treatment" else "event"
         raise StudyError(f"Which is the {subject}: {column.name} = {first} or {second}? The labels do not say. Name it with --event.")
     values[index] = choose_level(values[index], column, role, request.event)
+
+
+def _parse_competing(request: QuestionRequest, values: Sequence[Variable], scope: Scope) -> Comparison | None:
+    """Return the comparison that selects the competing events among the values of the event's column."""
+    if not request.competing:
+        return None
+    if request.kind != "km" or len(values) != 2:
+        raise StudyError("Competing events apply only to km, with a time column and an event column.")
+    column = scope.columns[values[1].column]
+    if not column.is_numeric:
+        return Comparison(column.name, "in", (), tuple(sorted(set(request.competing))))
+    try:
+        numbers = {float(text) for text in request.competing}
+    except ValueError:
+        raise StudyError(f"{column.name} holds numbers, so its competing events cannot be {', '.join(request.competing)}.") from None
+    return Comparison(column.name, "in", tuple(sorted(numbers)), ())
 
 
 def _choose_cov_type(request: QuestionRequest, weights: Variable | None, effect: str | None, scope: Scope) -> str | None:

@@ -65,6 +65,7 @@ OPTIONS: Final = {
     "entry": ("km", "cox"),
     "strata": ("cox",),
     "times": ("km",),
+    "competing": ("km",),
     "ph_test": ("cox",),
 }
 """The kinds of question that each option applies to."""
@@ -76,7 +77,18 @@ CONFLICTS: Final = {
 }
 """The options that cannot be combined with each option."""
 
-EXACT_OPTIONS: Final = ("name", "has_no_intercept", "weights", "effect", "cov_type", "tests", "random_intercept", "entry", "times")
+EXACT_OPTIONS: Final = (
+    "name",
+    "has_no_intercept",
+    "weights",
+    "effect",
+    "cov_type",
+    "tests",
+    "random_intercept",
+    "entry",
+    "times",
+    "competing",
+)
 """The options of a regression or survival curve that are not calibrated for differential privacy."""
 
 OPTION_NAMES: Final = {
@@ -90,6 +102,7 @@ OPTION_NAMES: Final = {
     "ph_test": "a test of proportional hazards",
     "times": "estimates at stated times",
     "entry": "delayed entry",
+    "competing": "a cumulative incidence",
     "effect": "risk ratios or differences",
 }
 
@@ -144,8 +157,10 @@ def build_study_frame(card: StudyCard, question: Question, rows: Frame | None = 
 
 
 def _add_site(card: StudyCard, frame: Frame, sites: tuple[Site, ...], peer: bytes) -> Frame:
-    if not card.is_per_site or SITE in frame.schema:
+    if not card.is_per_site:
         raise StudyError("The owners have not agreed to answers by site. That needs a study with --updates per-site.")
+    if SITE in frame.schema:  # The study's own column takes precedence, and the names serve only for warnings.
+        return frame
     own = next((index for index, site in enumerate(sites) if site.peer == peer), np.nan)
     return replace(
         frame,
@@ -195,6 +210,8 @@ def _check_query(card: StudyCard, frame: Frame, query: Query) -> int:
     _check_options(query)
     _check_study_terms(card, query)
     _check_columns(frame, query, ())
+    if query.competing is not None:
+        _check_competing(frame, query.values[1], query.competing)
     frame = frame.filter(query.where)
     _check_types(frame, query)
     return _check_size(frame, query, card.site_limit)
@@ -259,6 +276,8 @@ def _check_columns(frame: Frame, query: Query, earlier: Iterable[Comparison], *,
     variables = query.variables
     tests = [*query.where, *(variable.test for variable in variables if variable.test)]
     tests += [node.test for definition in query.definitions or () for node in definition.nodes or () if node.test]
+    if query.competing is not None:
+        tests.append(query.competing)
     all_tests = [*tests, *earlier]
     for name in [*(variable.column for variable in variables), *(test.column for test in all_tests), *query.identifiers]:
         if name not in frame.schema:
@@ -278,6 +297,19 @@ def _check_columns(frame: Frame, query: Query, earlier: Iterable[Comparison], *,
     for name, label in [*references, *((test.column, label) for test in tests for label in test.labels)]:
         if (levels := frame.schema[name].levels) and category_key(label) not in map(category_key, levels):
             raise StudyError(f"{name} has no category {label!r}. Its categories are {', '.join(levels)}.")
+
+
+def _check_competing(frame: Frame, event: Variable, competing: Comparison) -> None:
+    column = frame.schema[competing.column]
+    if column.levels is None:
+        raise StudyError(f"{column.name} has no known categories. Define a status with ifelse() or recode(), and use that.")
+    outcomes = Frame.of_levels(column)
+    is_competing = outcomes.match([competing])
+    if is_competing.sum() < len(competing.numbers) and not column.has_other:
+        raise StudyError(f"A competing event is not among the values of {column.name}, which are {', '.join(column.levels)}.")
+    is_event, name = outcomes.evaluate_event(event)
+    if is_event[is_competing].any():
+        raise StudyError(f"The event, {name}, cannot also be a competing event.")
 
 
 def _check_types(frame: Frame, query: Query) -> None:

@@ -16,6 +16,7 @@ from ..expressions.local_table import Floats, Frame, Mask
 from ..expressions.query_text import format_identifier, format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from .design_matrix import INTERCEPT, Design, build_design, build_model_design
+from .event_counts import add_event_counts
 from .glm_likelihood import differentiate_glm, evaluate_family
 from .joint_tests import add_joint_tests
 from .mixed_models import find_groups, fit_generalized_mixed, fit_linear_mixed
@@ -127,6 +128,11 @@ def fit_glm(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[Ans
         answer.name_event(model.event)
         events = round(model.outcome_mean * model.design.n)
         answer.statistics = {"n": model.design.n, "events": events} | answer.statistics
+    if query.family in ("binomial", "poisson"):
+        events_by_row = model.y
+        if model.event:  # The outcome of a linear probability model has been standardized.
+            events_by_row, _ = model.design.frame.evaluate_event(query.values[0])
+        yield from add_event_counts(answer, model.design.frame, query, events_by_row, suppressor)
     answer.references = model.design.references
     answer.notes += model.design.notes
     return answer

@@ -15,6 +15,8 @@ import msgspec
 
 from .. import __version__
 from . import report_rounding
+from .display import MISSING_COUNT_WARNING, format_display, list_site_footnotes
+from .hidden_counts import hide_repeated_counts
 from .labels import Labels, label_plot
 from .plots import render_svg
 from .query_results import Answer
@@ -31,6 +33,7 @@ table { border-collapse: collapse; margin: 0.75rem 0; font-variant-numeric: tabu
 caption { text-align: left; font-weight: 600; }
 th, td { padding: 0.2rem 0.7rem; text-align: left; }
 thead th { border-bottom: 1px solid #222; }
+.warning { border-left: 4px solid #b45309; background: #fef3c7; padding: 0.5rem 0.75rem; }
 .note, code { font-size: 0.875rem; color: #444; overflow-wrap: anywhere; }
 """
 
@@ -42,9 +45,7 @@ def render_report(study: Mapping[str, Any], entries: Sequence[Entry], *, is_roun
 
     With `is_rounded`, the figures are rounded for publication. Refused questions are then omitted, because a refusal depends on the data.
     """
-    answered = [entry for entry in entries if entry["answer"] is not None]
-    if is_rounded:
-        answered = [report_rounding.round_entry(entry) for entry in answered]
+    answered = _prepare_entries([entry for entry in entries if entry["answer"] is not None], is_rounded)
     definitions = [entry for entry in answered if entry["answer"]["kind"] == "define"]
     populations = [entry for entry in answered if entry["answer"]["kind"] == "flow"]
     snapshots = [entry for entry in answered if entry["answer"]["kind"] == "discover"]
@@ -73,6 +74,25 @@ def render_report(study: Mapping[str, Any], entries: Sequence[Entry], *, is_roun
         rows = [[str(entry["number"]), entry["text"], entry["error"] or "It is still waiting."] for entry in unanswered]
         parts += [tag("h2", "Questions without an answer"), render_table([["number", "question", "reason"], *rows], "Unanswered")]
     return render_page(title, parts)
+
+
+def _prepare_entries(entries: Sequence[Entry], is_rounded: bool) -> list[Entry]:
+    """Return answered entries with the answers and the text that the report prints."""
+    stored = [msgspec.convert(entry["answer"], Answer) for entry in entries]
+    prepared: list[Entry] = []
+    for entry, original, answer in zip(entries, stored, hide_repeated_counts(stored), strict=True):
+        if is_rounded:
+            answer = report_rounding.round_answer(answer)
+        display = format_display(answer, entry["share"])
+        if is_rounded and MISSING_COUNT_WARNING in display["footnotes"]:
+            display["footnotes"].remove(MISSING_COUNT_WARNING)
+        display["footnotes"] += list_site_footnotes(entry, original)
+        prepared.append({**entry, "answer": msgspec.to_builtins(answer), "display": display})
+    return prepared
+
+
+def render_warnings(warnings: Iterable[str]) -> str:
+    return "".join(f'<p class="warning"><strong>Warning:</strong> {escape(warning)}</p>' for warning in warnings)
 
 
 def render_page(title: str, parts: Sequence[str], style: str = "") -> str:
@@ -118,7 +138,8 @@ def _render_snapshots(entries: Iterable[Entry]) -> str:
 
 def _render_answer(entry: Entry) -> str:
     display = entry["display"]
-    parts = [tag("h3", f"{entry['number']}. {entry['title']}"), render_table(display["table"], entry["title"])]
+    parts = [tag("h3", f"{entry['number']}. {entry['title']}"), render_warnings(display["warnings"])]
+    parts.append(render_table(display["table"], entry["title"]))
     if display["statistics"]:
         parts.append(tag("p", display["statistics"]))
     parts += [render_table(section["table"], section["title"], has_caption=True) for section in display["sections"]]

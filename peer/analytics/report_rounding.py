@@ -2,6 +2,9 @@
 
 It makes it harder for a reader to subtract two published figures and find one person. It does not protect against the study's members, who
 see the exact answers, and it is no formal guarantee.
+
+Every number is rounded once. `round_counts` leaves the estimates to the tables of a plan, which choose their own decimals. The report of a
+whole study prints numbers as they are, so it uses `round_answer`.
 """
 
 from __future__ import annotations
@@ -9,13 +12,12 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
-from .display import MISSING_COUNT_WARNING, format_display, list_footnotes
-from .query_results import Answer, Cell, Plot, Section
+from .interval_precision import format_inference
+from .query_results import Answer, Cell, Plot, Section, Series
 
 COUNT_BASE: Final = 5
 """Counts are rounded to a multiple of this number, so that a difference of one or two rows usually disappears."""
@@ -23,9 +25,13 @@ COUNT_BASE: Final = 5
 SIGNIFICANT_DIGITS: Final = 3
 """The precision of estimates. Papers rarely print more, and a sum can then no longer be recovered exactly from a mean."""
 
+COUNT_DESCRIPTION: Final = (
+    f"Counts are rounded to the nearest {COUNT_BASE}, so they may not add up, and percentages are computed from rounded counts."
+)
+
 DESCRIPTION: Final = (
-    f"Counts are rounded to the nearest {COUNT_BASE}, so they may not add up, and percentages are computed from rounded counts. Other "
-    f"figures are rounded to {SIGNIFICANT_DIGITS} significant digits. Questions without an answer are not listed."
+    f"{COUNT_DESCRIPTION} Other figures in tables are rounded to {SIGNIFICANT_DIGITS} significant digits, or to more where an interval "
+    "needs them. Questions without an answer are not listed."
 )
 
 _COUNT_NAMES: Final = frozenset({"n", "at_risk", "events", "effective_n"})
@@ -36,36 +42,46 @@ _COUNT_IN_NOTE: Final = re.compile(r"(?<!than )(?<!least )(?<!\S)\(?(\d+)(?=(?: 
 _TIME_IN_NOTE: Final = re.compile(r"(?<=events after )\d+(?:\.\d+)?(?:e[-+]\d+)?")
 
 
-def round_entry(entry: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the JSON description of an answered question with its answer and all of its text rounded."""
-    exact = msgspec.convert(entry["answer"], Answer)
-    rounded = round_answer(exact)
-    display = format_display(rounded, entry["share"])
-    display["footnotes"] = [note for note in display["footnotes"] if note != MISSING_COUNT_WARNING]
-    # The daemon appends footnotes about sites and snapshots to those of the answer itself.
-    n_own_footnotes = len(list_footnotes(exact, entry["share"]))
-    display["footnotes"] += entry["display"]["footnotes"][n_own_footnotes:]
-    return {**entry, "answer": msgspec.to_builtins(rounded), "display": display}
-
-
 def round_answer(answer: Answer) -> Answer:
-    """Return a copy of an answer in which every figure that derives from the data is rounded."""
-    table = _round_table(answer.columns, answer.keys, answer.table)
+    """Return a copy of an answer for display, in which the counts and the estimates in tables are rounded."""
+    answer = round_counts(answer)
+    for table in (answer, *answer.sections):
+        for row in table.table:
+            row[table.keys :] = _round_estimates(table.columns[table.keys :], row[table.keys :])
     if answer.kind == "km" and not answer.has_stated_times:
         # The last label of each row is the time of an event or the end of an interval, and so comes from the data.
-        for row in table:
-            row[answer.keys - 1] = _round_cell("time", row[answer.keys - 1])
+        position = slice(answer.keys - 1, answer.keys)
+        for row in answer.table:
+            row[position] = _round_estimates(["time"], row[position])
+    names = list(answer.statistics)
+    values = _round_estimates(names, list(answer.statistics.values()))
+    answer.statistics = dict(zip(names, values, strict=True))
+    return answer
+
+
+def _round_estimates(names: Sequence[str], cells: Sequence[Cell]) -> list[Cell]:
+    rounded = []
+    for cell in format_inference(names, cells, SIGNIFICANT_DIGITS):
+        if isinstance(cell, float):
+            cell = round_estimate(cell)
+        rounded.append(cell)
+    return rounded
+
+
+def round_counts(answer: Answer) -> Answer:
+    """Return a copy of an answer in which the counts are rounded, together with the percentages and plots that would reveal them."""
+    table = _round_table(answer.columns, answer.keys, answer.table)
     return replace(
         answer,
         table=table,
         statistics={name: _round_cell(name, value) for name, value in answer.statistics.items()},
         notes=[_round_note(note) for note in answer.notes],
-        plot=None if answer.plot is None else _round_plot(answer.plot),
+        plot=None if answer.plot is None else _round_plot(answer.plot, answer),
         rows=None if answer.rows is None else round_count(answer.rows),
         used=_round_cell("n", answer.used),
-        missing=_round_counts(answer.missing),
-        left_out=_round_counts(answer.left_out),
-        undecided=_round_counts(answer.undecided),
+        missing=_round_values(answer.missing),
+        left_out=_round_values(answer.left_out),
+        undecided=_round_values(answer.undecided),
         withheld=[_round_note(note) for note in answer.withheld],
         covariance=None,
         sections=[_round_section(section) for section in answer.sections],
@@ -89,13 +105,13 @@ def _round_cell(name: str, cell: Cell) -> Cell:
     if quantity == "df" and isinstance(cell, int):
         return cell
     if isinstance(cell, float) and quantity not in _COUNT_NAMES:
-        return round_estimate(cell)
+        return cell
     if cell > 0 and round_count(cell) == 0:
         return f"<{COUNT_BASE}"  # A zero would wrongly say that there is no such row.
     return round_count(cell)
 
 
-def _round_counts(counts: Mapping[str, Cell]) -> dict[str, Cell]:
+def _round_values(counts: Mapping[str, Cell]) -> dict[str, Cell]:
     return {name: _round_cell("n", count) for name, count in counts.items()}
 
 
@@ -118,30 +134,41 @@ def _recompute_percentage(count: Cell, percent: Cell) -> float | None:
     total = round_count(100 * count / percent)
     if total <= 0 or round_count(count) <= 0:
         return None
-    return round_estimate(100 * round_count(count) / total)
+    return 100 * round_count(count) / total
 
 
 def _round_section(section: Section) -> Section:
     return replace(section, table=_round_table(section.columns, section.keys, section.table))
 
 
-def _round_plot(plot: Plot) -> Plot:
-    all_series = []
-    for series in plot.series:
-        points = [_round_point(plot.kind, point) for point in series.points]
-        band = [(round_estimate(low), round_estimate(high)) for low, high in series.band]
-        at_risk = [_round_cell("n", count) for count in series.at_risk]
-        weight = None if series.weight is None else round_estimate(series.weight)
-        all_series.append(replace(series, points=points, band=band, at_risk=at_risk, weight=weight))
-    panels = [_round_plot(panel) for panel in plot.panels]
-    return replace(plot, series=all_series, panels=panels, notes=[_round_note(note) for note in plot.notes])
+def _round_plot(plot: Plot, answer: Answer) -> Plot:
+    all_series = [_round_series(series, plot.kind, answer) for series in plot.series]
+    return replace(plot, series=all_series, notes=[_round_note(note) for note in plot.notes])
 
 
-def _round_point(kind: str, point: Sequence[float]) -> list[float]:
-    if kind in ("counts", "bars"):
-        *bin_edges, count = point
-        return [*bin_edges, round_count(count)]
-    return [round_estimate(value) for value in point]
+def _round_series(series: Series, kind: str, answer: Answer) -> Series:
+    if kind == "intervals":  # These estimates are rounded when they are printed.
+        return series
+    if kind == "counts":
+        return replace(series, points=[[round_count(count)] for (count,) in series.points])
+    if kind == "bars":
+        return replace(series, points=_recompute_densities(series, answer))
+    points = [[round_estimate(time), round_estimate(value)] for time, value in series.points]
+    band = [(round_estimate(low), round_estimate(high)) for low, high in series.band]
+    at_risk = [_round_cell("n", count) for count in series.at_risk]
+    return replace(series, points=points, band=band, at_risk=at_risk)
+
+
+def _recompute_densities(series: Series, answer: Answer) -> list[list[float]]:
+    """Return the bars of one group's histogram with the heights that its rounded counts give."""
+    counts = []
+    for row in answer.table:
+        group = ", ".join(map(str, row[: answer.keys - 1]))
+        count = row[answer.columns.index("n", answer.keys)]
+        if group == series.name and isinstance(count, int | float):
+            counts.append(round_count(count))
+    total = max(sum(counts), 1)
+    return [[left, right, count / total / (right - left)] for (left, right, _), count in zip(series.points, counts, strict=False)]
 
 
 def _round_note(note: str) -> str:

@@ -11,7 +11,8 @@ class StudyOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """The options for creating a federated analytics study: its columns, query limit and privacy settings.
 
     `unit` names the column that identifies a person under differential privacy. A study of more than 32 sites needs `max_sites`.
-    `plan` is the text of an analysis plan, which every owner can read before accepting.
+    `plan` is the text of an analysis plan, which every owner can read before accepting. `units` states the units of measurement of
+    numeric columns.
     """
 
     name: str
@@ -28,15 +29,18 @@ class StudyOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     updates: Literal["batched", "per-site", "immediate"] | None = None
     max_sites: int | None = None
     plan: str | None = None
+    units: dict[str, str] = {}
 
 
-class QuestionRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+# Defaults are omitted because a running daemon of an earlier release refuses the fields that it does not know.
+class QuestionRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """A statistical query as the user wrote it, with unparsed variables, filters and formula.
 
     `spend` is the fraction of the total differential privacy budget to use for it. `name` names the variable that "define"
     derives from `formula`, or the population whose criteria "flow" takes from `columns`. `event` is the value that counts as the event.
     With `asks_for_event`, a question is refused if the labels do not say which that is. With `recognizes_reference`, the labels also
-    choose the reference categories, which are otherwise the first in sorted order.
+    choose the reference categories, which are otherwise the first in sorted order. `competing` lists the values of the event's column
+    that rule the event out, and turns a survival curve into a cumulative incidence.
     """
 
     kind: Literal[
@@ -66,3 +70,4 @@ class QuestionRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     ph_test: Literal["auto", "km", "identity", "log"] | None = None
     asks_for_event: bool = False
     recognizes_reference: bool = False
+    competing: list[str] = []

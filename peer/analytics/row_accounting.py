@@ -11,7 +11,7 @@ from protocol.studies.queries import Query
 from ..expressions.local_table import Frame, Mask
 from ..expressions.query_text import format_criterion
 from ..learning.secagg.multi_step_algorithm import Algorithm
-from .query_results import Answer, Cell
+from .query_results import INCOMPLETE, Answer, Cell
 from .suppression import SMALL, Suppressor, sum_counts
 
 
@@ -86,7 +86,7 @@ def _find_exclusions(frame: Frame, query: Query, answer: Answer) -> dict[str, Ma
     # A summary of several variables uses each row for those that it has.
     is_per_variable = query.kind == "describe" or (query.kind in ("mean", "quantiles") and len(query.values) > 1)
     required = query.by if is_per_variable else query.variables
-    exclusions = {"with a missing value": ~frame.find_complete(required, query.identifiers)}
+    exclusions = {INCOMPLETE: ~frame.find_complete(required, query.identifiers)}
     if query.weights is not None:
         exclusions["with a weight of 0"] = frame.evaluate(query.weights) == 0
     if query.entry is not None:

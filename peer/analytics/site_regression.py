@@ -17,6 +17,7 @@ from ..learning.secagg.multi_step_algorithm import Algorithm
 from .basis_functions import add_basis_columns
 from .descriptive import list_group_names
 from .design_matrix import INTERCEPT, find_present_levels, find_references, list_columns, require_rows
+from .event_counts import combine_event_counts
 from .labels import Labels
 from .meta_analysis import pool_estimates
 from .plots import MAX_PANELS
@@ -69,6 +70,7 @@ def fit_by_group(
     answer = _tabulate_results(query, next(iter(fits.values())), results)
     answer.references = find_references(frame, query.terms, present, has_intercept=not query.has_no_intercept)
     answer.notes += notes
+    answer.sections += combine_event_counts(fits, list_group_names(query)[0])
     for name in ("n", "events"):
         counts = [fit.statistics.get(name) for fit in fits.values()]
         if None not in counts:

@@ -1,4 +1,4 @@
-"""Exact-mode survival curves and estimates at stated times."""
+"""Exact-mode survival curves, cumulative incidences and estimates at stated times."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from ..expressions.local_table import Floats, Frame, Ints, Mask
 from ..expressions.query_text import format_variable
 from ..learning.secagg.multi_step_algorithm import Algorithm
 from . import life_tables
+from .cumulative_incidence import add_competing_events, estimate_incidence
 from .descriptive import list_group_names, release_group_sizes
 from .design_matrix import find_model_rows
 from .life_tables import EventSpread, FollowUp, LifeTable
@@ -24,6 +25,8 @@ from .suppression import COMPLEMENT, SMALL, Suppressor, sum_counts
 from .tail_probabilities import Z_95, compute_chi2_p
 
 DEFAULT_INTERVALS: Final = 128
+
+INCIDENCE_METHOD: Final = "Aalen-Johansen estimate of the cumulative incidence"
 
 RISK_INTERVALS: Final = 8
 """A plot gives the numbers at risk at the ends of at most about this many equal intervals."""
@@ -87,12 +90,20 @@ def estimate_survival(frame: Frame, query: Query, suppressor: Suppressor, *, has
     else:
         tables, chi2 = yield from _tabulate_intervals(frame, query, pooled, samples, suppressor)
         method = f"Life table with at least {suppressor.min_cell} events per interval"
+    if query.competing is not None:
+        any_event = rows._replace(event=rows.event | frame.match([query.competing]))
+        by_group = [any_event.select(cells == index) for index in np.flatnonzero(sizes > 0)]
+        tables = yield from add_competing_events(tables, any_event.select(sizes[cells] > 0), by_group, suppressor, is_exact=is_exact)
+        method = INCIDENCE_METHOD if is_exact else f"{method}, {INCIDENCE_METHOD}"
     method += " and 95% log-log intervals"
     if query.times:
         stated = yield from _count_at_stated_times(frame.round_times(np.array(query.times)), samples, suppressor)
         followed = [_drop_unfollowed(table, stated.times[~flags]) for table, flags in zip(tables, stated.is_followed, strict=True)]
         curves = tabulate_curves(method, query, shown, followed, is_exact=is_exact)
         answer = _tabulate_stated_times(curves, query, shown, tables, stated, is_exact, suppressor)
+        if is_exact and frame.revision >= 4:
+            assert answer.plot is not None
+            _continue_curves(answer.plot, stated)
         undrawn = [", ".join(group) or "the rows" for group, table in zip(shown, followed, strict=True) if not len(table.times)]
         if undrawn and not is_exact:
             answer.withhold(f"There is no curve for {'; '.join(undrawn)}, because the events are too few to be divided into intervals.")
@@ -105,6 +116,8 @@ def estimate_survival(frame: Frame, query: Query, suppressor: Suppressor, *, has
         yield from _add_numbers_at_risk(answer.plot, samples, is_exact, suppressor)
     if df := len(samples) - 1:
         answer.method += "; log-rank test" if is_exact else "; approximate log-rank test"
+        if query.competing is not None:
+            answer.method += " of the cause-specific hazards"
         answer.statistics |= {"chi2": chi2, "df": df, "p": compute_chi2_p(chi2, df)}
     answer.name_event(event)
     answer.notes += list_entry_notes(query)
@@ -142,12 +155,19 @@ def _add_numbers_at_risk(plot: Plot, samples: Sequence[FollowUp], is_exact: bool
     stated = yield from _count_at_stated_times(make_bin_edges(0.0, last, RISK_INTERVALS), samples, suppressor)
     is_listed = stated.is_followed.any(axis=0)
     plot.risk_times = stated.times[is_listed].tolist()
-    for series, at_risk, is_followed in zip(plot.series, stated.at_risk, stated.is_followed, strict=True):
+    for series, at_risk in zip(plot.series, stated.at_risk, strict=True):
         series.at_risk = [suppressor.format_count(count) for count in at_risk[is_listed]]
-        time, survival = series.points[-1]
+    if is_exact:
+        _continue_curves(plot, stated)
+
+
+def _continue_curves(plot: Plot, stated: StatedTimes) -> None:
+    """Continue each exact curve from its last event to the last of the stated times that its follow-up reaches."""
+    for series, is_followed in zip(plot.series, stated.is_followed, strict=True):
+        time, estimate = series.points[-1]
         end = float(stated.times[is_followed].max(initial=0.0))
-        if is_exact and end > time:
-            series.points.append([end, survival])
+        if end > time:
+            series.points.append([end, estimate])
             series.band.append(series.band[-1])
 
 
@@ -168,11 +188,24 @@ def _describe_late_events(groups: Sequence[tuple[str, ...]], tables: Sequence[Li
         end = table.times[-1] if len(table.times) else 0.0
         label = f"{', '.join(group)}: " if group else ""
         parts.append(f"{label}{total - table.events.sum()} of {total} events after {end:g}")
-    return f"A curve stops before its last events, whose times are not disclosed ({'; '.join(parts)}). The true curve falls further."
+    direction = "falls" if tables[0].competing is None else "rises"
+    return f"A curve stops before its last events, whose times are not disclosed ({'; '.join(parts)}). The true curve {direction} further."
+
+
+def _describe_estimate(query: Query) -> tuple[str, float]:
+    """Return the name of the column with a curve's estimates, and the curve's value at the start."""
+    if query.competing is None:
+        return "survival", 1.0
+    return "incidence", 0.0
 
 
 def _estimate_curve(table: LifeTable) -> tuple[Floats, Floats, Floats]:
-    """Return the survival at each time of a life table, with the bounds of its log-log interval from Greenwood's variance."""
+    """Return the survival at each time of a life table, with the bounds of its log-log interval from Greenwood's variance.
+
+    A table with competing events gives the cumulative incidence instead.
+    """
+    if table.competing is not None:
+        return estimate_incidence(table)
     events = table.events
     exposed = table.exposed
     survival = np.clip(np.minimum.accumulate(np.cumprod(1 - events / np.maximum(exposed, 1))), 0.0, 1.0)
@@ -204,29 +237,30 @@ def tabulate_curves(
     is_exact: bool = False,
     has_intervals: bool = True,
 ) -> Answer:
-    """Build the result table and plot of Kaplan-Meier curves from each group's life table, optionally with Greenwood confidence
-    intervals.
-    """
+    """Build the result table and plot of the curves from each group's life table, optionally with confidence intervals."""
+    quantity, start = _describe_estimate(query)
+    is_incidence = query.competing is not None
     rows: list[list[Any]] = []
-    series, medians = [], {}
+    series = []
+    medians = {}
     for group, table in zip(groups, tables, strict=True):
         times, at_risk, events, *_ = table
-        survival, *bounds = _estimate_curve(table)
+        estimates, *bounds = _estimate_curve(table)
         band = np.nan_to_num(np.column_stack(bounds)).round(BAND_DECIMALS).tolist()
         if not has_intervals:
             bounds = []
-        rows += [[*group, *row] for row in zip(times, at_risk, np.maximum(events, 0), survival, *bounds, strict=True)]
-        points = [[0.0, 1.0], *np.column_stack([times, survival]).tolist()]
-        series.append(Series(", ".join(group), points, band=[(1.0, 1.0), *map(tuple, band)] if has_intervals else []))
-        if (survival <= 0.5 + ROUNDING_ERROR).any():
-            medians[f"median[{', '.join(group)}]" if group else "median"] = _find_median(table, survival, is_exact)
-    columns = ["at_risk", "events", "survival", *(["ci_low", "ci_high"] if has_intervals else [])]
+        rows += [[*group, *row] for row in zip(times, at_risk, np.maximum(events, 0), estimates, *bounds, strict=True)]
+        points = [[0.0, start], *np.column_stack([times, estimates]).tolist()]
+        series.append(Series(", ".join(group), points, band=[(start, start), *map(tuple, band)] if has_intervals else []))
+        if not is_incidence and (estimates <= 0.5 + ROUNDING_ERROR).any():
+            medians[f"median[{', '.join(group)}]" if group else "median"] = _find_median(table, estimates, is_exact)
+    columns = ["at_risk", "events", quantity, *(["ci_low", "ci_high"] if has_intervals else [])]
     answer = build_answer(method, [*list_group_names(query), "time"], columns, rows, **medians)
     if not is_exact:
-        answer.notes.append(
-            "Each time ends an interval, the number at risk refers to the start of that interval, and medians are interpolated."
-        )
-    answer.plot = Plot("steps", format_variable(query.values[0]), series)
+        answer.notes.append("Each time ends an interval, and the number at risk refers to the start of that interval.")
+    if medians and not is_exact:
+        answer.notes.append("Medians are interpolated.")
+    answer.plot = Plot("steps", format_variable(query.values[0]), series, is_incidence=is_incidence)
     return answer
 
 
@@ -241,9 +275,7 @@ def _count_at_stated_times(times: Floats, samples: Sequence[FollowUp], suppresso
 
 def _drop_unfollowed(table: LifeTable, unfollowed: Floats) -> LifeTable:
     """Remove the intervals that end after the end of follow-up, except one in which every remaining row has had its event."""
-    is_kept = (table.times < unfollowed.min(initial=np.inf)) | ((table.events == table.at_risk) & (table.events > 0))
-    spread = table.spread and EventSpread(table.spread.centres[is_kept], table.spread.widths[is_kept])
-    return LifeTable(table.times[is_kept], table.at_risk[is_kept], table.events[is_kept], table.exposed[is_kept], spread)
+    return table.select((table.times < unfollowed.min(initial=np.inf)) | table.is_exhausted)
 
 
 def _tabulate_stated_times(
@@ -256,21 +288,22 @@ def _tabulate_stated_times(
     suppressor: Suppressor,
 ) -> Answer:
     """Replace the table of `curves` by the estimates at the stated times, with the numbers at risk and the events so far."""
+    quantity, start = _describe_estimate(query)
     rows = []
     for index, (group, table) in enumerate(zip(groups, tables, strict=True)):
-        has_ended = np.cumsum((table.events == table.at_risk) & (table.events > 0))
+        has_ended = np.cumsum(table.is_exhausted)
         steps = np.column_stack([has_ended, np.cumsum(table.events), *_estimate_curve(table)])
-        steps = np.vstack([[0.0, 0.0, 1.0, 1.0, 1.0], steps])
+        steps = np.vstack([[0.0, 0.0, start, start, start], steps])
         for position, time in enumerate(stated.times):
-            is_zero, events, *estimate = steps[np.searchsorted(table.times, time, "right")]
+            is_final, events, *estimate = steps[np.searchsorted(table.times, time, "right")]
             values: list[Any] = [int(events), *estimate]
             if not is_exact and time not in table.times:
                 values = [HIDDEN] * 4
-            elif not stated.is_followed[index, position] and not is_zero:
+            elif not stated.is_followed[index, position] and not is_final:
                 values = [int(events), None, None, None]
             asked = (query.times or ())[position]
             rows.append([*group, asked, suppressor.format_count(stated.at_risk[index, position]), *values])
-    columns = ["at_risk", "events", "survival", "ci_low", "ci_high"]
+    columns = ["at_risk", "events", quantity, "ci_low", "ci_high"]
     answer = build_answer(curves.method, [*list_group_names(query), "time"], columns, rows, **curves.statistics)
     answer.plot = curves.plot
     answer.has_stated_times = True

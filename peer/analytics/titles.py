@@ -18,6 +18,8 @@ HEADERS: Final = {
     "coef": "coefficient",
     "hazard_ratio": "hazard ratio",
     "i2": "I² (%)",
+    "incidence": "cumulative incidence",
+    "person_time": "person-time",
     "noise_sd": "SD of noise",
     "odds_ratio": "odds ratio",
     "q": "Q",
@@ -80,6 +82,8 @@ def format_title(query: Query, event: str | None = None) -> str:
     if query.kind == "glm":
         model = "Propensity score {name}: regression of" if query.name else MODELS[query.effect or query.family or "gaussian"]
         template = model + " {outcome} on {terms}"
+    elif query.competing is not None:
+        template = "Cumulative incidence"
     else:
         template = SUBJECTS[query.kind]
     by = _join_variables(query.by)

@@ -169,6 +169,7 @@ def format_query(query: Query) -> str:
     identifier = format_identifier(query)
     clauses = {
         "{}": subject,
+        "competing with {}": query.competing and format_comparison(query.competing),
         "by {}": ", ".join(by),
         "where {}": format_filter(query.where),
         "at {}": ", ".join(map(format_constant, query.probabilities or query.times or ())),

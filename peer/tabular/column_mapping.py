@@ -26,7 +26,7 @@ from .column_names import ABSENT, resolve_mapping
 from .column_request import ColumnRequest, RequestedColumn, request_task_columns
 from .io.table import Table
 from .io.tokenizer import Block
-from .unit_conversion import UnitQuestion, describe_unit_questions, find_stated_units
+from .unit_conversion import UnitQuestion, describe_unit_questions, find_stated_units, list_unconfirmed_units
 
 MIN_SIMILARITY: Final = 0.6
 """Minimum name similarity for a suggestion (difflib's default). `Temp_C` and `temp` score 0.89."""
@@ -77,6 +77,9 @@ class ColumnMismatch(DataError):
         questions = _find_unit_questions(request, table, suggested)
         if questions:
             sentence += f" The file {describe_unit_questions(questions)}"
+        locations = {name: table.names.index(local) for name, local in suggested.items() if local in table.names}
+        for unit in list_unconfirmed_units(request, table, {}, locations):
+            sentence += f" {unit.describe(request.noun)}"
         entries = {name: suggested.get(name, "COLUMN") for name in missing}
         units = {question.column: question.declaration for question in questions}
         super().__init__(sentence, request.command.format(entries, units))

@@ -1,11 +1,13 @@
 """Conversion of local values to the units on a card.
 
 A task converts a column only after the owner has declared its local unit. A study also converts by itself if the file states a unit whose
-conversion is exact, such as cm for mm. Any other difference holds the file back until the owner gives a factor.
+conversion is exact, such as cm for mm. Any other difference holds the file back until the owner gives a factor. A unit that only
+the file or only the card states holds nothing back, but the owner is asked about it.
 """
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
@@ -22,6 +24,7 @@ from ..learning.measurement_units import (
     canonicalize_unit,
     convert_values,
     find_column_unit,
+    looks_like_unit,
     lookup_unit,
     needs_unit_conversion,
     split_unit_suffix,
@@ -61,6 +64,27 @@ class UnitQuestion:
 
     def to_dict(self) -> dict[str, str]:
         return {"column": self.column, "given": self.given, "wanted": self.wanted, "declaration": self.declaration}
+
+
+@dataclass(frozen=True, slots=True)
+class UnconfirmedUnit:
+    """A column whose unit only one side states: the file as `given`, or the card as `wanted`. The other is empty."""
+
+    column: str
+    given: str
+    wanted: str
+
+    def to_dict(self) -> dict[str, str]:
+        return {"column": self.column, "given": self.given, "wanted": self.wanted, "note": self.describe("study")}
+
+    def describe(self, noun: str) -> str:
+        """Return the problem and the option that settles it. `noun` is "task" or "study"."""
+        if self.given:
+            option = shlex.quote(f"{self.column}={self.given}*{FACTOR_PLACEHOLDER}")
+            problem = f"The file has {self.column} in {self.given}, but the {noun} states no unit for it."
+            return f"{problem} Ask its author, and if the units differ, add --unit {option}."
+        option = shlex.quote(f"{self.column}=UNIT")
+        return f"The {noun} has {self.column} in {self.wanted}, but the file states no unit for it. If it has another, add --unit {option}."
 
 
 class UnitMismatch(DataError):
@@ -115,6 +139,25 @@ def plan_conversions(
     if questions:
         raise UnitMismatch(f"{table.source.label} {describe_unit_questions(questions)}", request, questions)
     return conversions
+
+
+def list_unconfirmed_units(
+    request: ColumnRequest, table: Table, mapping: Mapping[str, str], locations: Mapping[str, ColumnLocation]
+) -> list[UnconfirmedUnit]:
+    """Return the located columns whose unit only one side states, and for which the owner has declared none."""
+    unconfirmed = []
+    for column in request.select("number"):
+        place = locations.get(column.name)
+        if not isinstance(place, int) or mapping.get(column.name + UNIT_KEY_SUFFIX):
+            continue
+        given, wanted = find_stated_units(column, table, place)
+        given = given or find_column_unit(table.names[place])
+        if bool(given) == bool(wanted):
+            continue
+        # The end of a name may be a remark, as in "weight (baseline)".
+        if column.unit or lookup_unit(given or wanted) or looks_like_unit(given or wanted):
+            unconfirmed.append(UnconfirmedUnit(column.name, given, wanted))
+    return unconfirmed
 
 
 def find_stated_units(column: RequestedColumn, table: Table, place: ColumnLocation) -> tuple[str, str]:

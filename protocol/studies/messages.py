@@ -24,6 +24,9 @@ STUDIES_2: Final = "studies-2"
 STUDIES_3: Final = "studies-3"
 """The HELLO capability of a peer that answers questions of revision 3 and can decode `StudyState.unreadable` (SPEC 13.10)."""
 
+STUDIES_4: Final = "studies-4"
+"""The HELLO capability of a peer that answers questions of revision 4 (SPEC 13.11)."""
+
 CIRCUIT_ID_PREFIX: Final = b"rev3"
 """The start of the circuit ids of an analyst that knows revision 3. A circuit has no HELLO that could carry the capability."""
 

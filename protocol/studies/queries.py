@@ -238,7 +238,8 @@ class Query(Structure):
     """A statistical query, such as a mean, histogram or regression, with its row filters and grouping.
 
     `values` holds the variables to summarize, the outcome and offset of a GLM, the time and event of a survival analysis, or the criteria
-    of a population. The fields from `definitions` on need revision 2 (SPEC 13.6), and the last two revision 3 (SPEC 13.10).
+    of a population. The fields from `definitions` on need revision 2 (SPEC 13.6), and those from `has_local_identifiers` on
+    revision 3 (SPEC 13.10). `competing` selects the competing events of a cumulative incidence, and needs revision 4 (SPEC 13.11).
     """
 
     kind: str = wire(Choice(KINDS))
@@ -267,8 +268,13 @@ class Query(Structure):
     ph_test: str | None = optional(Choice(("km", "identity", "log")))
     has_local_identifiers: bool | None = optional(Bool())
     nested_in: str | None = optional(NAME)
+    competing: Comparison | None = optional(Nested(Comparison))
 
     def validate(self) -> None:
+        if self.competing is not None:
+            event_columns = [variable.column for variable in self.values[1:]]
+            if self.competing.operator != "in" or event_columns != [self.competing.column]:
+                raise OutOfBounds("competing events must be listed values of the event's column")
         if any(a >= b for a, b in pairwise(self.times or ())):
             raise OutOfBounds("the times must be in ascending order")
         if self.nested_in is not None and not self.has_local_identifiers:

@@ -24,8 +24,8 @@ MAX_BATCHED_COLLUDERS: Final = 4
 
 MAX_QUESTIONS: Final = 5000
 
-LATEST_REVISION: Final = 3
-"""The newest revision of questions, which selects the vectors that the devices sum (SPEC 13.6 and 13.10)."""
+LATEST_REVISION: Final = 4
+"""The newest revision of questions, which selects the vectors that the devices sum (SPEC 13.6, 13.10 and 13.11)."""
 
 MAX_PLAN_BYTES: Final = 32 * 1024
 """Maximum size of an analysis plan, which holds about 150 questions and leaves half of a signed card to its columns."""
@@ -130,7 +130,8 @@ class Question(Structure):
     `columns` adds the categories and ranges discovered since the study was defined. `earlier` lists the row filters of previous queries.
     `share` is the fraction of the privacy budget to spend, and `is_partial` allows an answer without optional devices that are offline.
     From `revision` 2 on, `compared` replaces `earlier` with encoded earlier queries, and `sites` defines the variable `site`.
-    From revision 3 on, `releases` says what each of the compared queries has shown.
+    From revision 3 on, `releases` says what each of the compared queries has shown. From revision 4 on, `sites` also names the sites in
+    warnings.
     """
 
     study: bytes = wire(DIGEST)
@@ -146,9 +147,12 @@ class Question(Structure):
     releases: tuple[EarlierAnswer, ...] | None = optional(Many(Nested(EarlierAnswer), MAX_EARLIER_FILTERS, low=1))
 
     def validate(self) -> None:
-        if self.revision != 3 and (self.releases or self.query.needs_revision_3):
+        revision = self.revision or 1
+        if revision < 4 and self.query.competing is not None:
+            raise OutOfBounds("the question needs revision 4")
+        if revision < 3 and (self.releases or self.query.needs_revision_3):
             raise OutOfBounds("the question needs revision 3")
-        if self.revision == 3 and len(self.releases or ()) != len(self.compared or ()):
+        if revision >= 3 and len(self.releases or ()) != len(self.compared or ()):
             raise OutOfBounds("each compared query needs one release")
         if self.revision is None and (self.compared or self.sites or self.query.needs_revision_2):
             raise OutOfBounds("the question needs revision 2")

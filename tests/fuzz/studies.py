@@ -148,6 +148,8 @@ def fuzz_questions(data: bytes) -> None:
     else:
         fields["by"] = [group] * provider.draw_int(1)
     where = provider.choose([[], [], [provider.choose(FILTERS)], [data[9:].decode("latin-1")]])
+    if kind == "km":
+        fields["competing"] = provider.choose([[], ["0"], ["b"], ["b", "c"], ["nan"]])
     with suppress(StudyError), np.errstate(all="ignore"):
         answer = study.answer(study.plan(QuestionRequest(kind=kind, where=where, **fields)))
         answer = msgspec.json.decode(msgspec.json.encode(answer), type=type(answer))

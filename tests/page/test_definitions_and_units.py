@@ -123,3 +123,34 @@ def test_task_with_definitions_is_created_and_accepted_with_another_unit(sites):
     (task,) = sites.controls[1].get("/tasks")["tasks"]
     assert [column["name"] for column in task["columns"]] == ["age", "creatinine (mg/dL)"]
     assert task["definition_lines"][0] == "death5 = died == 'yes' and months <= 60"
+
+
+def test_unit_that_only_the_table_states_is_asked_for_and_a_wrong_factor_is_noticed(sites):
+    source = sites.sources[0]
+    source.write_text(source.read_text().replace(" (mg/dL)", ""))
+    analyst = ["--home", sites.homes[0]]
+    assert main([*analyst, "study", "new", "trial", "--data", str(source), "--updates", "per-site", "--yes"]) == 0
+    page = sites.upload(1)
+    page.get_by_role("link", name="Home", exact=True).click()
+    page.get_by_role("link", name="See request").click()
+    page.get_by_label("Your column for creatinine").select_option("creatinine (umol/L)")
+    page.get_by_label("multiply creatinine by").fill("0.113")
+    page.keyboard.press("Tab")
+    sites.window.wait_for_text("was converted from umol/L")
+    assert audit_page(page, "study-unconfirmed-unit", **PHONE) == []
+    page.get_by_role("button", name="Accept", exact=True).click()
+    sites.window.wait_for_text("Change the file or the options")
+
+    assert main([*analyst, "study", "start", "trial", "--yes"]) == 0
+    page.goto("about:blank")
+    (study,) = sites.controls[0].get("/studies")["studies"]
+    page.goto(f"{sites.controls[0].post('/links')['url']}/studies/{study['id']}")
+    page.get_by_label("Analysis", exact=True).select_option("km")
+    page.get_by_label("Time", exact=True).fill("months")
+    page.get_by_label("Event", exact=True).fill("died == 'yes'")
+    page.get_by_label("Competing values").fill("si")
+    page.get_by_label("Filter, such as").fill("creatinine > 0")
+    page.get_by_role("button", name="Ask", exact=True).click()
+    sites.window.wait_for_text("The scale of creatinine differs")
+    sites.window.wait_for_text("Competing events: died = si.")
+    assert audit_page(page, "study-warning", **PHONE) == []

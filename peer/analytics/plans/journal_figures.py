@@ -15,10 +15,20 @@ from typing import Final
 from ...pages.charts import ChartScale
 from .. import plots
 from ..display import choose_decimals
-from ..labels import Labels, label_plot
+from ..event_captions import name_event_captions
+from ..labels import Labels, describe_term_events, label_plot, split_forest_axis
 from ..plots import CHAR_WIDTH, COLOURS, LINE, TOP, draw_text
 from ..query_results import Answer, Plot, Series
-from .journal_tables import INDENT, capitalize, format_count, format_heterogeneity, format_interval, format_p_clause, list_model_rows
+from .journal_tables import (
+    INDENT,
+    capitalize,
+    format_count,
+    format_heterogeneity,
+    format_interval,
+    format_p_clause,
+    list_model_rows,
+    name_log_rank_test,
+)
 
 INK: Final = "#000"
 
@@ -69,6 +79,7 @@ class ForestPanel:
     subject: str
     rows: list[ForestRow] = field(default_factory=list)
     footer: str = ""
+    size_heading: str = "n"
 
 
 def render_answer_figure(answer: Answer, labels: Labels) -> str | None:
@@ -104,7 +115,7 @@ def _lay_out_series(plot: Plot, subject: str) -> ForestPanel:
     decimals = choose_decimals([(high - low) / 2 for _, low, high in points], is_ratio=plot.is_log)
     panel = ForestPanel(plot, _name_quantity(plot), subject)
     for series, (value, low, high) in zip(plot.series, points, strict=True):
-        estimate = format_interval(value, low if low < high else None, high, decimals)
+        estimate = format_interval(value, low if low < high else None, high, decimals, plots.find_reference(plot))
         panel.rows.append(ForestRow(series.name, estimate, series))
     return panel
 
@@ -113,28 +124,32 @@ def _lay_out_model(plot: Plot, answer: Answer, labels: Labels) -> ForestPanel:
     """Arrange the coefficients as in the model's table, with the categories and the reference of a variable below its name."""
     assert answer.plot is not None
     series_by_term = {series.name: series for series in answer.plot.series}
-    panel = ForestPanel(plot, _name_quantity(plot), "Variable")
+    panel = ForestPanel(plot, _name_quantity(plot), "Variable", size_heading=name_event_captions(answer))
     for row in list_model_rows(answer, labels):
         if row.term != "Intercept" or row.term in series_by_term:
-            panel.rows.append(ForestRow(row.label, row.estimate, series_by_term.get(row.term)))
+            panel.rows.append(ForestRow(row.label, row.estimate, series_by_term.get(row.term), row.events))
     return panel
 
 
 def _lay_out_meta_analysis(plot: Plot, answer: Answer, labels: Labels) -> list[ForestPanel]:
-    """Return one panel for each coefficient, with the size of each group and the heterogeneity."""
+    """Return one panel for each coefficient, with the events or the size of each group and the heterogeneity."""
     assert answer.plot is not None
     sizes = {(row[0], row[1]): row[2] for row in answer.table}
     terms = dict.fromkeys(str(row[0]) for row in answer.table)
     panels = []
     for stored, labelled in zip(plots.list_panels(answer.plot), plots.list_panels(plot), strict=True):
-        quantity, _, term = stored.axis.removesuffix(" with 95% confidence interval").partition(" of ")
+        quantity, term = split_forest_axis(stored)
         panel = _lay_out_series(labelled, "")
         if term in terms:
             panel.quantity = capitalize(quantity)
             panel.subject = labels.name_term(term, answer.references)
             panel.footer = format_heterogeneity(answer, term)
-            for index, series in enumerate(stored.series):
-                panel.rows[index] = replace(panel.rows[index], size=format_count(sizes.get((term, series.name))))
+            texts = [describe_term_events(answer, term, series.name) for series in stored.series]
+            if any(texts):
+                panel.size_heading = name_event_captions(answer)
+            else:
+                texts = [format_count(sizes.get((term, series.name))) for series in stored.series]
+            panel.rows = [replace(row, size=text) for row, text in zip(panel.rows, texts, strict=True)]
         panels.append(panel)
     return panels
 
@@ -146,7 +161,8 @@ def _render_panels(panels: Sequence[ForestPanel], notes: Sequence[str]) -> str:
     estimate_width = _measure([*(row.estimate for row in rows), *map(_format_estimate_heading, panels)])
     size_end = MARGIN + label_width
     if any(row.size for row in rows):
-        size_end += GAP + _measure([row.size for row in rows])
+        # The rows of pooled estimates are bold, and so are wider than measured.
+        size_end += 2 * GAP + _measure([*(row.size for row in rows), *(panel.size_heading for panel in panels)])
     axis_start = size_end + GAP
     estimate_end = axis_start + FOREST_AXIS_WIDTH + GAP + estimate_width
     weight_end = estimate_end
@@ -183,7 +199,7 @@ def _draw_panel(panel: ForestPanel, size_end: int, estimate_end: int, weight_end
     bottom = top + LANE * len(panel.rows) + MARGIN
     ticks = choose_ticks(*plots.find_x_range(panel.plot), is_log=panel.plot.is_log)
     x = ChartScale(ticks[0], ticks[-1], size_end + GAP, size_end + GAP + FOREST_AXIS_WIDTH, panel.plot.is_log)
-    size_heading = "n" if any(row.size for row in panel.rows) else ""
+    size_heading = panel.size_heading if any(row.size for row in panel.rows) else ""
     weight_heading = "Weight, %" if any(row.weight for row in panel.rows) else ""
     marks = [_embolden(draw_cells(top - MARGIN, panel.subject, size_heading, _format_estimate_heading(panel), weight_heading))]
     marks.append(f'<path d="M{MARGIN} {top}H{weight_end}" stroke="{INK}"/>')
@@ -239,13 +255,15 @@ def _render_survival(plot: Plot, answer: Answer) -> str:
     left = MARGIN + max(LINE_SAMPLE_WIDTH + _measure(names), _measure(["Number at risk"])) + GAP
     bottom = TOP + CURVE_HEIGHT
     x = ChartScale(*plots.find_x_range(plot), left, left + CURVE_WIDTH)
-    y = ChartScale(0.0, 1.0, bottom, TOP)
+    y = ChartScale(0.0, plots.find_top(plot), bottom, TOP)
     has_risk_table = plots.has_numbers_at_risk(plot)
     marks = plots.draw_curves(plot, x, y, DASHES)
     marks.append(f'<path d="M{left} {TOP}V{bottom}" stroke="{INK}"/>')
     marks += _draw_axis(x, bottom, plot.risk_times if has_risk_table else x.ticks(), capitalize(plot.axis))
     if "log-rank" in answer.method and isinstance(answer.statistics.get("p"), float):
-        marks.append(draw_text(left + GAP // 2, bottom - GAP // 2, f"Log-rank {format_p_clause(answer.statistics['p'])}", "start"))
+        free_corner = TOP + LINE if plot.is_incidence else bottom - GAP // 2
+        test = f"{name_log_rank_test(answer)} {format_p_clause(answer.statistics['p'])}"
+        marks.append(draw_text(left + GAP // 2, free_corner, test, "start"))
 
     height = bottom + 3 * LINE + MARGIN
     if has_risk_table:

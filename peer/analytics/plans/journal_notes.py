@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from ..display import is_table_one
+from ..display import describe_left_out, is_table_one, list_reading_notes
 from ..labels import Labels
 from ..query_results import HIDDEN, MISSING_VALUES, Answer, Cell
 
@@ -30,12 +30,12 @@ def list_answer_notes(answer: Answer, labels: Labels) -> list[str]:
     notes = [_describe_method(answer), *_describe_rows(answer, labels)]
     for note in answer.notes:
         if note == f"The event is {answer.event}.":
-            notes.append(_describe_event(str(answer.event), labels))
+            notes.append(f"The event is {labels.name_outcome(str(answer.event))}.")
         elif note.startswith(HOMOGENEITY):
             notes.append("Where the variance between groups is estimated at zero, both pooled results agree.")
         elif note in answer.withheld or not ADVICE.search(note):
             notes.append(note.replace("noise_sd", "The SD of the noise"))
-    return [*notes, *_explain_markers(answer)]
+    return [*notes, *list_reading_notes(answer, labels), *_explain_markers(answer)]
 
 
 def explain_abbreviations(text: str) -> list[str]:
@@ -54,17 +54,9 @@ def _describe_method(answer: Answer) -> str:
     return f"{answer.method.replace('by device', 'by site')}."
 
 
-def _describe_event(event: str, labels: Labels) -> str:
-    variable, _, level = event.partition(" = ")
-    if level and (variable in labels.variables or variable in labels.levels):
-        return f"The event is “{labels.name_cell([variable], [level])}”."
-    return f"The event is {event}."
-
-
 def _describe_rows(answer: Answer, labels: Labels) -> Iterator[str]:
     if answer.rows is not None and answer.left_out:
-        reasons = ", ".join(f"{count} {reason}" for reason, count in answer.left_out.items())
-        yield f"Of {answer.rows:,} rows, these are left out: {reasons}."
+        yield f"Of {answer.rows:,} rows, these are left out: {describe_left_out(answer)}."
     if answer.missing and answer.get_section(MISSING_VALUES) is None:
         yield f"Missing values: {'; '.join(f'{labels.name_variable(name)} ({count})' for name, count in answer.missing.items())}."
 
@@ -78,5 +70,5 @@ def _explain_markers(answer: Answer) -> Iterator[str]:
     small = next((cell for cell in cells if isinstance(cell, str) and cell.startswith("<")), None)
     if small is not None:
         yield f"Small counts are shown as “{small}” to protect privacy."
-    if HIDDEN in cells:
+    if HIDDEN in (*cells, *answer.missing.values(), *answer.statistics.values()):
         yield f"A “{HIDDEN}” cell is withheld because it would reveal a small count."

@@ -5,8 +5,19 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from ..display import BLANK, choose_decimals, format_cell, format_fixed, format_table, is_table_one, list_missing_counts
-from ..labels import Labels, split_term
+from ..display import (
+    choose_decimals,
+    format_cell,
+    format_estimate,
+    format_fixed,
+    format_table,
+    is_table_one,
+    list_missing_counts,
+    mark_absent_summary,
+)
+from ..event_captions import list_event_captions, name_event_captions
+from ..interval_precision import SIGNIFICANCE_LEVEL, extend_precision
+from ..labels import Labels, describe_term_events, split_term
 from ..query_results import OVERALL, Answer, Cell, Section
 from ..titles import format_header
 
@@ -41,13 +52,18 @@ def format_journal_table(answer: Answer, labels: Labels) -> Table:
 
 
 def format_p(p: Cell) -> str:
-    """Format a p-value with three decimals below 0.1 and two above, and as <0.001 or >0.99 at the ends."""
+    """Format a p-value with three decimals below 0.1 and two above, and as <0.001 or >0.99 at the ends.
+
+    A value just below the significance level gets the decimals that show it.
+    """
     if p is None or isinstance(p, str):
         return format_cell(p)
     if p < 0.001:
         return "<0.001"
     if p > 0.99:
         return ">0.99"
+    if p < SIGNIFICANCE_LEVEL:
+        return format_fixed(p, extend_precision(3, "f", [p], SIGNIFICANCE_LEVEL))
     return f"{p:.3f}" if p < 0.1 else f"{p:.2f}"
 
 
@@ -73,12 +89,18 @@ def _list_records(table: Answer | Section) -> list[tuple[list[str], Record]]:
     return [(list(map(format_cell, row[:keys])), dict(zip(table.columns[keys:], row[keys:], strict=True))) for row in table.table]
 
 
-def format_interval(value: Cell, low: Cell, high: Cell, decimals: int) -> str:
-    """Return an estimate, followed by its interval in parentheses if it has one."""
-    text = format_fixed(value, decimals)
+def format_interval(value: Cell, low: Cell, high: Cell, decimals: int, no_effect: float | None = None) -> str:
+    """Return an estimate, followed by its confidence interval in parentheses if it has one."""
     if not isinstance(low, int | float) or not isinstance(high, int | float):
-        return text
-    return f"{text} ({format_fixed(low, decimals)} to {format_fixed(high, decimals)})"
+        return format_fixed(value, decimals)
+    return "{} ({} to {})".format(*format_estimate(value, low, high, decimals, no_effect))
+
+
+def _format_median(record: Record, decimals: int) -> str:
+    median, first, third = (format_fixed(record[name], decimals) for name in ("median", "q1", "q3"))
+    if not isinstance(record["q1"], int | float) or not isinstance(record["q3"], int | float):
+        return median
+    return f"{median} ({first} to {third})"
 
 
 def _list_numbers(records: Sequence[Record], name: str) -> list[float]:
@@ -94,6 +116,8 @@ def format_plain_table(table: Answer | Section, labels: Labels, references: Mapp
     decimals = {name: choose_decimals([max(map(abs, _list_numbers(values, name)), default=0) / 10]) for name in columns}
     if "mean" in columns:
         decimals |= dict.fromkeys(("mean", "sd", "ci_low", "ci_high"), choose_decimals([sd / 2 for sd in _list_numbers(values, "sd")]))
+    if "r" in columns:
+        decimals |= dict.fromkeys(("ci_low", "ci_high"), FIXED_DECIMALS["r"])
     rows = [[capitalize(labels.name_variable(name)) for name in names] + [_format_heading(name) for name in columns]]
     for keys, record in records:
         row = []
@@ -109,7 +133,10 @@ def format_plain_table(table: Answer | Section, labels: Labels, references: Mapp
             if name == "p":
                 row.append(format_p(cell))
             elif isinstance(cell, float):
-                row.append(format_fixed(cell, FIXED_DECIMALS.get(name, decimals[name])))
+                precision = FIXED_DECIMALS.get(name, decimals[name])
+                if name in ("mean", "r", "ci_low", "ci_high"):
+                    precision = extend_precision(precision, "f", [record.get("ci_low"), record.get("ci_high")], 0.0)
+                row.append(format_fixed(cell, precision))
             else:
                 row.append(format_count(cell))
         rows.append(row)
@@ -164,12 +191,12 @@ def _format_measurement(records: Sequence[Record]) -> Table:
     medians = [INDENT + "Median (IQR)"]
     for record in records:
         if record.get("mean") is None:
-            marker = record["n"] if isinstance(record.get("n"), str) else BLANK
-            means.append(str(marker))
-            medians.append(str(marker))
+            marker = mark_absent_summary(record.get("n"))
+            means.append(marker)
+            medians.append(marker)
             continue
         means.append(f"{format_fixed(record['mean'], decimals)} ({format_fixed(record['sd'], decimals)})")
-        medians.append(format_interval(record["median"], record["q1"], record["q3"], decimals))
+        medians.append(_format_median(record, decimals))
     return [means, medians]
 
 
@@ -186,7 +213,9 @@ def _format_estimates(answer: Answer, records: Sequence[Record]) -> tuple[str, l
     if "ratio_low" not in answer.columns:
         heading = "Risk difference" if answer.method.startswith("Linear probability") else "Coefficient"
         names = ["coef", "ci_low", "ci_high"]
+        no_effect = 0.0
     else:
+        no_effect = 1.0
         names = answer.columns[-3:]
         heading = capitalize(format_header(names[0]))
     value, low, high = names
@@ -194,7 +223,7 @@ def _format_estimates(answer: Answer, records: Sequence[Record]) -> tuple[str, l
         (upper - lower) / 2 for record in records for lower in _list_numbers([record], low) for upper in _list_numbers([record], high)
     ]
     decimals = choose_decimals(margins, is_ratio=value != "coef")
-    return f"{heading} (95% CI)", [format_interval(record[value], record[low], record[high], decimals) for record in records]
+    return f"{heading} (95% CI)", [format_interval(record[value], record[low], record[high], decimals, no_effect) for record in records]
 
 
 def _list_effects(answer: Answer) -> list[tuple[list[str], Record]]:
@@ -212,6 +241,7 @@ class ModelRow(NamedTuple):
     estimate: str = ""
     p: str = ""
     term: str = ""
+    events: str = ""
 
 
 def list_model_rows(answer: Answer, labels: Labels) -> list[ModelRow]:
@@ -225,19 +255,32 @@ def list_model_rows(answer: Answer, labels: Labels) -> list[ModelRow]:
         (variable, level), *others = split_term(term)
         p = format_p(record.get("p"))
         if others or level is None or variable not in answer.references or "[T." not in term:
-            rows.append(ModelRow(labels.name_term(term, {}), estimate, p, term))
+            rows.append(ModelRow(labels.name_term(term, {}), estimate, p, term, describe_term_events(answer, term)))
             continue
+        events = list_event_captions(answer, variable)
         if variable != previous:
             rows.append(ModelRow(labels.name_variable(variable)))
-            rows.append(ModelRow(INDENT + labels.name_level(variable, answer.references[variable]), f"{no_effect} (reference)"))
+            reference = answer.references[variable]
+            label = INDENT + labels.name_level(variable, reference)
+            rows.append(ModelRow(label, f"{no_effect} (reference)", events=events.get(reference, "")))
         previous = variable
-        rows.append(ModelRow(INDENT + labels.name_level(variable, level), estimate, p, term))
+        rows.append(ModelRow(INDENT + labels.name_level(variable, level), estimate, p, term, events.get(level, "")))
     return rows
 
 
 def _format_model(answer: Answer, labels: Labels) -> Table:
     heading, _ = _format_estimates(answer, [])
-    return [["Variable", heading, "P value"], *([row.label, row.estimate, row.p] for row in list_model_rows(answer, labels))]
+    rows = list_model_rows(answer, labels)
+    table = [["Variable", heading, "P value"], *([row.label, row.estimate, row.p] for row in rows)]
+    return _add_rate_column(answer, table, [row.events for row in rows])
+
+
+def _add_rate_column(answer: Answer, table: Table, events: Sequence[str]) -> Table:
+    """Return a table of rate ratios with the events and person-time of each row. Other models show their events in the forest plot."""
+    if "rate_ratio" not in answer.columns or not any(events):
+        return table
+    column = [name_event_captions(answer), *events]
+    return [[*row, cell] for row, cell in zip(table, column, strict=True)]
 
 
 def format_heterogeneity(answer: Answer, term: str) -> str:
@@ -256,25 +299,29 @@ def _format_meta_analysis(answer: Answer, labels: Labels) -> Table:
     heading, estimates = _format_estimates(answer, [record for _, record in effects])
     grouping = answer.columns[1]
     table = [[capitalize(labels.name_variable(grouping)), "n", heading, "P value"]]
+    events = []
     previous = None
     for ((term, group), record), estimate in zip(effects, estimates, strict=True):
         if term != previous:
             table.append([labels.name_term(term, answer.references), "", "", ""])
+            events.append("")
         previous = term
         table.append([INDENT + labels.name_level(grouping, group), format_count(record["n"]), estimate, format_p(record["p"])])
-    return table
+        events.append(describe_term_events(answer, term, group))
+    return _add_rate_column(answer, table, events)
 
 
 def _format_survival(answer: Answer, labels: Labels) -> Table:
     grouping = answer.columns[: answer.keys - 1]
     time_name = labels.name_variable(answer.plot.axis) if answer.plot else "time"
-    table = [[capitalize(time_name), "At risk", "Events", "Survival, % (95% CI)"]]
+    quantity = answer.columns[-3]
+    table = [[capitalize(time_name), "At risk", "Events", f"{_format_heading(quantity)}, % (95% CI)"]]
     previous: list[str] = []
     for (*group, time), record in _list_records(answer):
         if group != previous:
             table.append([labels.name_cell(grouping, group), "", "", ""])
         previous = group
-        cells = [record[name] for name in ("survival", "ci_low", "ci_high")]
+        cells = [record[name] for name in (quantity, "ci_low", "ci_high")]
         value, low, high = (100 * cell if isinstance(cell, int | float) else cell for cell in cells)
         counts = [format_count(record["at_risk"]), format_count(record["events"])]
         table.append([INDENT * bool(group) + time, *counts, format_interval(value, low, high, 1)])
@@ -297,8 +344,15 @@ def format_journal_statistics(answer: Answer, labels: Labels) -> str:
     if answer.kind != "km":
         return text
     if text and "log-rank" in answer.method:
-        text = f"Log-rank test: {text}."
+        text = f"{name_log_rank_test(answer)} test: {text}."
     return f"{_format_medians(answer, labels)} {text}".strip()
+
+
+def name_log_rank_test(answer: Answer) -> str:
+    """Name the test of a curve. With competing events, it compares the hazards of the event and not the plotted incidences."""
+    if "incidence" in answer.columns[answer.keys :]:
+        return "Cause-specific log-rank"
+    return "Log-rank"
 
 
 def _format_medians(answer: Answer, labels: Labels) -> str:

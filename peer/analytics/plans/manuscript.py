@@ -19,10 +19,11 @@ import msgspec
 from ... import __version__
 from ...tabular.io.output_format import OutputFormat
 from .. import report_rounding, validation_report
-from ..display import MISSING_COUNT_WARNING, is_table_one, list_footnotes, reveals_small_missing_count
+from ..display import MISSING_COUNT_WARNING, is_table_one, list_site_footnotes, reveals_small_missing_count
+from ..hidden_counts import hide_repeated_counts
 from ..labels import Labels
-from ..query_results import MISSING_VALUES, OVERALL, Answer
-from ..report import embed_image, format_time, render_disclosure_control, render_page, render_table, tag
+from ..query_results import EVENTS, MISSING_VALUES, OVERALL, Answer
+from ..report import embed_image, format_time, render_disclosure_control, render_page, render_table, render_warnings, tag
 from .journal_figures import render_answer_figure, render_forest_plot
 from .journal_notes import explain_abbreviations, list_answer_notes
 from .journal_tables import HETEROGENEITY, Table, format_journal_statistics, format_journal_table, format_plain_table
@@ -60,12 +61,18 @@ class Item:
     is_figure_first: bool = False
     grouping: str | None = None
     notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
 
 def list_items(run: PlanRun, *, is_rounded: bool = False) -> list[Item]:
     """Lay out the populations and questions of a plan. Definitions belong to the methods, and appear here only if they failed."""
+    stored = {}
+    for index, outcome in enumerate(run.outcomes):
+        if outcome.entry is not None and outcome.item.task is None:
+            stored[index] = msgspec.convert(outcome.entry["answer"], Answer)
+    printed = dict(zip(stored, hide_repeated_counts(list(stored.values())), strict=True))
     items = []
-    for outcome in run.outcomes:
+    for index, outcome in enumerate(run.outcomes):
         title = outcome.item.title
         if outcome.item.kind == "flow":
             title = f"Population: {run.plan.labels.name_variable(title)}"
@@ -78,7 +85,9 @@ def list_items(run: PlanRun, *, is_rounded: bool = False) -> list[Item]:
         if outcome.item.task is not None:
             item = _lay_out_validation(title, outcome.entry["result"], is_rounded)
         else:
-            item = _lay_out_answer(title, outcome.entry, run.plan.labels, is_rounded)
+            item = _lay_out_answer(title, printed[index], run.plan.labels, is_rounded)
+            if outcome.entry.get("absent") or outcome.entry.get("outdated"):
+                item.notes += list_site_footnotes(outcome.entry, stored[index])
         if outcome.item.kind == "flow":
             _label_criteria(item.table, outcome.item, run.plan.labels)
         _select_parts(item, outcome.item.show)
@@ -87,15 +96,12 @@ def list_items(run: PlanRun, *, is_rounded: bool = False) -> list[Item]:
     return items
 
 
-def _lay_out_answer(title: str, entry: Any, labels: Labels, is_rounded: bool) -> Item:
-    answer = msgspec.convert(entry["answer"], Answer)
-    n_own_footnotes = len(list_footnotes(answer, entry["share"]))
-    site_footnotes = entry["display"]["footnotes"][n_own_footnotes:]
+def _lay_out_answer(title: str, answer: Answer, labels: Labels, is_rounded: bool) -> Item:
     if is_rounded:
-        answer = report_rounding.round_answer(answer)
+        answer = report_rounding.round_counts(answer)
     item = Item(title, format_journal_table(answer, labels), format_journal_statistics(answer, labels))
     for section in answer.sections:
-        if section.title not in (OVERALL, MISSING_VALUES):
+        if section.title not in (OVERALL, MISSING_VALUES, EVENTS):
             item.further[section.title] = format_plain_table(section, labels, answer.references)
     item.figure = render_answer_figure(answer, labels)
     item.is_figure_first = answer.kind == "km" or HETEROGENEITY in item.further
@@ -104,8 +110,7 @@ def _lay_out_answer(title: str, entry: Any, labels: Labels, is_rounded: bool) ->
     item.notes = list_answer_notes(answer, labels)
     if not is_rounded and reveals_small_missing_count(answer):
         item.notes.append(MISSING_COUNT_WARNING)
-    if entry.get("absent") or entry.get("outdated"):
-        item.notes += site_footnotes
+    item.warnings = answer.warnings
     return item
 
 
@@ -166,12 +171,12 @@ def render_manuscript(run: PlanRun, *, is_rounded: bool = False) -> str:
     parts += map(_render_item, list_items(run, is_rounded=is_rounded))
     parts += [tag("h2", "Methods", ' id="methods"'), *_render_methods(run)]
     if is_rounded:
-        parts.append(tag("p", report_rounding.DESCRIPTION.removesuffix(" Questions without an answer are not listed.")))
+        parts.append(tag("p", report_rounding.COUNT_DESCRIPTION))
     return render_page(title, parts, STYLE)
 
 
 def _render_item(item: Item) -> str:
-    parts = [tag("h2", item.title)]
+    parts = [tag("h2", item.title) + render_warnings(item.warnings)]
     if item.table:
         parts.append(_render_journal_table(item.table, item.title, grouping=item.grouping))
     if item.figure is not None:
@@ -259,7 +264,8 @@ def _format_csv(item: Item) -> str:
     rows: list[Sequence[str]] = list(item.table)
     for caption, table in item.further.items():
         rows += [[], [caption], *table]
-    rows += [[], *([text] for text in (item.statistics, *item.notes) if text)]
+    warnings = [f"Warning: {warning}" for warning in item.warnings]
+    rows += [[], *([text] for text in (*warnings, item.statistics, *item.notes) if text)]
     text = io.StringIO()
     protect = OutputFormat(is_safe=True).text
     csv.writer(text).writerows([protect(cell) for cell in row] for row in rows)

@@ -26,7 +26,7 @@ KINDS: Final = (*(kind for kind in get_args(get_type_hints(QuestionRequest)["kin
 SYNONYMS: Final = {"test": "tests"}
 INTERNAL_OPTIONS: Final = ("name", "partial", "asks_for_event", "recognizes_reference", "times", "probabilities")
 OPTIONS: Final = ("title", "show", "at", *(name for name in QuestionRequest.__struct_fields__ if name not in INTERNAL_OPTIONS))
-LIST_OPTIONS: Final = ("columns", "by", "where", "tests", "strata", "at")
+LIST_OPTIONS: Final = ("columns", "by", "where", "tests", "strata", "at", "competing")
 """The keys of a question, and those for which a single value stands for a list of one."""
 
 PROPENSITY_OPTIONS: Final = ("formula", "where", "event")
@@ -270,6 +270,8 @@ class _PlanReader:
             fields["probabilities" if fields["kind"] == "quantiles" else "times"] = fields.pop("at")
         if isinstance(fields.get("event"), int | float):
             fields["event"] = str(fields["event"])
+        if "competing" in fields:
+            fields["competing"] = [str(value) for value in fields["competing"]]
         if isinstance(fields.get("effect"), str):
             fields["effect"] = str(fields["effect"]).replace("-", "_")
         if isinstance(fields.get("ph_test"), bool):

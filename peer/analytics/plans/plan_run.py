@@ -61,6 +61,16 @@ class PlanRun:
     def failures(self) -> list[Mistake]:
         return [Mistake(min(item.lines), error) for item, _, error in self.outcomes if error is not None]
 
+    @property
+    def warnings(self) -> dict[str, list[str]]:
+        """The titles of the items to which each warning about the data applies."""
+        titles: dict[str, list[str]] = {}
+        for item, entry, _ in self.outcomes:
+            if entry is not None and item.request is not None:
+                for warning in entry["answer"].get("warnings", ()):
+                    titles.setdefault(warning, []).append(item.title)
+        return titles
+
 
 def check_plan(plan: Plan, target: PlanTarget) -> None:
     """Raise PlanError with every mistake that can be found without asking a question."""

@@ -58,6 +58,7 @@ def study() -> None:
 @click.option("--epsilon", type=click.FloatRange(0.1, 100), help="Make all answers together differentially private.")
 @click.option("--category", "categories", type=ColumnValueParam("COLUMN=A,B"), multiple=True, help="Declare a column's values.")
 @click.option("--range", "ranges", type=ColumnValueParam("COLUMN=LOW:HIGH"), multiple=True, help="With --epsilon, declare a range.")
+@click.option("--units", type=ColumnValueParam("COLUMN=UNIT"), multiple=True, help="State a column's unit, such as albumin=g/L.")
 @click.option("--person-column", metavar="COLUMN", help="With --epsilon, protect all rows of the person that this column identifies.")
 @click.option("--unit", hidden=True)
 @click.option("--no-contribute", is_flag=True, help="Use the file only for the column types, and contribute no rows.")
@@ -77,6 +78,9 @@ def new(
     terms["categories"] = {name: [v for key, text in categories if key == name for v in _split_list(text)] for name, _ in categories}
     terms["ranges"] = {name: _parse_range(text) for name, text in ranges}
     terms["unit"] = person_column or terms["unit"]
+    units = dict(terms.pop("units"))
+    if units:
+        terms["units"] = units
     if updates is not None:
         terms["updates"] = updates
     if terms["max_sites"] is None:
@@ -143,6 +147,7 @@ def accept(
     from ...api_client import ControlError, Exit
     from ...tabular.column_names import UNIT_KEY_SUFFIX
     from ..tasks.display import require_consent
+    from .units import ask_for_units
 
     out = get_output()
     if not all("=" in text for text in mapping):
@@ -155,9 +160,14 @@ def accept(
     check: dict[str, Any] = {"source": source, "notes": [], "unmatched": []}
     if "updates" in offer:  # A daemon of release 0.3.0 cannot check a file in advance.
         check = client.post("/check", {"source": source, "map": entries})
+    if check.get("unconfirmed_units") and out.is_terminal and not is_sure:
+        entries |= ask_for_units(out, check["unconfirmed_units"], offer["analyst"])
+        check = client.post("/check", {"source": source, "map": entries})
     if check.get("error"):
         raise ControlError(check["error"], check["next"], Exit.SCHEMA)
     out.print_info(*check["notes"])
+    for unit in check.get("unconfirmed_units", ()):
+        out.note(unit["note"])
     unmatched = check["unmatched"]
     for line in format_unmatched(unmatched):
         out.note(line)

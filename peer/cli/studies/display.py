@@ -110,6 +110,8 @@ def print_answer(out: CommandOutput, entry: dict[str, Any], outputs: tuple[Path,
         header, *rows = align_columns(section["table"])
         lines += ["", section["title"], out.faint(header), *rows]
     out.print_info(out.strong(entry.get("title", "")), out.faint(entry["text"]), "")
+    for warning in answer.warnings:
+        out.note(f"Warning: {warning}")
     out.print_result(entry, *lines)
     out.print_info(*(["", *render_text(plot)] if plot else []), "", *display["footnotes"])
     for path in outputs:

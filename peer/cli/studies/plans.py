@@ -42,7 +42,7 @@ def _convert_study_errors() -> Iterator[None]:
 @click.option("--rehearse", is_flag=True, help="Simulate the study on the FILEs, one per site or one for all. Nothing is shared.")
 @click.option("--output", "-o", type=click.Path(dir_okay=False, path_type=Path), help="The report (default: PLAN-report.html).")
 @click.option("--items", type=click.Path(file_okay=False, path_type=Path), help="Also save each table and figure in this folder.")
-@click.option("--round", "is_rounded", is_flag=True, help="For publication, round counts to 5 and estimates to 3 significant digits.")
+@click.option("--round", "is_rounded", is_flag=True, help="For publication, round counts to the nearest 5.")
 @click.option("--dry-run", is_flag=True, help="Only check the plan.")
 @study_option
 @partial_option
@@ -102,6 +102,8 @@ def _write_results(out: CommandOutput, finished: PlanRun, output: Path, folder: 
     items = [{"title": item.title, "error": error, "result": entry} for item, entry, error in finished.outcomes]
     lines = [f"Wrote {output}."] + [f"Saved {plural(len(paths), 'file')} in {folder}."] * bool(paths)
     out.print_result({"path": str(output), "files": list(map(str, paths)), "items": items}, *lines)
+    for warning, titles in finished.warnings.items():
+        out.note(f"Warning for {'; '.join(titles)}: {warning}")
     outdated = sorted({site for _, entry, _ in finished.outcomes if entry is not None for site in entry.get("outdated", ())})
     if outdated:
         out.note(f"The report uses the earlier rows of {', '.join(outdated)}, where a change was still waiting at the last refresh.")

@@ -198,9 +198,14 @@ def balance(**options: Any) -> None:
 @bins_option
 @click.option("--at", metavar="T,…", default="", help="Give the estimates and numbers at risk at these times, such as 30,180.")
 @event_option
+@click.option("--competing", metavar="VALUE", multiple=True, help="A value that rules out the event, such as dead. Repeatable.")
 @entry_option
 def km(time: str, status: str, at: str, **options: Any) -> None:
-    """Estimate survival curves, with a log-rank test."""
+    """Estimate survival curves, with a log-rank test.
+
+    With --competing, estimate the event's cumulative incidence instead.
+    """
+    options["competing"] = list(options["competing"])
     submit_question("km", [time, status], times=_parse_numbers(at, "times such as 30,180"), **options)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ...learning.stats.standardization import describe_unit_mismatch
+from ...learning.stats.unit_mismatch import describe_unit_mismatch
 from ...status.waits import Progress, Wait, WaitCause
 from ..tasks.participation import Participation
 from .statistics import SecureStatistics

@@ -16,7 +16,7 @@ from ...consent.signed_grant import SignedGrant
 from ..events import Action, Notify, Persist, Seconds, merge_persists
 from ..persisted_records import KeepGrant
 from .member import Member
-from .replanning import replan_question
+from .replanning import lacks_site, replan_question
 from .stored_state import Enrolment
 
 
@@ -127,7 +127,7 @@ def replan_outdated(member: Member, now: Seconds) -> list[Action]:
         if log.is_discovery(number) or entry.snapshot == snapshot:
             continue
         question = replan_question(log, number)
-        if question.sites and not set(log.cohort) <= {site.peer for site in question.sites}:
+        if lacks_site(log, question):
             actions += log.finish(number, None, "A refresh added a site before this question ran, so it must be asked again.")
             continue
         if question == log.questions[number]:

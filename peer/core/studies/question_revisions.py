@@ -1,11 +1,11 @@
-"""Studies with members of earlier releases, which cannot decode questions of a later revision (SPEC 13.6 and 13.10)."""
+"""Studies with members of earlier releases, which cannot decode questions of a later revision (SPEC 13.6, 13.10 and 13.11)."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
 from protocol.signed_envelopes import sign_card
-from protocol.studies.messages import CIRCUIT_ID_PREFIX, STUDIES_2, STUDIES_3, StudyReport
+from protocol.studies.messages import CIRCUIT_ID_PREFIX, STUDIES_2, STUDIES_3, STUDIES_4, StudyReport
 from protocol.studies.queries import Query
 from protocol.studies.study_definition import LATEST_REVISION, QUESTION, Question
 
@@ -29,14 +29,22 @@ def find_revision(link: Channel, report: StudyReport) -> int:
     capabilities = link.hello.capabilities if link.hello is not None else ()
     if STUDIES_2 not in capabilities:
         return 1
-    return 3 if STUDIES_3 in capabilities else 2
+    if STUDIES_3 not in capabilities:
+        return 2
+    if STUDIES_4 not in capabilities:
+        return 3
+    return 4
 
 
 def get_revision(log: StudyLog, peer: bytes) -> int:
     """Return the newest revision that a device answered when it last reported."""
     if peer not in log.record.upgraded:
         return 1
-    return 3 if peer in log.record.upgraded_to_3 else 2
+    if peer not in log.record.upgraded_to_3:
+        return 2
+    if peer not in log.record.upgraded_to_4:
+        return 3
+    return 4
 
 
 def note_capability(log: StudyLog, link: Channel, report: StudyReport) -> list[Action]:
@@ -45,12 +53,12 @@ def note_capability(log: StudyLog, link: Channel, report: StudyReport) -> list[A
     revision = min(find_revision(link, report), LATEST_REVISION)
     if revision == get_revision(log, link.peer):
         return []
-    log.record.upgraded.discard(link.peer)
-    log.record.upgraded_to_3.discard(link.peer)
-    if revision >= 2:
-        log.record.upgraded.add(link.peer)
-    if revision >= 3:
-        log.record.upgraded_to_3.add(link.peer)
+    record = log.record
+    for needed, devices in ((2, record.upgraded), (3, record.upgraded_to_3), (4, record.upgraded_to_4)):
+        if revision >= needed:
+            devices.add(link.peer)
+        else:
+            devices.discard(link.peer)
     return log.persist()
 
 

@@ -50,6 +50,14 @@ def replan_question(log: StudyLog, number: int) -> Question:
     return replace(question, columns=tuple(changed.get(column.name, column) for column in question.columns))
 
 
+def lacks_site(log: StudyLog, question: Question) -> bool:
+    """Return True if a question uses the variable `site`, and a device of the current cohort has no value for it."""
+    built_in_names = question.query.column_names - {column.name for column in log.card.columns}
+    if question.sites is None or "site" not in built_in_names:
+        return False
+    return not set(log.cohort) <= {site.peer for site in question.sites}
+
+
 def _read_columns(log: StudyLog, snapshot: int | None) -> dict[str, StudyColumn]:
     """Return the columns that the discovery with the number `snapshot` found, or none if that number is unknown."""
     answer = log.entries[snapshot].answer if snapshot is not None else None

@@ -26,15 +26,6 @@ from .sufficient_statistics import MOMENTS, Floats, list_standardized, nullable_
 MAX_MAGNITUDE: Final = 1e28
 """Largest value that can be standardized. The squares of 2^40 such values fit a wide integer."""
 
-DISTANT_MEANS: Final = 1.5
-"""Distance between two means, in sums of their standard deviations, that suggests another unit. Adult weights in kg and lb give 1.9."""
-
-MIN_UNIT_RATIO: Final = 1.05
-"""Ratio of two means below which they are not attributed to units, as with coordinates or years. Metres and yards give 1.09."""
-
-DISTANT_SCALES: Final = 8.0
-"""Ratio of both the means and the standard deviations that suggests another unit. Metric prefixes give at least 10."""
-
 
 def compute_column_moments(task: Task, rows: Rows) -> Floats:
     """Compute the local count, mean and standard deviation of the d features and the target, with shape (3, d + 1).
@@ -144,27 +135,3 @@ def _convert(task: Task, old: Arrays, new: Arrays) -> dict[str, Floats]:
     elif "second" in old:
         converted["second"] = transform_products(old["second"], np.atleast_2d(first).sum(axis=0))
     return converted
-
-
-def describe_unit_mismatch(task: Task, own: Arrays, pooled: Arrays) -> str | None:
-    """Return a warning about columns whose local mean or scale suggests a different unit of measurement from other devices, or None.
-
-    `own` holds this device's statistics, and `pooled` those of all devices including this one.
-    """
-    if MOMENTS not in own:
-        return None
-    (count, mean, deviation), (all_count, all_mean, all_deviation) = own[MOMENTS], pooled[MOMENTS]
-    ratio = count / np.maximum(all_count - count, 1.0)
-    other_mean = all_mean + ratio * (all_mean - mean)
-    other_deviation = np.sqrt(((1.0 + ratio) * (all_deviation**2 - ratio * (mean - all_mean) ** 2) - ratio * deviation**2).clip(0.0))
-    is_shifted = np.abs(mean - other_mean) > DISTANT_MEANS * (deviation + other_deviation)
-    is_shifted &= np.abs(mean - other_mean) > (MIN_UNIT_RATIO - 1.0) * np.abs(other_mean)
-    is_larger = (deviation > DISTANT_SCALES * other_deviation) & (np.abs(mean) > DISTANT_SCALES * np.abs(other_mean))
-    is_smaller = (other_deviation > DISTANT_SCALES * deviation) & (np.abs(other_mean) > DISTANT_SCALES * np.abs(mean))
-    is_measured = np.array([*(column.source is None for column in task.columns), True])
-    # Subtraction leaves a rounding residue where the others' column is constant.
-    is_comparable = is_measured & (deviation > 0.0) & (all_count > count) & (other_deviation > 1e-7 * all_deviation)
-    suspects, names = np.flatnonzero(is_comparable & (is_shifted | is_larger | is_smaller)), _list_names(task)
-    clauses = [f"{names[k]} averages {mean[k]:.4g} here and {other_mean[k]:.4g} elsewhere" for k in suspects[:3]]
-    more = f", and {len(suspects) - 3} more differ" if len(suspects) > 3 else ""
-    return f"{', '.join(clauses)}{more}: check that all devices use the same unit" if clauses else None

@@ -70,6 +70,15 @@ class StudyCheckRequest(RequestModel, frozen=True):
     map: dict[str, str] = msgspec.field(default_factory=dict)
 
 
+class UnconfirmedUnit(ResponseModel, frozen=True):
+    """A column whose unit only the dataset (`given`) or only the study (`wanted`) states. It is used as it is unless a unit is declared."""
+
+    column: str
+    given: str
+    wanted: str
+    note: str
+
+
 class StudyCheck(ResponseModel, frozen=True):
     """How a study would read a dataset. `map` includes the dataset's saved entries, and `unmatched` lists values that the study lacks.
 
@@ -82,6 +91,7 @@ class StudyCheck(ResponseModel, frozen=True):
     map: dict[str, str]
     unmatched: list[UnmatchedValue]
     units: list[UnitQuestion] | UnsetType = UNSET
+    unconfirmed_units: list[UnconfirmedUnit] | UnsetType = UNSET
     error: str | UnsetType = UNSET
     next: str | UnsetType = UNSET
 
@@ -209,7 +219,14 @@ class StudyApi:
         if "units" in report:
             return {"source": source, "rows": 0, "notes": [], "map": mapping, "unmatched": [], **report}
         notes = [*describe_saved_mapping(mapping, params.map), *report["notes"], *_warn_of_few_rows(study.log.card, report["rows"])]
-        return {"source": source, "rows": report["rows"], "notes": notes, "map": mapping, "unmatched": report["unmatched"]}
+        return {
+            "source": source,
+            "rows": report["rows"],
+            "notes": notes,
+            "map": mapping,
+            "unmatched": report["unmatched"],
+            "unconfirmed_units": report["unconfirmed_units"],
+        }
 
     async def accept(self, request: Request) -> Mapping[str, Any]:
         """Contribute a dataset to a study, after checking that it has the study's columns."""

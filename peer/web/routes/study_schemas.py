@@ -194,6 +194,7 @@ class AnswerDisplay(ResponseModel, frozen=True):
     statistics: str
     sections: list[AnswerSection]
     footnotes: list[str]
+    warnings: list[str]
     has_plot: bool
 
 

@@ -9,6 +9,7 @@ from protocol.studies.messages import (
     STUDIES,
     STUDIES_2,
     STUDIES_3,
+    STUDIES_4,
     Attempt,
     ColumnSpellings,
     StudyAnswer,
@@ -18,7 +19,7 @@ from protocol.studies.messages import (
     StudySpellings,
     StudyState,
 )
-from protocol.studies.queries import Definition, Node, Query, StudyColumn, Variable
+from protocol.studies.queries import Comparison, Definition, Node, Query, StudyColumn, Variable
 from protocol.studies.study_definition import QUESTION, STUDY, Question, StudyCard
 from protocol.tasks import PER_SITE
 
@@ -124,4 +125,19 @@ def unreadable_files_stay_local(t: Trial) -> None:
     wire.send_messages(StudyState(study, False, False, (1,), unreadable=(t.kit.target.peer,)))
     wire.expect_silence(SILENCE_S, [StudyReport, StudyState])
     other.expect_silence(SILENCE_S, [StudyState])
+    close_study(wire, offer)
+
+
+@case("13.11.1", "a question of revision 4 is ignored without consent", profile=RECORDS)
+def revision_4_without_consent(t: Trial) -> None:
+    me = t.borrow_member()
+    wire = t.handshake(me, needs=(STUDIES, STUDIES_2, STUDIES_3, STUDIES_4))
+    offer = make_offer(me, "competing")
+    wire.send_messages(offer)
+    study = wire.expect(StudyReport).study
+    event = Variable("age", "indicator", test=Comparison("age", "in", (1.0,), ()))
+    query = Query("km", (Variable("age"), event), (), (), (), competing=Comparison("age", "in", (2.0,), ()))
+    question = Question(study, 1, query, (), (), False, 0.5, revision=4)
+    wire.send_messages(StudyAsk(sign_card(QUESTION, question.encode(), me.key)), StudyState(study, False, False, (1,)))
+    wire.expect_silence(SILENCE_S, [StudyReport])
     close_study(wire, offer)

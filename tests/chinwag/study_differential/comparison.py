@@ -58,7 +58,7 @@ def describe_question(question, answer, number, has_exact_times):
     method = question["method"]
     arguments = question["arguments"]
     request = {"method": method, "number": number, "where": question["where"] and question["where"][1]}
-    request |= {name: arguments.get(name) for name in ("time", "entry", "cluster")}
+    request |= {name: arguments.get(name) for name in ("time", "entry", "cluster", "competing")}
     by = [arguments["rows"], arguments["columns"]] if method == "crosstab" else list(filter(None, [arguments.get("by")]))
     values = [] if method == "crosstab" else arguments.get("columns") or list(filter(None, [arguments.get("column")]))
     formula, _, random_intercept = arguments.get("formula", "").partition(" + (1 |")
@@ -159,7 +159,7 @@ def check_account(answer, facts):
     undecided = list(answer.undecided.values())
     if all(isinstance(count, int) for count in undecided) and sum(undecided) != facts["undecided"]:
         yield f"the filter is open for {undecided} rows, but in R for {facts['undecided']}"
-    missing = {re.sub(r"^\(status == .*", "status", name): count for name, count in answer.missing.items()}
+    missing = {re.sub(r"^\((status|outcome) == .*", "status", name): count for name, count in answer.missing.items()}
     for name, count in dict(facts["missing"]).items():
         if name not in ("att", "ate") and ":" not in name and not is_same_count(missing.get(name, 0), count):
             yield f"{name} is missing in {missing.get(name, 0)} rows, but in R in {count}"
@@ -168,7 +168,8 @@ def check_account(answer, facts):
 def check_numbers(answer, numbers):
     """Yield the numbers of an answer that differ from R's."""
     is_life_table = answer.method.startswith("Life table")
-    tolerance = 1e-3 if "mixed model" in answer.method or answer.sections else 2e-6
+    has_further_estimates = any(section.title != "Events" for section in answer.sections)
+    tolerance = 1e-3 if "mixed model" in answer.method or has_further_estimates else 2e-6
     for name, value in list_cells(answer).items():
         row, _, column = name.partition("|")
         expected = numbers.get(name)
@@ -176,7 +177,10 @@ def check_numbers(answer, numbers):
             yield f"{name} is suppressed, but it is {expected} in R"
         if isinstance(value, str) or (value is None and answer.kind not in ("km", "glm", "cox", "balance")):
             continue
-        if is_life_table and column not in ("at_risk", "events"):
+        if is_life_table and column == "incidence" and value is None:
+            group, _, time = row.rpartition(",")
+            is_same = float(time) > numbers[f"{group}|end"]
+        elif is_life_table and column not in ("at_risk", "events"):
             is_same = is_near_kaplan_meier(column, value, expected, numbers.get(f"{row}|se"))
         elif value is None or expected is None:
             is_same = not value and not expected
@@ -191,8 +195,10 @@ def check_numbers(answer, numbers):
 
 def is_near_kaplan_meier(column, value, expected, se):
     """Compare an estimate of a life table, which is approximate, with the exact one, in units of the standard error."""
-    if column == "survival" and value is not None and expected is not None:
+    if column in ("survival", "incidence") and value is not None and expected is not None:
         return abs(value - expected) <= 0.005 + 0.75 * (se or 0.0)
+    if column == "incidence":
+        return value is None and expected is None
     if column == "survival":
         return not value and not expected  # A life table cannot tell that the very last row of a group ended in an event.
     if column.startswith("median"):

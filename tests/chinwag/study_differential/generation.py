@@ -61,7 +61,29 @@ def generate_trial(seed, n_questions=12):
     weights = f"ipw(ps, att, treated={arms[0]!r})" if arms == ARMS[-1] else "ipw(ps, att)"
     filters = [None, *rng.sample(FILTERS, 3)]
     questions = [generate_question(rng, rng.choice(filters), named, weights) for _ in range(n_questions)]
-    return Trial(sites, rng.random() < 0.6, arms[0], outcomes[0], questions)
+    has_exact_times = rng.random() < 0.6
+    for frame in sites.values():
+        frame["outcome"] = [draw_cause(rng, status, outcomes) for status in frame["status"]]
+    questions += [generate_incidence_question(rng, rng.choice(filters)) for _ in range(2)]
+    return Trial(sites, has_exact_times, arms[0], outcomes[0], questions)
+
+
+def draw_cause(rng, status, outcomes):
+    """Divide the events among three competing causes."""
+    if pd.isna(status):
+        return None
+    if status == outcomes[1]:
+        return "censored"
+    return rng.choices(["relapse", "dead", "transplant"], [2, 1, 1])[0]
+
+
+def generate_incidence_question(rng, where):
+    arguments = {"time": rng.choice(["years", "follow_up"]), "event": "outcome == 'relapse'"}
+    arguments["competing"] = rng.choice([["dead"], ["dead", "transplant"]])
+    arguments |= rng.choice([{}, {"by": rng.choice(GROUPS)}])
+    arguments |= rng.choice([{}, {}, {"entry": "start"}])
+    arguments |= rng.choice([{}, {"at": sorted(rng.sample([0.3, 0.5, 0.6, 1, 2, 4, 20, 70], 3))}])
+    return {"method": "km", "where": where, "arguments": arguments}
 
 
 def generate_rows(rng, n_patients, arms, outcomes, closure):

@@ -128,6 +128,16 @@ set_references <- function(rows, q) {
   rows
 }
 
+# Return the rows and the events in each category of a model's main effects, and in all rows.
+count_events <- function(rows, q, events) {
+  numbers <- cells("all rows,", n = nrow(rows), events = sum(events))
+  for (name in unique(unlist(q$terms))) for (level in unique(rows[[name]])) {
+    is_member <- rows[[name]] == level
+    numbers <- c(numbers, cells(paste(name, level, sep = ","), n = sum(is_member), events = sum(events[is_member])))
+  }
+  numbers
+}
+
 fit_glm <- function(rows, q, groups) {
   rows <- set_references(rows, q)
   if (length(q$by)) return(fit_by_site(q, split(rows, rows$site)[unlist(q$shown)]))
@@ -142,7 +152,7 @@ fit_glm <- function(rows, q, groups) {
   if (q$is_robust) covariance <- sandwich(fit)
   if (!is.null(q$cluster)) covariance <- vcovCL(fit, rows[[q$cluster]], type = "HC1")
   statistics <- cells("", n = nrow(rows), df_resid = fit$df.residual, deviance = deviance(fit), events = sum(fit$y))
-  c(list_coefficients(coef(fit), sqrt(diag(covariance))), statistics)
+  c(list_coefficients(coef(fit), sqrt(diag(covariance))), statistics, if (q$family != "gaussian") count_events(rows, q, fit$y))
 }
 
 fit_by_site <- function(q, sites) {
@@ -170,7 +180,30 @@ fit_cox <- function(rows, q, groups) {
   fit <- coxph(as.formula(paste("Surv(entry, time, status) ~ strata(site) +", q$formula)), rows, weights = w, cluster = unit,
                control = coxph.control(eps = 1e-11, toler.chol = 1e-13, iter.max = 50))
   covariance <- if (q$is_robust) fit$var else fit$naive.var
-  c(list_coefficients(coef(fit), sqrt(diag(covariance))), cells("", n = nrow(rows), events = sum(rows$status)))
+  statistics <- cells("", n = nrow(rows), events = sum(rows$status))
+  c(list_coefficients(coef(fit), sqrt(diag(covariance))), statistics, count_events(rows, q, rows$status))
+}
+
+# Fit the Aalen-Johansen estimate. survfit takes its variance from the infinitesimal jackknife, which equals the delta method unless
+# entry is delayed. In that case, they are equal if each stretch between two times counts as a subject of its own.
+fit_incidence <- function(part, q) {
+  part$time <- round(part$time, 8)
+  part$state <- factor(part$status + 2 * (part$outcome %in% unlist(q$competing)), 0:2, c("censored", "event", "competing"))
+  if (is.null(q$entry)) return(survfit(Surv(time, state) ~ 1, part, conf.type = "log-log"))
+  pieces <- survSplit(Surv(entry, time, state) ~ 1, part, cut = unique(part$time))
+  survfit(Surv(entry, time, state) ~ 1, pieces, id = seq_len(nrow(pieces)), conf.type = "log-log")
+}
+
+# Return the cumulative incidence at a time, its bounds and its standard error.
+read_incidence <- function(fit, time) {
+  index <- findInterval(time + 1e-9, fit$time)
+  if (index == 0) return(rep(0, 4))
+  is_followed <- max(fit$time) >= time - 1e-9
+  if (!is_followed && fit$pstate[index, 1] > 1e-12) return(rep(NA, 4))
+  state <- match("event", fit$states)
+  estimate <- c(fit$pstate[index, state], fit$lower[index, state], fit$upper[index, state], fit$std.err[index, state])
+  if (estimate[1] > 1 - 1e-12) estimate[2:3] <- 1
+  estimate
 }
 
 estimate_survival <- function(rows, q, groups) {
@@ -178,12 +211,14 @@ estimate_survival <- function(rows, q, groups) {
   for (name in unlist(q$shown)) {
     part <- groups[[match(name, names(groups))]]
     fit <- survfit(Surv(entry, time, status) ~ 1, part, conf.type = "log-log")
+    if (!is.null(q$competing)) incidence <- fit_incidence(part, q)
     previous <- 0
     for (time in unlist(q$times[[match(name, unlist(q$shown))]])) {
       at <- summary(fit, times = time + 1e-9, extend = TRUE)
       is_estimable <- max(part$time) >= time - 1e-9 || at$surv == 0
       estimate <- if (is_estimable) c(at$surv, at$lower, at$upper, at$std.err) else rep(NA, 4)
       if (at$surv == 1 && is_estimable) estimate[2:3] <- 1
+      if (!is.null(q$competing)) estimate <- read_incidence(incidence, time)
       events <- sum(part$status[part$time <= time + 1e-9 & (q$has_stated_times | part$time > previous + 1e-9)])
       at_risk <- sum(part$entry < time - 1e-9 & part$time >= time - 1e-9)
       if (!q$is_exact && !q$has_stated_times) at_risk <- sum(part$entry <= previous + 1e-9 & part$time > previous + 1e-9)
@@ -191,6 +226,11 @@ estimate_survival <- function(rows, q, groups) {
       numbers <- c(numbers, cells(row, at_risk = at_risk, events = events, survival = estimate[1], ci_low = estimate[2], ci_high = estimate[3],
                                   se = estimate[4]))
       previous <- time
+    }
+    if (!is.null(q$competing)) {
+      names(numbers) <- sub("|survival", "|incidence", names(numbers), fixed = TRUE)
+      numbers[[paste0(name, "|end")]] <- max(part$time)
+      next
     }
     numbers[[if (name == "") "|median" else sprintf("|median[%s]", name)]] <- summary(fit)$table[["median"]]
   }
@@ -226,6 +266,7 @@ differ_by_few <- function(a, b) is_few(length(union(a, b)) - length(intersect(a,
 answer_question <- function(all_rows, q, earlier) {
   condition <- if (is.null(q$where)) rep(TRUE, nrow(all_rows)) else eval(parse(text = q$where), all_rows)
   for (name in c("diagnosis", "stage")) all_rows[[name]] <- pool_rare(all_rows[[name]])
+  if (!is.null(q$competing)) all_rows$status <- as.numeric(all_rows$outcome == "relapse")
   rows <- all_rows[which(condition), ]
   matched <- rows$id
   missing <- lapply(setNames(nm = unlist(q$variables)), function(name) sum(is.na(rows[[name]])))

@@ -11,7 +11,7 @@ CREDENTIALS = "protocol/studies/credentials.py"
 STUDY_MUTANTS = (
     Mutant("forwarded-study-is-stored", COORDINATOR, "author == sender == card.analyst", "author == card.analyst", ("13.1.2",)),
     Mutant("study-is-not-reported", COORDINATOR, "actions += self._post(link, announce_revision(report, link))", "pass", ("13.3.2",)),
-    Mutant("question-without-consent-is-stored", COORDINATOR, " or not member.has_data:", ":", ("13.3.3",)),
+    Mutant("question-without-consent-is-stored", COORDINATOR, " or not member.has_data:", ":", ("13.3.3", "13.11.1")),
     Mutant(
         "spellings-are-forwarded",
         COORDINATOR,

@@ -40,6 +40,7 @@ const OPTIONS = [
 	[/a larger --spend/g, "a larger share of the budget"],
 	[/with --exact-times/g, "that allows exact event times"],
 	[/--at gives/g, "“Times” gives"],
+	[/with --competing/g, "under “Competing values”"],
 	[/--baseline common/g, "a common baseline hazard"],
 	[/--event( VALUE)?/g, "“Value that counts as the event”"],
 ];

@@ -11,7 +11,7 @@ import { renderAnswerButtons } from "./request-card.js";
 import { offerStandingConsent } from "./standing-consent.js";
 import { findDatasetOf, state } from "./state.js";
 import { getCellOverrides } from "./study-terms.js";
-import { createUnitQuestions, describeUnitQuestions } from "./unit-questions.js";
+import { createUnconfirmedUnit, createUnitQuestions, describeUnitQuestions } from "./unit-questions.js";
 
 /** Notes on the accepted file by study, which must outlive the form. */
 export const acceptanceNotes = new Map();
@@ -36,10 +36,10 @@ function readMapping(selects) {
  * Create the comparison of the file's categories with the study's.
  *
  * `update(request)` reads the file and lists the values that differ. It resolves to true if a value or note was not shown before.
- * It rejects while a unit needs confirming, after adding that question to `units`.
+ * It rejects while a unit needs confirming, after adding that question to `units`. Units that only one side states go to `unconfirmed`.
  * `read` returns the owner's answers as mapping entries.
  */
-function createSpellingCheck(study, path, units) {
+function createSpellingCheck(study, path, units, unconfirmed) {
 	const element = h("div", { class: "stack" });
 	let selects = new Map();
 	let shownNotes = [];
@@ -68,7 +68,8 @@ function createSpellingCheck(study, path, units) {
 		const number = ++latest;
 		const result = await post(`${path}/check`, request);
 		if (number !== latest) return false;
-		if (!result.units) return show(result);
+		const hasNewUnits = unconfirmed.show(result.unconfirmed_units);
+		if (!result.units) return show(result) || hasNewUnits;
 		units.show(result.units);
 		throw new Error(describeUnitQuestions(result.units));
 	}
@@ -87,7 +88,8 @@ export function renderAcceptForm(study, path) {
 	const review = createCheckbox(null, study.is_reviewed);
 	const optional = createCheckbox(null, study.decision === "optional");
 	const units = createUnitQuestions(`study-${study.id}`, checkFile);
-	const spellings = createSpellingCheck(study, path, units);
+	const unconfirmed = createUnitQuestions(`study-${study.id}-unconfirmed`, changeUnit, createUnconfirmedUnit);
+	const spellings = createSpellingCheck(study, path, units, unconfirmed);
 	const options = [["", "Choose a column"], ...dataset.columns.map((name) => [name, name]), [ABSENT, "not in my table"]];
 	const countMatches = (name) => dataset.columns.filter((local) => local.toLowerCase() === name.toLowerCase()).length;
 	const missing = study.form.columns.filter((name) => !dataset.columns.includes(name) && countMatches(name) !== 1);
@@ -96,10 +98,15 @@ export function renderAcceptForm(study, path) {
 
 	function readFileChoices() {
 		const overrides = dataset.is_default && state.data ? getCellOverrides(study.columns) : {};
-		return { source: dataset.source, map: { ...overrides, ...readMapping(columns), ...units.read() } };
+		return { source: dataset.source, map: { ...overrides, ...readMapping(columns), ...unconfirmed.read(), ...units.read() } };
 	}
 
 	function changeColumn() {
+		unconfirmed.clear();
+		changeUnit();
+	}
+
+	function changeUnit() {
 		units.clear();
 		checkFile();
 	}
@@ -127,6 +134,7 @@ export function renderAcceptForm(study, path) {
 		{ class: "stack" },
 		datasetChoice,
 		[...columns].map(([name, select]) => renderField(`Your column for ${name}`, select)),
+		unconfirmed.element,
 		units.element,
 		spellings.element,
 		renderCheckbox(review, "Hold each question until I approve it"),

@@ -22,6 +22,7 @@ export function renderAnswer({ number, text, display }, url) {
 	return h(
 		"div",
 		{ class: "stack" },
+		display.warnings.map((warning) => h("p", { class: "trouble" }, h("strong", {}, "Warning: "), warning)),
 		display.has_plot && h("img", { src: buildUrl(`${url}/plot`), alt: `Plot of ${text}. The table below holds its values.` }),
 		renderTable(display.table, text),
 		display.sections?.map(({ title, table }) => [h("h3", {}, title), renderTable(table, title)]),

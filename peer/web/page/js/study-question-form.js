@@ -10,6 +10,7 @@ import { describeColumns } from "./study-terms.js";
 const COLUMNS = "Columns, separated by commas (optional)";
 const BY = "Group by (optional)";
 const EVENT = "Value that counts as the event (optional)";
+const COMPETING = "Competing values, such as dead, for a cumulative incidence (optional)";
 const MODEL_BY = "Fit and pool one model for each, such as site (optional)";
 
 /** Each kind of question with its title and the labels of its fields. */
@@ -23,7 +24,7 @@ const KINDS = {
 	ttest: ["t-test", { first: "Column", by: "Two groups" }],
 	corr: ["Correlations", { first: COLUMNS }],
 	glm: ["Regression", { formula: "Formula, such as outcome ~ age + sex", family: "Outcome", event: EVENT, by: MODEL_BY }],
-	km: ["Survival curves", { first: "Time", second: "Event", event: EVENT, by: BY, times: "Times, such as 30, 180 (optional)" }],
+	km: ["Survival curves", { first: "Time", second: "Event", event: EVENT, competing: COMPETING, by: BY, times: "Times, such as 30, 180 (optional)" }],
 	cox: [
 		"Cox regression",
 		{ first: "Time", second: "Event", event: EVENT, formula: "Terms, such as age + sex", baseline: "Baseline hazard", by: MODEL_BY },
@@ -56,6 +57,12 @@ function parseTimes(text = "") {
 	return times;
 }
 
+/** Split a list at its commas, unless the whole text is one of the study's categories. */
+function parseValues(study, text = "") {
+	if (study.columns.some(({ levels }) => levels.includes(text))) return [text];
+	return text.split(",").map((value) => value.trim()).filter(Boolean);
+}
+
 export function renderQuestionForm(study, path, onAsked) {
 	const inputs = {
 		first: createInput("first", { list: "study-columns" }),
@@ -63,6 +70,7 @@ export function renderQuestionForm(study, path, onAsked) {
 		by: createInput("by", { list: "study-columns" }),
 		formula: createInput("formula"),
 		event: createInput("event"),
+		competing: createInput("competing"),
 		times: createInput("times"),
 		family: createSelect("family", study.epsilon ? FAMILIES.slice(0, 1) : FAMILIES, undefined, showFields),
 		baseline: createSelect("baseline", BASELINES),
@@ -80,6 +88,7 @@ export function renderQuestionForm(study, path, onAsked) {
 		const labels = { ...KINDS[kind.value][1] };
 		if (kind.value === "glm" && inputs.family.value !== "binomial") delete labels.event;
 		if (study.epsilon) delete labels.times;
+		if (study.epsilon) delete labels.competing;
 		if (study.epsilon && kind.value === "glm") delete labels.by;
 		return labels;
 	}
@@ -101,6 +110,7 @@ export function renderQuestionForm(study, path, onAsked) {
 			family: read("family"),
 			baseline: read("baseline"),
 			event: read("event"),
+			competing: parseValues(study, read("competing")),
 			times: parseTimes(read("times")),
 			spend: spend.value ? spend.value / 100 : undefined,
 			partial: partial.checked,

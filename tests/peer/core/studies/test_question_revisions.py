@@ -12,11 +12,11 @@ from scenarios.sim.secagg_test_network import Consortium
 from scenarios.sim.studies import SimulatedStudy
 
 
-@pytest.mark.parametrize("revision", [1, 2])
+@pytest.mark.parametrize("revision", [1, 2, 3])
 def test_late_member_of_an_earlier_release_gets_a_log_that_it_can_read(monkeypatch, revision):
     world = Consortium(4)
     late = world.devices[3]
-    monkeypatch.setattr(question_revisions, "find_revision", lambda link, report: revision if link.peer == late.peer else 3)
+    monkeypatch.setattr(question_revisions, "find_revision", lambda link, report: revision if link.peer == late.peer else 4)
     study = SimulatedStudy(world)
     study.accept(world.devices[:3])
     study.wait(study.start())
@@ -26,7 +26,7 @@ def test_late_member_of_an_earlier_release_gets_a_log_that_it_can_read(monkeypat
     study.accept([late])
     assert "not in the cohort" in study.wait(number, device=late)
     assert study.get_member(late).log.questions[number].revision is None
-    assert study.get_member(study.analyst).log.record.upgraded_to_3 == {device.peer for device in world.devices[1:3]}
+    assert study.get_member(study.analyst).log.record.upgraded_to_4 == {device.peer for device in world.devices[1:3]}
 
 
 @pytest.mark.parametrize(("prefix", "count"), [(b"rev3", 3), (b"\0\0\0\0", 0)])

@@ -19,7 +19,8 @@ from peer.learning.models.base import CohortInfo
 from peer.learning.secagg.multi_step_algorithm import AlgorithmRuns, Step, StepFailed, run_locally
 from peer.learning.secagg.training import train
 from peer.learning.secagg.wide_range_sums import encode_wide, pool_moments, sum_floats
-from peer.learning.stats.standardization import convert_to_common_units, describe_unit_mismatch
+from peer.learning.stats.standardization import convert_to_common_units
+from peer.learning.stats.unit_mismatch import describe_unit_mismatch
 from peer.learning.training.local_baseline import fit_local_baseline
 from protocol.model_registry import KINDS
 from protocol.task_drafts import draft_task

@@ -1,0 +1,108 @@
+"""A device's comparison of its own columns with those of the other devices in a task.
+
+It subtracts the device's statistics from the total that the device already holds, and only its owner sees the result. Nothing is sent.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+import numpy as np
+
+from protocol.tasks import Task
+from protocol.tensors import Arrays
+
+from .pooled_moments import zero_small_variances
+from .scale_comparison import Scale, are_distant
+from .sufficient_statistics import MOMENTS, Floats, estimate_peer_count, nullable_columns, target_unit, units
+
+MAX_NAMED_COLUMNS: Final = 3
+
+MIN_OTHER_ROWS: Final = 2
+
+MIN_RELATIVE_DEVIATION: Final = 1e-7
+"""A deviation below this fraction of the pooled one is the residue that subtraction leaves of a constant column."""
+
+
+def describe_unit_mismatch(task: Task, own: Arrays, pooled: Arrays) -> str | None:
+    """Return a warning about the columns whose local values lie far from those of the other devices, or None.
+
+    `own` holds this device's statistics, and `pooled` those of all devices including this one.
+    """
+    own_moments = _read_moments(task, own, 1.0)
+    pooled_moments = _read_moments(task, pooled, round(estimate_peer_count(pooled) or 1.0))
+    if own_moments is None or pooled_moments is None:
+        return None
+    names = {index: column.origin for index, column in enumerate(task.columns) if column.source is None}
+    names[len(task.columns)] = task.target.name
+    clauses = []
+    for index, name in names.items():
+        _, mean, deviation = own_moments[:, index].tolist()
+        others = subtract_moments(pooled_moments[:, index], own_moments[:, index])
+        if others is not None and are_distant(Scale(mean, deviation), others):
+            clauses.append(
+                f"{name} averages {mean:.4g} here and {others.mean:.4g} elsewhere (SD {deviation:.2g} and {others.deviation:.2g})"
+            )
+    if not clauses:
+        return None
+    listed = clauses[:MAX_NAMED_COLUMNS]
+    if len(clauses) > len(listed):
+        listed.append(f"and {len(clauses) - len(listed)} more differ")
+    return f"{', '.join(listed)}: check that all devices use the same unit"
+
+
+def subtract_moments(pooled: Floats, own: Floats) -> Scale | None:
+    """Return the scale of the other devices' values, or None if they have none. Both arguments hold a count, a mean and a deviation."""
+    pooled_count, pooled_mean, pooled_deviation = pooled.tolist()
+    count, mean, deviation = own.tolist()
+    if pooled_count - count < MIN_OTHER_ROWS:
+        return None
+    ratio = count / (pooled_count - count)
+    shift = pooled_mean - mean
+    variance = (1.0 + ratio) * (pooled_deviation * pooled_deviation - ratio * shift * shift) - ratio * deviation * deviation
+    other_deviation = math.sqrt(max(variance, 0.0))
+    if other_deviation <= MIN_RELATIVE_DEVIATION * pooled_deviation:
+        return None
+    return Scale(pooled_mean + ratio * shift, other_deviation)
+
+
+def _read_moments(task: Task, statistics: Arrays, n_peers: float) -> Floats | None:
+    """Return the count, mean and deviation of each column and the target, with shape (3, d + 1), or None if the statistics lack them.
+
+    Gossip has no separate moments. They follow from the sums and squares of most models, which are averages over `n_peers`.
+    """
+    if MOMENTS in statistics:
+        return statistics[MOMENTS]
+    squares = _read_squares(task, statistics)
+    if squares is None:
+        return None
+    n_columns = len(task.columns)
+    nullable = nullable_columns(task)
+    sums = np.atleast_2d(statistics["sums"]).sum(axis=0)
+    counts = np.full(n_columns + 1, float(statistics["rows"]))
+    counts[nullable] = sums[n_columns : n_columns + len(nullable)]
+    if len(sums) == n_columns + len(nullable):  # The statistics do not include the target.
+        counts[-1] = 0.0
+
+    positions = [*range(n_columns), -1]
+    divisors = np.where(counts > 0.0, counts, np.inf)
+    means = sums[positions] / divisors
+    mean_squares = squares[positions] / divisors
+    variances = zero_small_variances(mean_squares - means**2, mean_squares)
+    offsets, factors = np.column_stack([units(task), target_unit(task)])
+    return np.array([n_peers * counts, offsets + factors * means, factors * np.sqrt(variances.clip(0.0))])
+
+
+def _read_squares(task: Task, statistics: Arrays) -> Floats | None:
+    """Return the sums of squares of the normalized columns, or None if the model sums something other than the columns themselves."""
+    is_transformed = task.model == "k-means" or task.model.startswith("rff-") or task.forecast is not None
+    if is_transformed or task.has_submodels or "sums" not in statistics:
+        return None
+    if "squares" in statistics:
+        return np.asarray(np.atleast_2d(statistics["squares"]).sum(axis=0))
+    if "second" not in statistics:
+        return None
+    row_lengths = np.arange(statistics["sums"].shape[-1], 0, -1)
+    diagonal = np.cumsum(row_lengths) - row_lengths
+    return np.asarray(np.atleast_2d(statistics["second"])[:, diagonal].sum(axis=0))

@@ -1,0 +1,32 @@
+"""A device of an open task notices its own unit from the gossiped average."""
+
+import numpy as np
+import pytest
+
+from peer.learning.encoded_dataset import Rows
+from peer.learning.local_statistics import compute_statistics
+from peer.learning.stats.unit_mismatch import describe_unit_mismatch
+from protocol.model_registry import KINDS
+from protocol.task_drafts import draft_task
+from protocol.tasks import Column, Target
+
+
+@pytest.mark.parametrize("model", ["ridge", "lda", "qda", "gaussian-nb", "logistic"])
+@pytest.mark.parametrize("factor", [1.0, 0.1])
+def test_only_the_device_with_another_unit_is_warned(model, factor):
+    classes = () if model == "ridge" else ("no", "yes")
+    task = draft_task((Column("age", False), Column("albumin", True)), Target("y", classes), model, KINDS[model].alpha)
+    rng = np.random.default_rng(0)
+    parts = []
+    for scale in (factor, 1.0, 1.0):
+        X = rng.normal([60, 38 * scale], [10, 4 * scale], (80, 2))
+        X[:20, 1] = np.nan
+        parts.append(compute_statistics(task, Rows(X, rng.integers(2, size=80))))
+    average = {name: sum(part[name] for part in parts) / 3 for name in parts[0]}
+    average["starter"] = np.array(1 / 3)
+    first, *others = (describe_unit_mismatch(task, part, average) for part in parts)
+    assert others == [None, None]
+    if factor == 1.0:
+        assert first is None
+    else:
+        assert first.startswith("albumin averages 3.")
