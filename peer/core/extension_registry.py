@@ -9,7 +9,7 @@ from protocol.custom_models.reduce_scatter import DIRECT_ROUNDS
 from protocol.identity import PeerId
 from protocol.messages import Message
 from protocol.secagg.attendance import RESTORED_DEVICES
-from protocol.studies.messages import LARGE_STUDIES, STUDIES_2, STUDIES_3
+from protocol.studies.messages import LARGE_STUDIES, STUDIES_2, STUDIES_3, STUDIES_4
 
 from .custom_models.training_coordinator import CustomModels
 from .events import Action, ExtensionCommand, Seconds, Trained
@@ -62,7 +62,7 @@ class ExtensionRouter:
 
     @property
     def capabilities(self) -> tuple[str, ...]:
-        return (*self._by_name, DIRECT_ROUNDS, RESTORED_DEVICES, STUDIES_2, STUDIES_3, LARGE_STUDIES)
+        return (*self._by_name, DIRECT_ROUNDS, RESTORED_DEVICES, STUDIES_2, STUDIES_3, STUDIES_4, LARGE_STUDIES)
 
     @property
     def wanted(self) -> set[PeerId]:

@@ -97,20 +97,21 @@ def _preview(card: StudyCard, settings: Mapping[str, Any]) -> dict[str, Any]:
     """Read a study's file without registering it, and return what its owner must be asked or told before accepting."""
     source = restore_header(settings.get("home"), settings["source"])
     try:
-        frame, notes = read_frame(card, source, settings["map"])
+        frame, notes, _, unconfirmed = read_study_rows(card, source, settings["map"])
     except UnitMismatch as error:
         return {"units": [question.to_dict() for question in error.questions], "error": error.sentence, "next": error.next}
     counts = count_labels(frame)
     unmatched = list_unmatched(card.columns, counts, settings["spellings"])
     is_doubtful = has_doubtful_labels(card.columns, counts, settings["spellings"], card.min_cell)
-    return {"rows": len(frame), "notes": notes, "unmatched": unmatched, "has_doubtful_labels": is_doubtful}
+    units = [unit.to_dict() for unit in unconfirmed]
+    return {"rows": len(frame), "notes": notes, "unmatched": unmatched, "has_doubtful_labels": is_doubtful, "unconfirmed_units": units}
 
 
 def _read_dataset(card: StudyCard, folder: Path, settings: Mapping[str, Any]) -> dict[str, Any]:
     """Read and register a study's file, and freeze the rows of a private study. Return what the enrolment and its owner need to know."""
     home = Path(settings["home"])
     source = _find_source(settings)
-    frame, notes, units = read_study_rows(card, source, settings["map"])
+    frame, notes, units, _ = read_study_rows(card, source, settings["map"])
     dataset = register_source(home, source, update_sketch=False, compare_all_rows=card.epsilon is not None)
     # Questions look for the copy under the origin of the enrolment, even if that budget has since been merged into another.
     origin = settings.get("origin") or dataset.budget
