@@ -3,7 +3,7 @@
     python -m benchmarks.scale_check
 
 All sites of a table use the same units, so every alarm is false. For the detections, one site's column is multiplied by a factor. A study
-compares the sites' rounded scales with each other, and a task compares each site with the pooled others.
+compares the sites' rounded scales with each other, and a secure task compares each site with the pooled others.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from typing import Final
 
 import numpy as np
 
-from peer.analytics.scale_check import find_distant_sites, summarize_scale
-from peer.learning.stats.scale_comparison import Scale, are_distant
+from peer.analytics.scale_check import summarize_scale
+from peer.learning.stats.scale_comparison import Scale, are_distant, find_distant_sites
 from peer.learning.stats.sufficient_statistics import Floats
 
 from .real_sites import MAX_SITE_ROWS, MAX_SITES, MIN_SITE_ROWS, TABLES, SiteTable
@@ -42,8 +42,7 @@ def draw_columns(table: SiteTable) -> Iterator[tuple[int, str, list[Floats]]]:
 
 
 def check_study(samples: Sequence[Floats]) -> list[int]:
-    scales = {str(index): summarize_scale(values, MIN_CELL) for index, values in enumerate(samples)}
-    return [int(name) for name in find_distant_sites(scales)]
+    return find_distant_sites([summarize_scale(values, MIN_CELL) for values in samples])
 
 
 def check_task(samples: Sequence[Floats]) -> list[int]:

@@ -8,7 +8,6 @@ question repeats the same figures, and two questions cannot be subtracted.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 from typing import Final
 
 import numpy as np
@@ -18,7 +17,7 @@ from protocol.studies.study_definition import Question, StudyCard
 
 from ..expressions.local_table import Floats, Frame
 from ..learning.secagg.multi_step_algorithm import Algorithm
-from ..learning.stats.scale_comparison import Scale, are_distant
+from ..learning.stats.scale_comparison import Scale, describe_distant_sites
 from .suppression import sum_counts
 
 MIN_VALUES: Final = 10
@@ -26,8 +25,6 @@ MIN_VALUES: Final = 10
 
 PUBLISHED_DIGITS: Final = 2
 """The significant digits of the larger of a site's mean and standard deviation. Both are rounded to the same decimal place."""
-
-MAX_NAMED_SITES: Final = 6
 
 
 def check_scales(card: StudyCard, question: Question, frame: Frame, peer: bytes) -> Algorithm[list[str]]:
@@ -46,10 +43,10 @@ def check_scales(card: StudyCard, question: Question, frame: Frame, peer: bytes)
 
     warnings = []
     for name, pairs in zip(names, totals.view(np.float64).tolist(), strict=True):
-        scales = {site.name: Scale(*pair) for site, pair in zip(question.sites, pairs, strict=True)}
-        distant = find_distant_sites(scales)
-        if distant:
-            warnings.append(_describe_distance(name, scales, distant))
+        means = describe_distant_sites([site.name for site in question.sites], [Scale(*pair) for pair in pairs])
+        if means is not None:
+            advice = "Check its unit and its codes for missing values."
+            warnings.append(f"The scale of {name} differs between sites: its mean is about {means}. {advice}")
     return warnings
 
 
@@ -78,29 +75,3 @@ def summarize_scale(values: Floats, min_cell: int) -> Scale:
     decimals = PUBLISHED_DIGITS - 1 - math.floor(math.log10(max(abs(mean), deviation)))
     # The deviation is at least one step, so that rounding alone cannot separate two sites.
     return Scale(round(mean, decimals) + 0.0, max(round(deviation, decimals), 10.0**-decimals))
-
-
-def find_distant_sites(scales: Mapping[str, Scale]) -> list[str]:
-    """Return the sites that lie far from more than half of the others that have published a scale."""
-    published = [scale for scale in scales.values() if scale.deviation > 0.0]
-    distant = []
-    for site, scale in scales.items():
-        n_distant = sum(are_distant(scale, other) for other in published)
-        if n_distant > 0 and 2 * n_distant >= len(published):
-            distant.append(site)
-    return distant
-
-
-def _describe_distance(column: str, scales: Mapping[str, Scale], distant: list[str]) -> str:
-    parts = [f"{_format_scale(scales[site])} at {site}" for site in distant[:MAX_NAMED_SITES]]
-    if len(distant) > MAX_NAMED_SITES:
-        parts.append(f"also far off at {len(distant) - MAX_NAMED_SITES} more sites")
-    others = sorted(scale for site, scale in scales.items() if site not in distant and scale.deviation > 0.0)
-    if others:
-        parts.append(f"{_format_scale(others[len(others) // 2])} at a typical other site")
-    listed = f"{', '.join(parts[:-1])} and {parts[-1]}"
-    return f"The scale of {column} differs between sites: its mean is about {listed}. Check its unit and its codes for missing values."
-
-
-def _format_scale(scale: Scale) -> str:
-    return f"{scale.mean:g} (SD {scale.deviation:g})"

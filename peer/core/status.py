@@ -18,8 +18,8 @@ from .overlay.membership import Membership
 from .overlay.partial_view import View
 from .release_rule.legacy_task_status import find_legacy_shortage
 from .release_rule.task_adapter import NO_LEDGER_STATUS
+from .scale_notices import describe_scales
 from .secagg.sessions import supports_secagg
-from .secagg.training_status import describe_training
 from .tasks.participation import Participation
 from .tasks.participation_status import describe_status, find_state
 from .tasks.stored_coverage import describe_stored_coverage
@@ -53,7 +53,7 @@ class StatusReporter:
                 continue
             in_doubt = self._exchanges.in_doubt(p.task_id)
             task_status = describe_status(p, in_doubt)
-            task_status |= describe_training(p, task_status)
+            task_status |= describe_scales(p, task_status, self._view)
             task_status = self._exchanges.secagg.describe(p, task_status, now)
             task_status |= self._describe_state(p, now, needs_approval=task_status["approval"] is not None)
             task_status |= describe_stored_coverage(p, self._me, self._view, now)

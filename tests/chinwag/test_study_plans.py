@@ -263,7 +263,7 @@ def test_items_stand_by_themselves_as_a_journal_prints_them(run, tmp_path):
     assert "Median survival time: " in files["03.html"]
 
     forest = list_lines(files["04.svg"])
-    assert ["Variable", "Hazard ratio (95% CI)"] in forest
+    assert ["Variable", "Events/n", "Hazard ratio (95% CI)"] in forest
     assert ["Female", "1 (reference)"] in forest
     assert "stratified by site" in files["04.html"]
     assert "The event is “Vital status: dead”." in files["04.html"]

@@ -10,6 +10,7 @@ from peer.analytics.dataset_snapshots import infer_columns, read_study_rows
 from peer.analytics.query_builder import build_card
 from peer.analytics.request_schemas import StudyOptions
 from peer.learning.errors import DataError
+from peer.learning.stats.scale_comparison import find_distant_sites
 
 
 @pytest.fixture
@@ -59,8 +60,8 @@ def test_published_scale_is_rounded_and_never_describes_a_few_rows():
 
 def test_undeclared_code_is_noticed(sites):
     sites["west"].loc[:4, "age"] = 999
-    scales = {name: scale_check.summarize_scale(rows["age"].to_numpy(), 5) for name, rows in sites.items()}
-    assert scale_check.find_distant_sites(scales) == ["west"]
+    scales = [scale_check.summarize_scale(rows["age"].to_numpy(), 5) for rows in sites.values()]
+    assert find_distant_sites(scales) == [2]
 
 
 @pytest.mark.parametrize(("n_missing", "n_warnings"), [(60, 0), (61, 1)])

@@ -1,11 +1,7 @@
-"""The parts of a task's status that come from secure training: its progress, and a warning about units."""
+"""The progress of secure training in a task's status."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
-from ...learning.stats.unit_mismatch import describe_unit_mismatch
 from ...status.waits import Progress, Wait, WaitCause
 from ..tasks.participation import Participation
 from .statistics import SecureStatistics
@@ -21,17 +17,3 @@ def find_training_wait(participation: Participation, run: TaskRun | None) -> Wai
     if "round" in run.progress:
         progress = Progress(run.progress["round"], run.progress["rounds"])
     return Wait(WaitCause.TRAINING, progress=progress, n_devices=run.remaining_devices)
-
-
-def describe_training(participation: Participation, status: Mapping[str, Any]) -> dict[str, Any]:
-    """Return status fields with any warning that local units differ from other devices' units."""
-    task = participation.task
-    part = participation.statistics
-    if not isinstance(part, SecureStatistics):
-        return {}
-    if part.own is not None and part.result is not None and part.is_counted and task.epsilon is None:
-        mismatch = describe_unit_mismatch(task, part.own, part.result.arrays)
-        if mismatch and task.hides_device_totals:
-            mismatch += " (these rows are already aggregated, so a correction may need an approval that exposes their statistics)"
-        return {"notice": "; ".join(filter(None, (status["notice"], mismatch))) or None}
-    return {}

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 DISTANT_MEANS: Final = 1.5
@@ -18,6 +19,8 @@ DISTANT_SCALES: Final = 6.0
 
 DISTANT_SPREADS: Final = 10.0
 """Ratio of the standard deviations that is suspicious by itself. Ages of which 2% hold the code 999 give 11."""
+
+MAX_NAMED_SITES: Final = 6
 
 
 class Scale(NamedTuple):
@@ -39,3 +42,41 @@ def are_distant(first: Scale, second: Scale) -> bool:
     distance = abs(wide.mean - narrow.mean)
     is_separated = distance > DISTANT_MEANS * (narrow.deviation + wide.deviation)
     return is_separated and distance > (MIN_UNIT_RATIO - 1.0) * min(abs(narrow.mean), abs(wide.mean))
+
+
+def find_distant_sites(scales: Sequence[Scale]) -> list[int]:
+    """Return the indices of the sites that lie far from more than half of the others. Sites without a deviation are ignored."""
+    known = [scale for scale in scales if scale.deviation > 0.0]
+    if len(known) < 2:
+        return []
+    # Usually even the extremes are close, which spares the comparison of all pairs.
+    by_deviation = sorted(known, key=lambda scale: scale.deviation)
+    extremes = (min(known), max(known), by_deviation[0], by_deviation[-1])
+    distant = []
+    for index, scale in enumerate(scales):
+        if not any(are_distant(scale, extreme) for extreme in extremes):
+            continue
+        n_distant = sum(are_distant(scale, other) for other in known)
+        if 2 * n_distant >= len(known):
+            distant.append(index)
+    return distant
+
+
+def describe_distant_sites(names: Sequence[str], scales: Sequence[Scale]) -> str | None:
+    """Return a phrase such as "3.8 (SD 0.4) at east and 38 (SD 4) at a typical other site", or None if no site is distant."""
+    distant = find_distant_sites(scales)
+    if not distant:
+        return None
+    parts = [f"{format_scale(scales[index])} at {names[index]}" for index in distant[:MAX_NAMED_SITES]]
+    if len(distant) > MAX_NAMED_SITES:
+        parts.append(f"also far off at {len(distant) - MAX_NAMED_SITES} more")
+    others = sorted(scale for index, scale in enumerate(scales) if index not in distant and scale.deviation > 0.0)
+    if others:
+        parts.append(f"{format_scale(others[len(others) // 2])} at a typical other site")
+    return f"{', '.join(parts[:-1])} and {parts[-1]}"
+
+
+def format_scale(scale: Scale) -> str:
+    mean = float(f"{scale.mean:.4g}")
+    deviation = float(f"{scale.deviation:.2g}")
+    return f"{mean:g} (SD {deviation:g})"

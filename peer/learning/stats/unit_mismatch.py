@@ -1,11 +1,12 @@
-"""A device's comparison of its own columns with those of the other devices in a task.
+"""The comparison of the devices' scales in a task, from the statistics that a device already holds. Nothing is sent.
 
-It subtracts the device's statistics from the total that the device already holds, and only its owner sees the result. Nothing is sent.
+A device that holds only a total compares itself with the rest. One that stores every device's statistics can name any of them.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
@@ -14,7 +15,7 @@ from protocol.tasks import Task
 from protocol.tensors import Arrays
 
 from .pooled_moments import zero_small_variances
-from .scale_comparison import Scale, are_distant
+from .scale_comparison import Scale, are_distant, describe_distant_sites, format_scale
 from .sufficient_statistics import MOMENTS, Floats, estimate_peer_count, nullable_columns, target_unit, units
 
 MAX_NAMED_COLUMNS: Final = 3
@@ -34,16 +35,41 @@ def describe_unit_mismatch(task: Task, own: Arrays, pooled: Arrays) -> str | Non
     pooled_moments = _read_moments(task, pooled, round(estimate_peer_count(pooled) or 1.0))
     if own_moments is None or pooled_moments is None:
         return None
+    clauses = []
+    for index, name in _list_measurements(task).items():
+        scale = Scale(*own_moments[1:, index].tolist())
+        others = _subtract_moments(pooled_moments[:, index], own_moments[:, index])
+        if others is not None and are_distant(scale, others):
+            clauses.append(f"{name} averages {format_scale(scale)} here and {format_scale(others)} elsewhere")
+    return _join_clauses(clauses)
+
+
+def describe_distant_devices(task: Task, devices: Sequence[tuple[str, Arrays]]) -> str | None:
+    """Return a warning that names the devices whose values lie far from the others', or None, given each one's name and statistics."""
+    all_moments = []
+    for _, statistics in devices:
+        moments = _read_moments(task, statistics, 1.0)
+        if moments is None:
+            return None
+        all_moments.append(moments)
+    device_names = [name for name, _ in devices]
+    clauses = []
+    for index, name in _list_measurements(task).items():
+        scales = [Scale(*moments[1:, index].tolist()) for moments in all_moments]
+        means = describe_distant_sites(device_names, scales)
+        if means is not None:
+            clauses.append(f"{name} averages {means}")
+    return _join_clauses(clauses)
+
+
+def _list_measurements(task: Task) -> dict[int, str]:
+    """Return the names of the target and of the columns that are not encoded, by their positions in the moments."""
     names = {index: column.origin for index, column in enumerate(task.columns) if column.source is None}
     names[len(task.columns)] = task.target.name
-    clauses = []
-    for index, name in names.items():
-        _, mean, deviation = own_moments[:, index].tolist()
-        others = subtract_moments(pooled_moments[:, index], own_moments[:, index])
-        if others is not None and are_distant(Scale(mean, deviation), others):
-            clauses.append(
-                f"{name} averages {mean:.4g} here and {others.mean:.4g} elsewhere (SD {deviation:.2g} and {others.deviation:.2g})"
-            )
+    return names
+
+
+def _join_clauses(clauses: list[str]) -> str | None:
     if not clauses:
         return None
     listed = clauses[:MAX_NAMED_COLUMNS]
@@ -52,7 +78,7 @@ def describe_unit_mismatch(task: Task, own: Arrays, pooled: Arrays) -> str | Non
     return f"{', '.join(listed)}: check that all devices use the same unit"
 
 
-def subtract_moments(pooled: Floats, own: Floats) -> Scale | None:
+def _subtract_moments(pooled: Floats, own: Floats) -> Scale | None:
     """Return the scale of the other devices' values, or None if they have none. Both arguments hold a count, a mean and a deviation."""
     pooled_count, pooled_mean, pooled_deviation = pooled.tolist()
     count, mean, deviation = own.tolist()

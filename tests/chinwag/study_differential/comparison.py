@@ -240,6 +240,9 @@ def is_true_refusal(message, facts, numbers):
         return facts["has_small_category"] or facts["used"] < MIN_CELL
     if "has only one level" in message or "two groups, but there are 1" in message:
         return facts["has_constant_category"]
+    if "A t-test needs at least" in message:
+        sizes = dict(facts["sizes"])
+        return len(sizes) < 2 or min(sizes.values()) < MIN_CELL
     if "separation" in message:
         return max((value or math.inf for name, value in numbers.items() if name.endswith("|se")), default=0) > 50
     if "No curve can be shown" in message:

@@ -1,0 +1,44 @@
+"""The notice in a task's status that a device's values lie far from the others'. It uses only the statistics that this device holds."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from protocol.tensors import decode
+
+from ..learning.stats.unit_mismatch import describe_distant_devices, describe_unit_mismatch
+from .model_state.stored_statistics import StoredStatistics
+from .overlay.partial_view import View
+from .secagg.statistics import SecureStatistics
+from .tasks.participation import Participation
+
+
+def describe_scales(participation: Participation, status: Mapping[str, Any], view: View) -> dict[str, Any]:
+    """Return the status field `notice` with a warning about units added to it, or {} if there is none."""
+    part = participation.statistics
+    if isinstance(part, StoredStatistics) and part.uses_cards:
+        devices = []
+        for peer, content in part.contributions.items():
+            devices.append((view.name(peer), decode(part.manifest, content.values or b"", part.encoding)))
+        warning = describe_distant_devices(participation.task, devices)
+    else:
+        warning = _compare_with_total(participation)
+    if warning is None:
+        return {}
+    return {"notice": "; ".join(filter(None, (status["notice"], warning)))}
+
+
+def _compare_with_total(participation: Participation) -> str | None:
+    task = participation.task
+    part = participation.statistics
+    if part.own is None or part.result is None or not part.is_counted or task.epsilon is not None:
+        return None
+    is_secure = isinstance(part, SecureStatistics)
+    # This device's statistics can be subtracted only from an average that has converged and includes them.
+    if not is_secure and not (part.is_shared and part.result.facts["exchanges"]):
+        return None
+    warning = describe_unit_mismatch(task, part.own, part.result.arrays)
+    if warning is not None and is_secure and task.hides_device_totals:
+        warning += " (these rows are already aggregated, so a correction may need an approval that exposes their statistics)"
+    return warning
