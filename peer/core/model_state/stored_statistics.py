@@ -47,6 +47,8 @@ class StoredStatistics(StatisticsPart):
         super().__init__(context, period_s, random)
         self.uses_cards = self.result is not None and "devices" in self.result.facts
         """True if the result comes from the cards rather than from pairwise averaging."""
+        self.contributions: dict[PeerId, DeviceStatistics] = {}
+        """Each device's statistics in the latest result that came from the cards."""
 
     @property
     def number(self) -> int:
@@ -65,6 +67,7 @@ class StoredStatistics(StatisticsPart):
         self.uses_cards = 2 <= len(shared) <= MAX_CONTRIBUTORS and len(cards) < MAX_CARDS and not is_restricted
         if not self.uses_cards:
             return None
+        self.contributions = shared
         # Peers with the same cards derive the same epoch, so they standardize features identically and can exchange weights.
         fingerprint = sha256()
         for peer, content in shared.items():
