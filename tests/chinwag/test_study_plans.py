@@ -264,7 +264,7 @@ def test_items_stand_by_themselves_as_a_journal_prints_them(run, tmp_path):
 
     forest = list_lines(files["04.svg"])
     assert ["Variable", "Events/n", "Hazard ratio (95% CI)"] in forest
-    assert ["Female", "1 (reference)"] in forest
+    assert ["Female", "136/179", "1 (reference)"] in forest
     assert "stratified by site" in files["04.html"]
     assert "The event is “Vital status: dead”." in files["04.html"]
 

@@ -49,12 +49,12 @@ def find_distant_sites(scales: Sequence[Scale]) -> list[int]:
     known = [scale for scale in scales if scale.deviation > 0.0]
     if len(known) < 2:
         return []
-    # Usually even the extremes are close, which spares the comparison of all pairs.
-    by_deviation = sorted(known, key=lambda scale: scale.deviation)
-    extremes = (min(known), max(known), by_deviation[0], by_deviation[-1])
+    # Most sites are close to the middle and to both ends, which spares them the comparison with all others.
+    known.sort()
+    landmarks = (known[0], known[len(known) // 2], known[-1])
     distant = []
     for index, scale in enumerate(scales):
-        if not any(are_distant(scale, extreme) for extreme in extremes):
+        if not any(are_distant(scale, landmark) for landmark in landmarks):
             continue
         n_distant = sum(are_distant(scale, other) for other in known)
         if 2 * n_distant >= len(known):
