@@ -45,7 +45,8 @@ _TIME_IN_NOTE: Final = re.compile(r"(?<=events after )\d+(?:\.\d+)?(?:e[-+]\d+)?
 def round_answer(answer: Answer) -> Answer:
     """Return a copy of an answer for display, in which the counts and the estimates in tables are rounded."""
     answer = round_counts(answer)
-    for table in (answer, *answer.sections):
+    tables: list[Answer | Section] = [answer, *answer.sections]
+    for table in tables:
         for row in table.table:
             row[table.keys :] = _round_estimates(table.columns[table.keys :], row[table.keys :])
     if answer.kind == "km" and not answer.has_stated_times:
