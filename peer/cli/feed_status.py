@@ -21,4 +21,6 @@ def format_feed(out: CommandOutput, feed: Mapping[str, Any], label: str, now: fl
         lines.append(f"    to repair it: {feed['next']}")
     elif feed["warning"] is not None:
         lines.append(f"    {out.bad('warning')}: {feed['warning']}")
+    if feed.get("skipped"):
+        lines.append(f"    skipped: {feed['skipped']:,}, most recently {feed['skipped_example']}")
     return lines

@@ -15,8 +15,11 @@ if TYPE_CHECKING:
     pass
 
 
-FEED_URL: Final = re.compile(r"[A-Za-z][\w+]+://")
-"""The start of the address of a database or a broker. A Windows drive has only one letter."""
+FEED_URL: Final = re.compile(r"\s*([a-z][\w+:-]*\w://|jdbc:|[a-z][\w+]+:\S*@|(.*[;?& ])?(password|pwd)=)", re.IGNORECASE)
+"""The start of the address of a database or a broker, or of any connection string that may hold a password.
+
+A Windows drive has only one letter.
+"""
 
 
 def resolve_dataset_name(reference: str, home: Path | None = None) -> str:

@@ -86,7 +86,7 @@ class MqttFeed:
         finally:
             listening.cancel()
             await asyncio.wait([listening] if writing is None else [listening, writing])
-            self._rows.close_period(None)
+            self._rows.close_period(time.time(), is_final=True)
             self._saved = ()
             await self._write()
 
@@ -103,11 +103,10 @@ class MqttFeed:
 
     def _receive(self, topic: str, payload: bytes) -> None:
         now = time.time()
-        if self._flood.is_set():
-            return
-        if self._rows.admit(now):
+        if not self._flood.is_set() and self._rows.admit(now):
             self._rows.add(topic, payload, now)
             return
+        self._rows.skip(topic, "a message in a flood")
         self._flood.set()
         # The flood counts as over only once a whole pause has passed after reconnecting.
         self._flood_ends_at = time.monotonic() + 2 * FLOOD_PAUSE_S
@@ -123,7 +122,7 @@ class MqttFeed:
                 self._write_error = error
                 rows += self._rows.pending
                 self._rows.pending.clear()
-                self._rows.pending.extend(rows)
+                self._rows.enqueue(rows)
             else:
                 self._write_error = None
                 self.state.rows = self._log.rows
@@ -134,7 +133,7 @@ class MqttFeed:
         elif self._client.is_connected:
             self.state.clear_failure()
         self.state.warning = self._rows.find_warning(now)
-        summary = (self.state.error, self.state.warning, len(self.state.columns), now // STATE_INTERVAL_S)
+        summary = (self.state.error, self.state.warning, len(self.state.sources), self.state.skipped > 0, now // STATE_INTERVAL_S)
         if summary != self._saved:
             self._saved = summary
             await asyncio.to_thread(self._feed.save_state, self.state)

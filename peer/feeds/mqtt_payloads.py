@@ -1,131 +1,138 @@
-"""Conversion of MQTT messages to named values. This module performs no I/O.
-
-A column's name depends only on the topic filters and on the message, so it is the same at every start and on every device. It leaves out
-the levels that all filters share, which usually name the installation or the device.
-
-    filter                  topic                        payload                       column
-    tele/plug/SENSOR        tele/plug/SENSOR             {"ENERGY": {"Power": 41}}     ENERGY.Power
-    zigbee2mqtt/+           zigbee2mqtt/cellar           {"humidity": 61.5}            cellar.humidity
-    node/sensor/+/state     node/sensor/pressure/state   1013.2                        pressure
-"""
+"""Parsing of MQTT payloads into fields that keep the sender's own text. This module performs no I/O."""
 
 from __future__ import annotations
 
+import json
 import math
 import re
-from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final
 
-import msgspec
-
-from ..tabular.io.label_text import shorten_label
-
-Value = float | str
-
-TIME_COLUMN: Final = "time"
-
-WILDCARDS: Final = ("+", "#")
-
-GENERIC_LEVELS: Final = ("state", "value")
-"""Last levels of a topic that do not say what was measured."""
-
-MISSING_TEXTS: Final = frozenset({"", "nan", "none", "null", "unknown", "unavailable"})
+MISSING_TEXTS: Final = frozenset({"", "nan", "-nan", "none", "null", "unknown", "unavailable"})
 
 SWITCH_TEXTS: Final = frozenset({"on", "off", "true", "false", "open", "closed"})
 """The only plain texts that are readings. Others are log lines, commands or availability messages."""
 
+TIME_KEYS: Final = frozenset({"time", "timestamp", "ts", "datetime"})
+
 NUMBER: Final = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?", re.ASCII)
 
-TIMESTAMP: Final = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d")
-"""Times in a payload are skipped. They come from the sender's clock, which is often unset, and the row has the time of arrival."""
+HEX_ADDRESS: Final = re.compile(r"\d{2,}[eE]\d+|\d[eE]\d{3,}")
+"""Pattern for addresses such as 26011E23, which only look like numbers."""
+
+DECIMAL_COMMA: Final = re.compile(r"[+-]?(0,\d+|\d+,(\d{1,2}|\d{4,}))", re.ASCII)
+"""Pattern for numbers such as 21,5. With three digits after it, the comma could also separate thousands."""
+
+WITH_UNIT: Final = re.compile(r"(?P<number>[+-]?[\d.,]+) ?°?(?P<unit>%|[^\W\d_]{1,3}3?(/[hs])?)")
+
+STRING_OR_NON_FINITE: Final = re.compile(r'(?P<string>"(?:[^"\\]|\\.)*+"?)|-?\b(nan|inf|infinity)\b', re.IGNORECASE)
+"""JSON has no NaN, but firmware that formats numbers with printf sends it."""
 
 MAX_PAYLOAD_BYTES: Final = 16 * 1024
 """Larger messages are device lists or images. A reading of a three-phase meter takes about 1 KiB."""
 
 MAX_DEPTH: Final = 4
-MAX_LIST_ITEMS: Final = 16
 MAX_TEXT_CHARS: Final = 64
 
+MAX_LIST_ITEMS: Final = 32
+"""This covers the cells of a battery. A longer list would use up the table's columns."""
 
-def check_topic_filter(topic_filter: str) -> str | None:
-    """Return what is wrong with a topic filter, or None if it is valid."""
-    levels = topic_filter.split("/")
-    if not topic_filter or not topic_filter.isprintable() or len(topic_filter) > 1000:
-        return "it must have 1 to 1,000 printable characters"
-    if any(wildcard in level and level != wildcard for level in levels for wildcard in WILDCARDS):
-        return "+ and # must stand alone between slashes"
-    if "#" in levels[:-1]:
-        return "# must be the last level"
-    return None
+EXAMPLE_CHARS: Final = 30
 
 
-class PayloadDecoder:
-    """Decoder of the messages that match a set of topic filters."""
+@dataclass(frozen=True, slots=True)
+class Field:
+    """One value of a message. `path` holds its keys in a JSON document, or the unit of a plain number that states one."""
 
-    def __init__(self, topic_filters: Sequence[str]) -> None:
-        filters = [topic_filter.split("/") for topic_filter in topic_filters]
-        self._n_leading = _count_shared_levels(filters)
-        self._n_trailing = _count_shared_levels([levels[self._n_leading :][::-1] for levels in filters])
-
-    def decode(self, topic: str, payload: bytes) -> dict[str, Value]:
-        """Return the values of a message by column name. The result is empty if the message holds no reading."""
-        if len(payload) > MAX_PAYLOAD_BYTES:
-            return {}
-        levels = topic.split("/")
-        distinctive = levels[self._n_leading : len(levels) - self._n_trailing]
-        text = payload.decode(errors="replace").strip()
-        if text.startswith("{"):
-            try:
-                document = msgspec.json.decode(text)
-            except (msgspec.DecodeError, RecursionError):
-                return {}
-            return {_format_name([*distinctive, *path]): value for path, value in _flatten(document, ())}
-        value = _convert_text(text.strip('"'))
-        if value is None or (isinstance(value, str) and value.lower() not in SWITCH_TEXTS):
-            return {}
-        if len(levels) > 1 and levels[-1] in GENERIC_LEVELS:
-            levels.pop()
-        return {_format_name(levels[self._n_leading :] or levels[-1:]): value}
+    path: tuple[str, ...]
+    text: str
+    is_number: bool
 
 
-def _count_shared_levels(filters: Sequence[Sequence[str]]) -> int:
-    """Return the number of leading levels that are the same literal text in all filters."""
-    shared = 0
-    for levels in zip(*filters, strict=False):
-        if len(set(levels)) > 1 or levels[0] in WILDCARDS:
-            break
-        shared += 1
-    return shared
+@dataclass(slots=True)
+class Payload:
+    """The fields of each record in a message, and a description of each part that was skipped. `is_plain` is false for JSON."""
+
+    records: list[list[Field]] = field(default_factory=list)
+    skipped: list[str] = field(default_factory=list)
+    is_plain: bool = False
 
 
-def _flatten(node: Any, path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], Value]]:
-    """Yield the path and the value of every reading in a JSON document. List items are numbered from 1."""
-    if isinstance(node, list) and len(node) <= MAX_LIST_ITEMS:
-        node = {str(number): item for number, item in enumerate(node, 1)}
-    if isinstance(node, dict):
-        for key, child in node.items() if len(path) < MAX_DEPTH else ():
-            yield from _flatten(child, (*path, key))
+def parse_payload(data: bytes) -> Payload:
+    """Parse a number, a switch state or a JSON document. A list of objects that each have a time gives one record for each."""
+    if len(data) > MAX_PAYLOAD_BYTES:
+        return Payload(skipped=[f"a message above {MAX_PAYLOAD_BYTES // 1024} KiB"])
+    text = data.decode("utf-8-sig", errors="replace").strip("\0 \t\r\n")
+    if not text.startswith(("{", "[")):
+        return _parse_plain(text.strip('"'))
+    text = STRING_OR_NON_FINITE.sub(lambda match: match["string"] or "null", text)
+    try:
+        document = json.loads(text, parse_int=str, parse_float=str, strict=False)
+    except (ValueError, RecursionError):
+        return Payload(skipped=["invalid JSON"])
+
+    records = [document]
+    if isinstance(document, list) and all(map(_has_time, document)):
+        records = document
+    payload = Payload()
+    for record in records:
+        payload.records.append([])
+        _collect_fields(record, (), payload)
+    return payload
+
+
+def _has_time(node: Any) -> bool:
+    return isinstance(node, dict) and any(key.lower() in TIME_KEYS for key in node)
+
+
+def _parse_plain(text: str) -> Payload:
+    if text.lower() in MISSING_TEXTS:
+        return Payload()
+    if text.lower() in SWITCH_TEXTS:
+        return Payload([[Field((), text, is_number=False)]], is_plain=True)
+    number = text
+    path: tuple[str, ...] = ()
+    measurement = WITH_UNIT.fullmatch(text)
+    if measurement is not None:
+        # The unit becomes part of the name, so that 900 W and 1.2 kW cannot end up in one column.
+        number = measurement["number"]
+        path = (measurement["unit"].replace("%", "percent"),)
+    if DECIMAL_COMMA.fullmatch(number):
+        number = number.replace(",", ".")
+    if not _is_number(number):
+        return Payload(skipped=[f"the text {text[:EXAMPLE_CHARS]!r}"])
+    return Payload([[Field(path, number, is_number=True)]], is_plain=True)
+
+
+def _collect_fields(node: Any, path: tuple[str, ...], payload: Payload) -> None:
+    """Add the values below a node of a JSON document to the last record. List items are numbered from 1."""
+    problem = None
+    if isinstance(node, list) and len(node) > MAX_LIST_ITEMS:
+        problem = f"a list of more than {MAX_LIST_ITEMS} items"
+    elif isinstance(node, list | dict) and len(path) == MAX_DEPTH:
+        problem = f"nesting beyond {MAX_DEPTH} levels"
+    elif isinstance(node, list):
+        for number, child in enumerate(node, 1):
+            _collect_fields(child, (*path, str(number)), payload)
+    elif isinstance(node, dict):
+        for key, child in node.items():
+            _collect_fields(child, (*path, key), payload)
     elif isinstance(node, bool):
-        yield path, str(node).lower()
-    elif isinstance(node, int | float | str):
-        value = _convert_text(str(node).strip())
-        if value is not None:
-            yield path, value
+        payload.records[-1].append(Field(path, str(node).lower(), is_number=False))
+    elif node is not None:
+        text = node.strip()
+        if len(text) > MAX_TEXT_CHARS or not text.isprintable():
+            problem = "a long or unprintable text"
+        elif text.lower() not in MISSING_TEXTS:
+            payload.records[-1].append(Field(path, text, _is_number(text)))
+    if problem is None:
+        return
+    if path:
+        problem += f" in {'.'.join(path)[:EXAMPLE_CHARS]!r}"
+    payload.skipped.append(problem)
 
 
-def _convert_text(text: str) -> Value | None:
-    """Return a text as a number or a category, or None if it is neither."""
-    if NUMBER.fullmatch(text):
-        number = float(text)
-        return number if math.isfinite(number) else None
-    if text.lower() in MISSING_TEXTS or len(text) > MAX_TEXT_CHARS or not text.isprintable() or TIMESTAMP.match(text):
-        return None
-    return text
-
-
-def _format_name(parts: Sequence[str]) -> str:
-    """Join the parts of a column name, without the characters that have a meaning in a CSV header or in a mapping."""
-    name = re.sub(r"[^\w. -]", "_", ".".join(filter(None, parts))).strip() or "value"
-    if name.lower() == TIME_COLUMN:
-        return "sender_time"
-    return shorten_label(name)
+def _is_number(text: str) -> bool:
+    if len(text) > MAX_TEXT_CHARS or not NUMBER.fullmatch(text) or HEX_ADDRESS.fullmatch(text):
+        return False
+    return math.isfinite(float(text))

@@ -6,11 +6,13 @@ This module performs no I/O and takes time as an argument.
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
 
-from .mqtt_payloads import TIME_COLUMN, PayloadDecoder, Value
+from ..tabular.io.output_format import OutputFormat
+from .mqtt_columns import TIME_COLUMN, ColumnNamer
+from .mqtt_payloads import Field, parse_payload
+from .mqtt_periods import PeriodMerger
 from .storage import FeedState, MqttSettings
 
 MAX_COLUMNS: Final = 200
@@ -34,11 +36,8 @@ COLUMN_WARNING_S: Final = 7 * DAY_S
 
 MAX_NAMED_COLUMNS: Final = 3
 
-
-@dataclass(slots=True)
-class _Mean:
-    total: float = 0.0
-    count: int = 0
+CELL_FORMAT: Final = OutputFormat(is_safe=True)
+"""Anyone who can publish to the broker chooses the texts, and the owner may open the log in a spreadsheet."""
 
 
 class RowAssembler:
@@ -49,12 +48,11 @@ class RowAssembler:
         self.max_rate = MAX_ROWS_PER_S if settings.every_s is None else MAX_MERGED_MESSAGES_PER_S
         self._every_s = settings.every_s
         self._state = state
-        self._decoder = PayloadDecoder(settings.topics)
+        self._namer = ColumnNamer(settings, state.sources)
         self._started_at = now
         self._tokens = float(MAX_BURST_MESSAGES)
         self._refilled_at = now
-        self._period_start = 0.0
-        self._period: dict[str, _Mean | str] = {}
+        self._merger = None if settings.every_s is None else PeriodMerger(settings.every_s, self.skip)
         self._unusable_topic: str | None = None
         self._rejection: tuple[str, float] | None = None
         """The reason for which a value was last rejected, and when."""
@@ -71,36 +69,38 @@ class RowAssembler:
 
     def add(self, topic: str, payload: bytes, now: float) -> None:
         """Record a message that arrived at the Unix time `now`."""
-        decoded = self._decoder.decode(topic, payload)
-        values = {name: value for name, value in decoded.items() if self._accept(name, value, now)}
-        if not values:
-            self._unusable_topic = topic
-            return
-        self._state.updated_at = now
-        if self._every_s is None:
-            self._emit(now, "milliseconds", values)
-            return
-        self.close_period(now)
-        self._period_start = _find_period_start(now, self._every_s)
-        for name, value in values.items():
-            if isinstance(value, str):
-                self._period[name] = value
+        parsed = parse_payload(payload)
+        for description in parsed.skipped:
+            self.skip(topic, description)
+        self._unusable_topic = topic
+        for record in parsed.records:
+            fields = self._name_fields(topic, record, now, is_plain=parsed.is_plain)
+            if not fields:
                 continue
-            mean = self._period.get(name)
-            if not isinstance(mean, _Mean):
-                mean = self._period[name] = _Mean()
-            mean.total += value
-            mean.count += 1
+            self._unusable_topic = None
+            self._state.updated_at = now
+            if self._merger is None:
+                self._emit(now, "milliseconds", {name: field.text for name, field in fields.items()})
+            else:
+                self.close_period(now)
+                self._merger.add(topic, fields, now)
 
-    def close_period(self, now: float | None) -> None:
-        """Emit the row of the current period if it has ended by `now`, or in any case if `now` is None."""
-        if not self._period or self._every_s is None:
-            return
-        if now is not None and _find_period_start(now, self._every_s) == self._period_start:
-            return
-        values = {name: each if isinstance(each, str) else each.total / each.count for name, each in self._period.items()}
-        self._emit(self._period_start, "seconds", values)
-        self._period = {}
+    def skip(self, topic: str, description: str) -> None:
+        """Count a message or a value that is not recorded."""
+        self._state.record_skip(f"{description} on {topic[:100]!r}")
+
+    def close_period(self, now: float, *, is_final: bool = False) -> None:
+        """Emit the rows of the current period if it has ended by `now`, or in any case if `is_final` is true."""
+        if self._merger is not None:
+            for start, cells in self._merger.close(now, is_final=is_final):
+                self._emit(start, "seconds", cells)
+
+    def enqueue(self, rows: list[dict[str, str]]) -> None:
+        """Add rows to `pending`, and count the oldest ones that no longer fit."""
+        n_lost = len(self.pending) + len(rows) - MAX_PENDING_ROWS
+        if n_lost > 0:
+            self._state.record_skip("a row that could not be written in time", n_lost)
+        self.pending.extend(rows)
 
     def find_warning(self, now: float) -> str | None:
         """Return the most important problem with the messages, or None."""
@@ -118,10 +118,22 @@ class RowAssembler:
             return f"No value of {listed} has arrived for more than a day. Was a sensor renamed or switched off?"
         return None
 
-    def _accept(self, name: str, value: Value, now: float) -> bool:
+    def _name_fields(self, topic: str, record: list[Field], now: float, *, is_plain: bool) -> dict[str, Field]:
+        """Return the fields that fit the table, by column."""
+        fields = {}
+        # Of two keys with the same natural name, the last one gets it, because logs from Chinwag 0.5.0 hold its values.
+        for field in reversed(record):
+            name = self._namer.find(topic, field.path, is_plain=is_plain)
+            if self._accept(name, now, is_number=field.is_number):
+                self._namer.reserve(name, topic, field.path)
+                fields[name] = field
+            else:
+                self.skip(topic, f"a value of {name}")
+        return dict(reversed(fields.items()))
+
+    def _accept(self, name: str, now: float, *, is_number: bool) -> bool:
         """Return True if a value fits the table, and register its column if it is new."""
         state = self._state
-        is_number = not isinstance(value, str)
         if name not in state.columns:
             if len(state.columns) >= MAX_COLUMNS:
                 self._rejection = f"The table has {MAX_COLUMNS} columns, so {name} and others are not recorded. Use a narrower topic.", now
@@ -137,16 +149,9 @@ class RowAssembler:
         state.last_seen[name] = now
         return True
 
-    def _emit(self, at: float, precision: str, values: dict[str, Value]) -> None:
+    def _emit(self, at: float, precision: str, cells: dict[str, str]) -> None:
         # Local time with its offset gives the time of day to calendar features, and stays unambiguous when summer time ends.
         row = {TIME_COLUMN: datetime.fromtimestamp(at).astimezone().isoformat(timespec=precision)}
-        for name, value in values.items():
-            row[name] = value if isinstance(value, str) else f"{value:.15g}"
-        self.pending.append(row)
-
-
-def _find_period_start(now: float, every_s: int) -> float:
-    """Return the start of the period that contains `now`. Periods are aligned with the local clock."""
-    offset = datetime.fromtimestamp(now).astimezone().utcoffset()
-    offset_s = offset.total_seconds() if offset else 0.0
-    return (now + offset_s) // every_s * every_s - offset_s
+        for name, cell in cells.items():
+            row[name] = CELL_FORMAT.text(cell)
+        self.enqueue([row])

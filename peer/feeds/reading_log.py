@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from ..home.atomic_files import TEMPORARY_SUFFIX, replace_file, sync_file
-from .mqtt_payloads import TIME_COLUMN
+from .mqtt_columns import TIME_COLUMN
 
 KEPT_FRACTION: Final = 0.75
 """Fraction of the size limit that remains when a log is full. Dropping much at once keeps rewrites rare."""

@@ -15,6 +15,7 @@ import re
 import sys
 import threading
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
 from datetime import timedelta
 from decimal import Decimal
 from pathlib import Path
@@ -23,29 +24,42 @@ from urllib.parse import quote
 
 import msgspec
 import sqlalchemy
-from sqlalchemy.engine import URL, Connection
+from sqlalchemy.engine import Connection
 
-from ..home.atomic_files import sync_file
+from .sql_addresses import list_secrets
+from .sql_connection import ExportFailed, TimeText, connect
 from .sql_feed import ExportReport, ExportRequest
 from .storage import SqlSettings
+from .table_update import TableUpdate
 
-BATCH_ROWS: Final = 2000
-"""Rows that are fetched at once. With cells of 10 kB, they take 20 MB per column."""
-
-CONNECT_TIMEOUT_S: Final = 15
+MAX_BATCH_ROWS: Final = 500
+BATCH_BYTES: Final = 2**21
+"""Limits on what is fetched at once. Batches start with one row and double, so that wide rows are noticed before they fill the memory."""
 
 MAX_REASON_CHARS: Final = 300
 
-DEFAULT_DRIVERS: Final = {"postgresql": "postgresql+psycopg", "mysql": "mysql+pymysql", "mariadb": "mariadb+pymysql"}
-"""The drivers of the extra `sql`, for URLs that name none."""
-
 NUMBER_TYPES: Final = frozenset({int, float, Decimal, timedelta})
+
+EXIT_LOCK: Final = threading.Lock()
+"""Keeps one thread from exiting while the other is still deleting files."""
+
+
+def _convert_bytes(value: bytes) -> object:
+    """Return the text in a binary column. Other content becomes a number if it is a flag of one byte, and otherwise hexadecimal."""
+    with suppress(UnicodeDecodeError):
+        text = value.rstrip(b"\0").decode()  # BINARY columns are padded with zeros.
+        if text.isprintable() and (text or not value):
+            return text
+    if len(value) == 1:
+        return value[0]
+    return f"0x{value.hex()}"
+
 
 CONVERTERS: Final[dict[type, Callable[[Any], object]]] = {
     bool: lambda value: "true" if value else "false",
     Decimal: lambda value: format(value, "f"),
     timedelta: timedelta.total_seconds,
-    bytes: lambda value: value[0] if len(value) == 1 else f"0x{value.hex()}",  # MySQL returns BIT(1) as one byte.
+    bytes: _convert_bytes,
     memoryview: lambda value: f"0x{value.hex()}",
     dict: lambda value: json.dumps(value, default=str),
     list: lambda value: json.dumps(value, default=str),
@@ -61,80 +75,50 @@ FAILURE_PATTERNS: Final = {
 """Patterns that recognize each kind of failure in a driver's message."""
 
 
-class ExportFailed(Exception):
-    """The export cannot be completed. `kind` is a key of `sql_feed.FAILURES`."""
-
-    def __init__(self, kind: str, reason: str) -> None:
-        self.kind = kind
-        self.reason = reason
-
-
 def main() -> NoReturn:
     request = msgspec.json.decode(sys.stdin.buffer.readline(), type=ExportRequest)
-    threading.Thread(target=_exit_with_parent, daemon=True).start()
+    cleanup = ExitStack()
+    threading.Thread(target=_exit_with_parent, args=(cleanup,), daemon=True).start()
     connection = None
     try:
-        connection = _connect(request.settings)
+        connection = connect(request.settings, cleanup)
         _send(ExportReport())
-        _finish(_export(connection, request))
+        update = TableUpdate(Path(request.table), Path(request.temporary))
+        cleanup.callback(update.close)
+        report = _export(connection, request, update)
+        _check_result(report, request)
+        update.commit()
+        _finish(report, cleanup)
     except ExportFailed as failure:
-        _finish(ExportReport(failure=failure.kind, reason=failure.reason))
+        _finish(ExportReport(failure=failure.kind, reason=failure.reason), cleanup)
     except Exception as error:  # Each driver has its own exceptions, and SQLAlchemy does not wrap them all.
-        _finish(_describe_error(error, request.settings, is_connected=connection is not None))
+        _finish(_describe_error(error, request.settings, is_connected=connection is not None), cleanup)
 
 
-def _finish(report: ExportReport) -> NoReturn:
-    """Send the outcome and exit without cleaning up, because a streaming cursor that is closed or freed first reads all its rows.
+def _finish(report: ExportReport | None, cleanup: ExitStack) -> NoReturn:
+    """Delete the temporary files, send the outcome, if any, and exit.
 
-    The server rolls back when the socket closes.
+    The cursor stays open, because a streaming cursor that is closed or freed first reads all its rows. The server rolls back when the
+    socket closes.
     """
-    _send(report)
-    os._exit(0)
+    with EXIT_LOCK:
+        with suppress(OSError):
+            cleanup.close()
+        if report is not None:
+            with suppress(OSError):
+                _send(report)
+        os._exit(0)
 
 
-def _exit_with_parent() -> None:
+def _exit_with_parent(cleanup: ExitStack) -> None:
     while os.read(0, 4096):
         pass
-    os._exit(1)
+    _finish(None, cleanup)
 
 
 def _send(report: ExportReport) -> None:
     sys.stdout.buffer.write(msgspec.json.encode(report) + b"\n")
     sys.stdout.buffer.flush()
-
-
-def _connect(settings: SqlSettings) -> Connection:
-    """Open a connection that cannot write, and on which the server ends a statement that takes too long."""
-    url = _build_url(settings)
-    backend = url.get_backend_name()
-    if backend == "sqlite" and not Path(url.database or "").is_file():  # SQLite would create the file.
-        raise ExportFailed("connect", f"there is no file {url.database}")
-    has_timeout_option = url.get_driver_name() in ("psycopg", "psycopg2", "pymysql", "mysqldb")
-    arguments = {"connect_timeout": CONNECT_TIMEOUT_S} if has_timeout_option else {}
-    connection = sqlalchemy.create_engine(url, poolclass=sqlalchemy.NullPool, connect_args=arguments).connect()
-    for statement in _list_session_statements(connection, settings.timeout_s):
-        connection.exec_driver_sql(statement)
-    return connection
-
-
-def _build_url(settings: SqlSettings) -> URL:
-    url = sqlalchemy.make_url(settings.url)
-    return url.set(drivername=DEFAULT_DRIVERS.get(url.drivername, url.drivername), password=settings.password)
-
-
-def _list_session_statements(connection: Connection, timeout_s: int) -> list[str]:
-    dialect = connection.dialect
-    if dialect.name == "postgresql":
-        return ["SET TRANSACTION READ ONLY", f"SET LOCAL statement_timeout = {timeout_s * 1000}"]
-    if dialect.name in ("mysql", "mariadb"):
-        is_mariadb = getattr(dialect, "is_mariadb", False)
-        limit = f"max_statement_time = {timeout_s}" if is_mariadb else f"max_execution_time = {timeout_s * 1000}"
-        return ["SET SESSION TRANSACTION READ ONLY", f"SET SESSION {limit}", "START TRANSACTION READ ONLY"]
-    if dialect.name == "sqlite":
-        return ["PRAGMA query_only = ON"]
-    if dialect.name == "oracle":
-        return ["SET TRANSACTION READ ONLY"]
-    return []  # The transaction is still never committed.
 
 
 def _build_query(connection: Connection, settings: SqlSettings) -> str:
@@ -153,7 +137,7 @@ def _build_query(connection: Connection, settings: SqlSettings) -> str:
     return str(query.compile(connection))
 
 
-def _export(connection: Connection, request: ExportRequest) -> ExportReport:
+def _export(connection: Connection, request: ExportRequest, update: TableUpdate) -> ExportReport:
     query = _build_query(connection, request.settings)
     # Without parameters, the driver leaves the percent signs and colons of the query alone.
     result = connection.execution_options(stream_results=True, no_parameters=True).exec_driver_sql(query)
@@ -168,18 +152,19 @@ def _export(connection: Connection, request: ExportRequest) -> ExportReport:
     positions = [names.index(name) for name in columns]
     types: list[set[type]] = [set() for _ in columns]
     rows = 0
-    with open(request.path, "wb") as file:
-        file.write(_format_lines([columns]))
-        while batch := result.fetchmany(BATCH_ROWS):
-            cells = list(zip(*batch, strict=True))
-            converted = [_convert_column(cells[position], seen) for position, seen in zip(positions, types, strict=True)]
-            file.write(_format_lines(list(zip(*converted, strict=True))))
-            rows += len(batch)
-            if file.tell() > request.max_bytes:
-                raise ExportFailed("size", f"it exceeds {request.max_bytes // 2**20} MiB after {rows:,} rows")
-            _send(ExportReport(rows=rows))
-        file.flush()
-        sync_file(file.fileno())
+    batch_rows = 1
+    update.write(_format_lines([columns]))
+    while batch := result.fetchmany(batch_rows):
+        cells = list(zip(*batch, strict=True))
+        converted = [_convert_column(cells[position], seen) for position, seen in zip(positions, types, strict=True)]
+        lines = _format_lines(list(zip(*converted, strict=True)))
+        update.write(lines)
+        rows += len(batch)
+        if update.size_bytes > request.max_bytes:
+            raise ExportFailed("size", f"it exceeds {request.max_bytes // 2**20} MiB after {rows:,} rows")
+        _send(ExportReport(rows=rows))
+        fitting_rows = 1 + BATCH_BYTES * len(batch) // len(lines)
+        batch_rows = min(2 * batch_rows, fitting_rows, MAX_BATCH_ROWS)
     return ExportReport(
         rows=rows,
         is_complete=True,
@@ -190,9 +175,21 @@ def _export(connection: Connection, request: ExportRequest) -> ExportReport:
     )
 
 
+def _check_result(report: ExportReport, request: ExportRequest) -> None:
+    """Raise ExportFailed if a complete result must not replace the table."""
+    if not report.rows:  # A warehouse often empties a table before it fills it again.
+        raise ExportFailed("empty", "")
+    retyped = [column for column in report.text_columns if column in request.numeric_columns]
+    if retyped:
+        raise ExportFailed("columns", f"there are no longer numbers in {', '.join(retyped)}")
+    lost = set(request.replaced_columns) - set(report.columns)
+    if 2 * len(lost) > len(request.replaced_columns):
+        raise ExportFailed("other", "")
+
+
 def _convert_column(values: Sequence[Any], seen: set[type]) -> Sequence[Any]:
     """Prepare a column's values for the CSV writer, and add their types to `seen`."""
-    types = set(map(type, values)) - {type(None)}
+    types = set(map(type, values)) - {type(None), TimeText}
     seen |= types
     if types.isdisjoint(CONVERTERS):
         return values
@@ -216,14 +213,16 @@ def _describe_error(error: Exception, settings: SqlSettings, *, is_connected: bo
         if re.search(pattern, message, re.IGNORECASE):
             kind = candidate
             break
+    if kind == "connect" and re.search(r"\b(ssl|tls)|certificate", message, re.IGNORECASE):
+        kind = "tls"
     if isinstance(error, ImportError | sqlalchemy.exc.NoSuchModuleError):
         kind = "driver"
     elif getattr(error, "connection_invalidated", False):
         kind = "lost"
     elif isinstance(error, OSError) and is_connected:
         kind = "disk"
-    if settings.password:
-        reason = reason.replace(settings.password, "***").replace(quote(settings.password, safe=""), "***")
+    for secret in list_secrets(settings):
+        reason = reason.replace(secret, "***").replace(quote(secret, safe=""), "***")
     return ExportReport(failure=kind, reason=reason[:MAX_REASON_CHARS])
 
 

@@ -1,13 +1,12 @@
 """A feed that copies a table or the result of a query from an SQL database at regular intervals.
 
-A child process (`sql_export.py`) streams the result into a new file. That file replaces the table only if it is complete and still has the
+A child process (`sql_export.py`) streams the result. It changes the table only if the result is complete and still has the
 table's columns, so the last good table stays in use whatever goes wrong. This module does not import SQLAlchemy.
 """
 
 from __future__ import annotations
 
 import asyncio
-import filecmp
 import os
 import re
 import secrets
@@ -17,14 +16,12 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from importlib.util import find_spec
-from pathlib import Path
 from typing import Final
-from urllib.parse import unquote
 
 import msgspec
 
 from ..api_client import ControlError, Exit
-from ..home.atomic_files import TEMPORARY_SUFFIX, replace_file, sync_folder
+from ..home.atomic_files import TEMPORARY_SUFFIX
 from ..install_advice import format_install_command
 from .storage import Feed, FeedState, SqlSettings
 
@@ -42,6 +39,9 @@ RETRY_S: Final = 300.0
 
 POLL_S: Final = 5.0
 
+STATE_INTERVAL_S: Final = 86_400
+"""Seconds between writes of a state that has only newer times. The state is also written when the feed stops."""
+
 MAX_REPORT_BYTES: Final = 2**22
 """Limit on one line from the child process, which lists the names of up to several thousand columns."""
 
@@ -51,6 +51,7 @@ SQL_PACKAGES: Final = ("sqlalchemy", "psycopg[binary]", "pymysql")
 FAILURES: Final = {
     "driver": ("The database driver is missing", "for PostgreSQL and MariaDB; otherwise install the driver"),
     "connect": ("The database cannot be reached", "check the address and that the database is running"),
+    "tls": ("No secure connection can be made", "check that the server offers TLS for this host name, and give its authority with --ca"),
     "login": ("The database refuses this user and password", "check the user name, the password and the user's privileges"),
     "lost": ("The connection to the database was lost", "check the network and the database's log"),
     "timeout": ("The query took too long", "select fewer rows, or allow more time with --timeout"),
@@ -68,22 +69,23 @@ FAILURES: Final = {
 REFRESH_OPTIONS: Final = {"login": "--new-password", "columns": "--new-columns"}
 """The option of `chinwag data refresh` that repairs a kind of failure."""
 
-URL: Final = re.compile(r"(?P<scheme>[\w+]+)://(?:(?P<user>[^:/]*)(?::(?P<password>.*))?@)?(?P<rest>[^@]*)", re.DOTALL)
-"""The password extends to the last @, so that no part of it can be taken for the host."""
-
-PASSWORD_OPTION: Final = re.compile(r"(?<=[?&])(?:password|passwd)=(?P<password>[^&]*)&?")
-
 QUERY_START: Final = re.compile(r"(\s|--[^\n]*\n|/\*.*?\*/|\()*+(select|with|values|table)\b", re.IGNORECASE | re.DOTALL)
 
 QUOTED_OR_COMMENT: Final = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|--[^\n]*|/\*.*?\*/""", re.DOTALL)
 
 
 class ExportRequest(msgspec.Struct, frozen=True):
-    """The job of the child process: to write `columns`, or all if it is empty, to the file `path`."""
+    """The job of the child process: to write `columns`, or all if it is empty, to the file `table`.
+
+    The result must still have numbers in `numeric_columns`, and at least half of the `replaced_columns`.
+    """
 
     settings: SqlSettings
-    path: str
+    table: str
+    temporary: str
     columns: list[str]
+    numeric_columns: list[str]
+    replaced_columns: list[str]
     max_bytes: int
 
 
@@ -113,26 +115,6 @@ class UpdateFailed(ControlError):
         self.kind = kind
 
 
-def split_database_url(text: str) -> tuple[str, str | None, str | None]:
-    """Return a database URL without its password, the user name and the password. Raises ControlError."""
-    if text.lower().startswith("sqlite:///"):  # The daemon has another working directory.
-        return f"sqlite:///{Path(text[len('sqlite:///') :]).expanduser().absolute()}", None, None
-    # An option is split off first, because an @ in it would otherwise end the user's name.
-    option = PASSWORD_OPTION.search(text)
-    if option is not None:
-        text = text[: option.start()] + text[option.end() :]
-    match = URL.fullmatch(text)
-    if match is None:
-        raise ControlError("This is not the address of a database.", "write postgresql://USER@HOST/DATABASE", Exit.USAGE)
-    password = match["password"] if option is None else option["password"]
-    scheme = match["scheme"].lower()
-    if scheme == "postgres":
-        scheme = "postgresql"
-    login = match["user"].replace("@", "%40") + "@" if match["user"] else ""
-    url = f"{scheme}://{login}{match['rest'].rstrip('?&')}"
-    return url, match["user"] or None, unquote(password) if password else None
-
-
 def normalize_query(query: str) -> str:
     """Return a query without its final semicolon. Raises ControlError unless it is a single statement that selects rows."""
     code = QUOTED_OR_COMMENT.sub(lambda match: " " * len(match[0]), query)
@@ -158,19 +140,13 @@ async def update_table(
     """
     _delete_stale_files(feed, settings)
     temporary = feed.folder / f"{secrets.token_hex(4)}{TEMPORARY_SUFFIX}"
+    request = ExportRequest(
+        settings, str(feed.table), str(temporary), previous.columns, previous.numeric_columns, list(replaced_columns), MAX_TABLE_BYTES
+    )
     try:
-        temporary.touch(mode=0o600)
-        report = await _run_export(ExportRequest(settings, str(temporary), previous.columns, MAX_TABLE_BYTES), on_progress)
+        report = await _run_export(request, on_progress)
         if report.failure is not None:
             raise UpdateFailed(report.failure, report.reason, name)
-        if not report.rows:  # A warehouse often empties a table before it fills it again.
-            raise UpdateFailed("empty", "", name)
-        retyped = [column for column in report.text_columns if column in previous.numeric_columns]
-        if retyped:
-            raise UpdateFailed("columns", f"there are no longer numbers in {', '.join(retyped)}", name)
-        if 2 * len(set(replaced_columns) - set(report.columns)) > len(replaced_columns):
-            raise UpdateFailed("other", "", name)
-        await asyncio.to_thread(_replace_if_changed, temporary, feed.table)
     except OSError as error:
         raise UpdateFailed("disk", error.strerror or str(error), name) from None
     finally:
@@ -192,13 +168,6 @@ def _delete_stale_files(feed: Feed, settings: SqlSettings) -> None:
         with suppress(OSError):
             if time.time() - path.stat().st_mtime > settings.timeout_s + START_S:
                 path.unlink()
-
-
-def _replace_if_changed(new: Path, table: Path) -> None:
-    """Replace the table unless it is unchanged, in which case its readers need not read it again."""
-    if not table.exists() or not filecmp.cmp(new, table, shallow=False):
-        replace_file(new, table)
-        sync_folder(table.parent)
 
 
 async def _run_export(request: ExportRequest, on_progress: Callable[[int], None]) -> ExportReport:
@@ -257,14 +226,18 @@ class SqlFeed:
     async def run(self) -> None:
         """Update the table whenever that is due."""
         stored = self._feed.load_state()
-        while True:
-            if (current := self._feed.load_state()) != stored:  # `chinwag data refresh` has run.
-                stored = current
-                self.state = msgspec.structs.replace(current)
-            if self.is_due(time.time()):
-                await self.update()
-                stored = self._feed.load_state()
-            await asyncio.sleep(POLL_S)
+        try:
+            while True:
+                if (current := self._feed.load_state()) != stored:  # `chinwag data refresh` has run.
+                    stored = current
+                    self.state = msgspec.structs.replace(current)
+                if self.is_due(time.time()):
+                    await self.update()
+                    stored = self._feed.load_state()
+                await asyncio.sleep(POLL_S)
+        finally:
+            if stored != self.state and stored == self._feed.load_state():
+                self._feed.save_state(self.state)
 
     def is_due(self, now: float) -> bool:
         """Return True if the next update should start."""
@@ -277,7 +250,7 @@ class SqlFeed:
 
     def _choose_retry_interval_s(self) -> float:
         """Retry soon only if that is harmless. Failed logins can lock the account, and a query that was too much stays so."""
-        is_transient = (self.state.error or "").startswith(tuple(FAILURES[kind][0] for kind in ("connect", "lost", "empty", "disk")))
+        is_transient = (self.state.error or "").startswith(tuple(FAILURES[kind][0] for kind in ("connect", "tls", "lost", "empty", "disk")))
         return min(RETRY_S, self.settings.every_s) if is_transient else self.settings.every_s
 
     async def update(self) -> None:
@@ -287,4 +260,12 @@ class SqlFeed:
         except UpdateFailed as failure:
             self.state.attempted_at = time.time()
             self.state.record_failure(failure.sentence, failure.next, self.state.attempted_at)
-        await asyncio.to_thread(self._feed.save_state, self.state)
+        if self._is_worth_saving():
+            await asyncio.to_thread(self._feed.save_state, self.state)
+
+    def _is_worth_saving(self) -> bool:
+        stored = self._feed.load_state()
+        is_recent = abs(time.time() - (stored.attempted_at or 0.0)) < STATE_INTERVAL_S
+        stored.attempted_at = self.state.attempted_at
+        stored.updated_at = self.state.updated_at
+        return stored != self.state or not is_recent

@@ -43,10 +43,14 @@ class SqlSettings(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
 
 
 class MqttSettings(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="mqtt", tag_field="kind"):
-    """The topic filters whose messages are logged. With `every_s`, the messages of each such period are merged into one row."""
+    """The topic filters whose messages are logged. With `every_s`, the messages of each such period are merged into one row.
+
+    `earlier_topics` holds the filters that the feed had before, oldest first. They only decide the names of columns.
+    """
 
     broker: BrokerSettings
     topics: tuple[str, ...]
+    earlier_topics: tuple[tuple[str, ...], ...] = ()
     every_s: int | None = None
     max_bytes: int
 
@@ -67,6 +71,10 @@ class FeedState(msgspec.Struct, kw_only=True, omit_defaults=True):
         The columns of the table, and those of them that hold numbers.
     last_seen
         For an MQTT feed, the time of the latest value in each numeric column.
+    sources
+        For an MQTT feed, the topic and the keys that fill each column, as a JSON list.
+    skipped, skipped_example
+        The number of messages and values that were not recorded, and a description of the latest.
     updated_at
         When the table was last known to be current: the end of a query, or the arrival of a reading.
     error, next
@@ -79,6 +87,9 @@ class FeedState(msgspec.Struct, kw_only=True, omit_defaults=True):
     columns: list[str] = []
     numeric_columns: list[str] = []
     last_seen: dict[str, float] = {}
+    sources: dict[str, str] = {}
+    skipped: int = 0
+    skipped_example: str | None = None
     updated_at: float | None = None
     attempted_at: float | None = None
     failing_since: float | None = None
@@ -92,6 +103,11 @@ class FeedState(msgspec.Struct, kw_only=True, omit_defaults=True):
         self.next = advice
         if self.failing_since is None:
             self.failing_since = now
+
+    def record_skip(self, example: str, count: int = 1) -> None:
+        """Count messages or values that are not recorded."""
+        self.skipped += count
+        self.skipped_example = example
 
     def clear_failure(self) -> None:
         """Record that the feed works."""
@@ -194,4 +210,6 @@ def describe_feed(feed: Feed, name: str, settings: Settings | None, state: FeedS
         "error": state.error,
         "next": state.next,
         "warning": state.warning,
+        "skipped": state.skipped,
+        "skipped_example": state.skipped_example,
     }

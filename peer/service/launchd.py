@@ -23,7 +23,8 @@ def _build_plan(peer: ServiceTarget, folder: Path, domain: str, extra_properties
     file, log = folder / f"{SERVICE_NAME}.plist", str(peer.home / "daemon.log")
     properties = {
         "Label": SERVICE_NAME,
-        "ProgramArguments": list(peer.build_command("start", "--json", "--own-log")),
+        "ProgramArguments": list(peer.build_command("start", "--json", "--own-log", module="peer.service.launchd_job")),
+        "ProcessType": "Interactive",  # macOS throttles the CPU and disk of other jobs, for which all peers would wait.
         "RunAtLoad": True,
         "KeepAlive": {"SuccessfulExit": False},
         "ThrottleInterval": RESTART_DELAY_S,

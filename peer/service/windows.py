@@ -17,8 +17,9 @@ SETTINGS = {
     "StopIfGoingOnBatteries": "false",
     "StartWhenAvailable": "true",
     "ExecutionTimeLimit": "PT0S",
+    "Priority": "4",
 }
-"""Overrides for the scheduler's defaults, which start no task on battery power and stop any task after three days."""
+"""Overrides for the scheduler's defaults, which start no task on battery power, stop it after three days and lower its priority."""
 
 RESTART_POLICY = {"Interval": "PT1M", "Count": "255"}
 """The shortest interval and the highest count that the scheduler accepts.

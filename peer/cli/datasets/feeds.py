@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
+import signal
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -19,12 +20,14 @@ import click
 from msgspec.structs import replace
 
 from ...api_client import Control, ControlError, Exit
-from ...feeds.mqtt_payloads import check_topic_filter
-from ...feeds.sql_feed import UpdateFailed, normalize_query, split_database_url, update_table
+from ...feeds.mqtt_columns import check_topic_filter
+from ...feeds.sql_addresses import resolve_tls_files, split_database_url
+from ...feeds.sql_feed import UpdateFailed, normalize_query, update_table
 from ...feeds.storage import Feed, FeedState, MqttSettings, Settings, SqlSettings, choose_folder, describe_feed, find_feed
 from ...home.config import Home
 from ...home.datasets import Dataset, DatasetRegistry, find_by_source
 from ...home.mqtt_settings import BadUrl, parse_broker_url
+from ...relay.web_proxy import remember_proxy
 from ...tabular.io.file_validation import source_id
 from ...terminal.output import CommandOutput, format_duration, plural
 from ...worker.dataset_registration import MAX_NAME_CHARS, NAME_PATTERN
@@ -81,9 +84,12 @@ def add_feed(
         raise click.UsageError(f"--name takes up to {MAX_NAME_CHARS} letters, digits, spaces, dots, hyphens and parentheses.")
     feed = _choose_feed(out.home, name, "mqtt" if is_mqtt else "sql", is_replaced=is_replaced)
     is_new = not feed.folder.exists()
+    # A terminated command must not leave a copy of the rows in a folder that no dataset knows.
+    previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         feed.create_folder()
         if isinstance(settings, MqttSettings):
+            settings = _keep_column_names(feed, settings)
             _probe_broker(out, settings, "")
             _register_log(out.home, feed, name)
             state = feed.load_state()
@@ -97,6 +103,7 @@ def add_feed(
     finally:
         if is_new and not feed.is_active:
             feed.delete_folder()
+        signal.signal(signal.SIGTERM, previous_handler)
     is_running = reload_daemon(out.home)
     out.print_result({"feed": describe_feed(feed, name, settings, state)}, *_summarize(out, name, settings, state))
     if not Home(out.home).config.exists():
@@ -127,6 +134,7 @@ def refresh_feed(out: CommandOutput, name: str, password_file: str | None, *, ha
         if password is not None and settings.broker.user is None:
             raise click.UsageError("This feed has no user name. Add it again as mqtt://USER@HOST, with --replace.")
         settings = replace(settings, broker=replace(settings.broker, password=password or settings.broker.password))
+        settings = replace(settings, broker=remember_proxy(settings.broker))
         _probe_broker(out, settings, name)
         state.clear_failure()
     else:
@@ -160,7 +168,7 @@ def reload_daemon(home: Path) -> bool:
 
 
 def _build_sql_settings(out: CommandOutput, text: str, options: FeedOptions) -> SqlSettings:
-    options.reject(("topic", "max_size", "ca"), "a database")
+    options.reject(("topic", "max_size"), "a database")
     if [options.table, options.query, options.query_file].count(None) != 2:
         raise click.UsageError("A database needs exactly one of --table, --query and --query-file.")
     every_s = DEFAULT_EVERY_S if options.every is None else options.every
@@ -172,6 +180,7 @@ def _build_sql_settings(out: CommandOutput, text: str, options: FeedOptions) -> 
     query = options.query if options.query_file is None else _read_text(options.query_file)
     query = None if query is None else normalize_query(query)
     url, user, password = split_database_url(text)
+    url = resolve_tls_files(url, options.ca)
     password = _read_password(out, options.password_file, password, user)
     return SqlSettings(url=url, password=password, table=options.table, query=query, every_s=every_s, timeout_s=timeout_s)
 
@@ -188,8 +197,9 @@ def _build_mqtt_settings(out: CommandOutput, text: str, options: FeedOptions) ->
         raise click.UsageError("--every must be between 1s and 1d for an MQTT broker.")
     try:
         broker = parse_broker_url(text)
-    except BadUrl as error:
-        raise ControlError(error.why, "write mqtt://USER@HOST, and give the topic with --topic", Exit.USAGE) from None
+    except BadUrl:  # Its message quotes the address, in which a misplaced password cannot be recognized.
+        problem = "This is not the address of an MQTT broker."
+        raise ControlError(problem, "write mqtt://USER@HOST:PORT, and give the topic with --topic", Exit.USAGE) from None
     if options.ca and not broker.uses_tls:
         raise click.UsageError("--ca needs an address that begins with mqtts:// or wss://.")
     if options.password_file and not broker.user:
@@ -197,7 +207,9 @@ def _build_mqtt_settings(out: CommandOutput, text: str, options: FeedOptions) ->
     password = _read_password(out, options.password_file, broker.password, broker.user)
     broker = replace(broker, password=password, authority=options.ca and str(Path(options.ca).absolute()))
     max_bytes = (options.max_size or DEFAULT_LOG_MIB) * 2**20
-    return MqttSettings(broker=broker, topics=tuple(dict.fromkeys(options.topic)), every_s=options.every, max_bytes=max_bytes)
+    return MqttSettings(
+        broker=remember_proxy(broker), topics=tuple(dict.fromkeys(options.topic)), every_s=options.every, max_bytes=max_bytes
+    )
 
 
 def _read_password(out: CommandOutput, file: str | None, in_url: str | None, user: str | None) -> str | None:
@@ -249,6 +261,18 @@ def _choose_feed(home: Path, name: str, kind: str, *, is_replaced: bool) -> Feed
     return choose_folder(home, kind, name)
 
 
+def _keep_column_names(feed: Feed, settings: MqttSettings) -> MqttSettings:
+    """Return the settings with the filters of the feed that they replace, if it has recorded anything."""
+    try:
+        previous = feed.load_settings()
+    except ControlError:
+        return settings
+    if not isinstance(previous, MqttSettings) or not feed.load_state().columns:
+        return settings
+    generations = dict.fromkeys([*previous.earlier_topics, previous.topics])
+    return replace(settings, earlier_topics=tuple(generations))
+
+
 def _register_log(home: Path, feed: Feed, name: str) -> None:
     """Register the table of an MQTT feed, which cannot be inspected like other files before it has rows."""
     source = str(feed.table)
@@ -292,9 +316,13 @@ def _show_rows(out: CommandOutput, message: str) -> Iterator[Callable[[int], Non
         return
     out.note(message)
 
+    noted_rows = 0
+
     def note_rows(rows: int) -> None:
-        if rows % PROGRESS_ROWS == 0:
-            out.note(f"{message}: {plural(rows, 'row')}")
+        nonlocal noted_rows
+        if rows >= noted_rows + PROGRESS_ROWS:
+            noted_rows += PROGRESS_ROWS
+            out.note(f"{message}: {plural(noted_rows, 'row')}")
 
     yield note_rows
 

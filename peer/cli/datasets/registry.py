@@ -39,7 +39,7 @@ password_file_option = click.option(
 @click.option("--timeout", type=DurationOption(), help="Time after which a query is stopped (default: 10m).")
 @click.option("--topic", metavar="FILTER", multiple=True, help="MQTT topic to record. It may contain + and #.")
 @click.option("--max-size", metavar="MIB", type=click.IntRange(1, 250), help="Size limit of an MQTT log (default: 64).")
-@click.option("--ca", type=EXISTING_FILE, help="CA certificate used to verify an MQTT broker.")
+@click.option("--ca", type=EXISTING_FILE, help="CA certificate used to verify the database or MQTT broker.")
 @click.option("--every", type=DurationOption(), help="Time between queries (default: 1h), or period whose MQTT messages make one row.")
 @password_file_option
 def add(file: str, name: str | None, replace: bool, entries: tuple[str, ...], sheet: str | None, **feed_options: Any) -> None:

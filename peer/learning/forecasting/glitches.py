@@ -13,10 +13,8 @@ import numpy as np
 from protocol.forecasts import DAY_S
 
 from ..stats.sufficient_statistics import Floats
+from .error_codes import ERROR_CODES, RESTART_CODES, is_far_outside
 from .series import Integers, Mask
-
-ERROR_CODES: Final = (-127.0, 85.0, -196.6, 185.0, -999.0, -9999.0, -32768.0, 32767.0, 65535.0)
-"""The values of a disconnected or restarting DS18B20 thermometer in °C and °F, and the usual codes of registers."""
 
 HISTORY: Final = 512
 """Number of earlier readings or changes that show what is usual."""
@@ -48,13 +46,10 @@ def find_error_codes(values: Floats) -> Mask:
         nearby = ordinary[max(position - HISTORY, 0) : max(position + MAX_SHORT_RUN, BLOCK)]
         if len(nearby) < MAX_SHORT_RUN:
             continue
-        low = nearby.min()
-        high = nearby.max()
-        distance = max(low - values[row], values[row] - high)
         # A code can recur often, but a value that fills much of the log is a real one, such as the 85 W of a lamp.
         recent = values[max(row - HISTORY, 0) : max(row + 1, BLOCK)]
-        is_common = 0.0 < values[row] < 1000.0 and np.count_nonzero(recent == values[row]) > len(recent) / 8
-        is_error[row] = distance > max(high - low, abs(values[row]) / 4) and not is_common
+        is_common = values[row] in RESTART_CODES and np.count_nonzero(recent == values[row]) > len(recent) / 8
+        is_error[row] = is_far_outside(values[row], nearby.min(), nearby.max()) and not is_common
     return is_error
 
 

@@ -120,7 +120,7 @@ def read_sqlite(path: Path, part: str | None) -> ConvertedText:
     import sqlite3
 
     try:
-        with _locate_database(path) as readable, closing(sqlite3.connect(build_read_only_uri(readable.absolute()), uri=True)) as database:
+        with locate_database(path) as readable, closing(sqlite3.connect(build_read_only_uri(readable.absolute()), uri=True)) as database:
             database.text_factory = lambda text: text.decode(errors="replace")
             database.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, MAX_SQLITE_VALUE_BYTES)
             database.execute("PRAGMA trusted_schema = OFF")
@@ -136,7 +136,7 @@ def read_sqlite(path: Path, part: str | None) -> ConvertedText:
 
 
 @contextmanager
-def _locate_database(path: Path) -> Iterator[Path]:
+def locate_database(path: Path) -> Iterator[Path]:
     """Yield the path of a database, or of a private copy if reading it would create files beside it.
 
     That is the case for a database with a write-ahead log that no program has open. Its folder may be read-only.

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import sqlalchemy
 
-PASSWORD = "s3cret/@:%word"
-"""The password of the user `reader`. It has the characters that a URL must escape."""
+PASSWORD = "s3cret/@:%wörd"
+"""The password of the user `reader`. It has the characters that a URL must escape, and one outside ASCII."""
 
 
 class Server:
@@ -33,6 +33,7 @@ class Server:
     def __enter__(self):
         try:
             subprocess.run(self.list_install_words(), user=self._user, cwd=self.folder, check=True, capture_output=True)
+            self._create_certificate()
             quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
             self._process = subprocess.Popen(self.list_server_words(), user=self._user, cwd=self.folder, **quiet)
             self._wait_until_ready()
@@ -55,6 +56,13 @@ class Server:
             for statement in statements:
                 result = connection.exec_driver_sql(statement)
             return [tuple(row) for row in result] if result.returns_rows else []
+
+    def _create_certificate(self):
+        """Create a self-signed certificate for the name localhost."""
+        key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "server.key"]
+        name = ["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]
+        command = ["openssl", "req", "-x509", *key, *name, "-out", "server.pem"]
+        subprocess.run(command, user=self._user, cwd=self.folder, check=True, capture_output=True)
 
     def _wait_until_ready(self):
         deadline = time.monotonic() + 120
@@ -99,10 +107,11 @@ class PostgreSql(Server):
         ]
 
     def list_server_words(self):
-        return [self.program, "-D", "data", "-h", "127.0.0.1", "-p", str(self.port), "-k", self.folder, "-F"]
+        tls = ["--ssl=on", "--ssl-cert-file=../server.pem", "--ssl-key-file=../server.key"]
+        return [self.program, *tls, "-D", "data", "-h", "127.0.0.1", "-p", str(self.port), "-k", self.folder, "-F"]
 
     def format_admin_url(self, database):
-        return f"postgresql+psycopg://admin@/{database}?host={self.folder}&port={self.port}"
+        return f"postgresql+psycopg://admin@/{database}?host={self.folder}&port={self.port}&client_encoding=utf8"
 
     def list_setup_statements(self):
         return ["CREATE DATABASE ward", f"CREATE USER reader PASSWORD '{PASSWORD}'", "GRANT pg_read_all_data, pg_write_all_data TO reader"]
@@ -126,7 +135,15 @@ class MariaDb(Server):
         return ["mariadb-install-db", *self._list_options(), "--auth-root-authentication-method=normal", "--skip-test-db"]
 
     def list_server_words(self):
-        return [self.program, *self._list_options(), "--bind-address=127.0.0.1", f"--port={self.port}", f"--socket={self.folder}/socket"]
+        tls = [f"--ssl-cert={self.folder}/server.pem", f"--ssl-key={self.folder}/server.key"]
+        return [
+            self.program,
+            *self._list_options(),
+            *tls,
+            "--bind-address=127.0.0.1",
+            f"--port={self.port}",
+            f"--socket={self.folder}/socket",
+        ]
 
     def _list_options(self):
         return ["--no-defaults", f"--datadir={self.folder}/data", "--innodb-log-file-size=4M", "--skip-name-resolve"]

@@ -16,6 +16,7 @@ from peer.home.mqtt_settings import parse_broker_url
 from peer.relay import mqtt_client
 from peer.relay.mqtt_client import MqttClient
 from tests.peer.relay.mosquitto import Mosquitto
+from tests.peer.tabular.device_logs import TRANSPORTED_LOGS, list_wrong_days, make_log, read_as_new_task
 
 TASMOTA = {"Time": "2026-01-05T10:00:00", "ENERGY": {"TotalStartTime": "2025-01-01T00:00:00", "Total": 12.345, "Power": 41}}
 ZIGBEE = {"battery": 97, "temperature": 21.37, "occupancy": False, "last_seen": "2026-01-05T10:00:00Z", "update": {"state": "idle"}}
@@ -86,12 +87,28 @@ def read_values(feed):
 @pytest.mark.parametrize(
     ("topic_filter", "topic", "payload", "expected"),
     [
-        ("tele/plug/SENSOR", "tele/plug/SENSOR", TASMOTA, {"ENERGY.Total": "12.345", "ENERGY.Power": "41"}),
+        (
+            "tele/plug/SENSOR",
+            "tele/plug/SENSOR",
+            TASMOTA,
+            {
+                "sender_time": TASMOTA["Time"],
+                "ENERGY.TotalStartTime": "2025-01-01T00:00:00",
+                "ENERGY.Total": "12.345",
+                "ENERGY.Power": "41",
+            },
+        ),
         (
             "zigbee2mqtt/+",
             "zigbee2mqtt/hall",
             ZIGBEE,
-            {"hall.battery": "97", "hall.temperature": "21.37", "hall.occupancy": "false", "hall.update.state": "idle"},
+            {
+                "hall.battery": "97",
+                "hall.temperature": "21.37",
+                "hall.occupancy": "false",
+                "hall.last_seen": ZIGBEE["last_seen"],
+                "hall.update.state": "idle",
+            },
         ),
         ("node/sensor/+/state", "node/sensor/pressure/state", "1013.2", {"pressure": "1013.2"}),
     ],
@@ -110,6 +127,22 @@ def test_reading_is_recorded_once_although_it_is_retained(start_broker, feed, to
     asyncio.run(run_scenario())
     assert read_values(feed)[::2] == [expected, expected]
     assert feed.load_state().rows == 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("device", TRANSPORTED_LOGS, ids=str)
+def test_known_signal_survives_the_broker(start_broker, feed, device):
+    log = make_log(0, *device)
+    broker = start_broker("allow_anonymous true", "max_queued_messages 5000")
+
+    async def run_scenario():
+        async with run_feed(feed, make_settings(broker, "meter")) as runner:
+            await wait_until_subscribed(runner)
+            await publish(broker, [("meter", {"Time": moment.isoformat(), log.column: float(value)}) for moment, value in log.rows])
+            await wait_until(lambda: runner.state.rows == len(log.rows))
+
+    asyncio.run(run_scenario())
+    assert not list_wrong_days(log, read_as_new_task(str(feed.table), log.column, 3600, "sender_time"))
 
 
 def test_lost_broker_is_reported_until_it_returns(start_broker, feed):

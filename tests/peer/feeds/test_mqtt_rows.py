@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.feeds import mqtt_rows
-from peer.feeds.mqtt_payloads import PayloadDecoder, check_topic_filter
+from peer.feeds.mqtt_columns import check_topic_filter
 from peer.feeds.mqtt_rows import DAY_S, RowAssembler
 from peer.feeds.reading_log import ReadingLog
 from peer.feeds.storage import FeedState, MqttSettings
@@ -17,9 +17,10 @@ from peer.tabular.dataset_profile import profile_source
 START = 1_767_225_600.0
 
 
-def make_assembler(every_s=None):
-    settings = MqttSettings(broker=BrokerSettings("mqtt://127.0.0.1:1"), topics=("home/#",), every_s=every_s, max_bytes=2**20)
-    return RowAssembler(settings, FeedState(), START)
+def make_assembler(every_s=None, topics=("home/#",), earlier_topics=(), state=None):
+    broker = BrokerSettings("mqtt://127.0.0.1:1")
+    settings = MqttSettings(broker=broker, topics=topics, earlier_topics=earlier_topics, every_s=every_s, max_bytes=2**20)
+    return RowAssembler(settings, state or FeedState(), START)
 
 
 def list_values(assembler):
@@ -29,20 +30,82 @@ def list_values(assembler):
 @pytest.mark.parametrize(
     ("filters", "topic", "payload", "expected"),
     [
-        (["home/+/power"], "home/kitchen/power", " 4.5e1\n", {"kitchen.power": 45}),
+        (["home/+/power"], "home/kitchen/power", " 4.5e1\n", {"kitchen.power": "4.5e1"}),
         (["node/sensor/+/state"], "node/sensor/pressure/state", "1013.2", {"pressure": 1013.2}),
         (["node/sensor/pressure/state"], "node/sensor/pressure/state", "1013.2", {"pressure": 1013.2}),
         (["node/#"], "node/binary_sensor/door/state", "ON", {"binary_sensor.door": "ON"}),
         (["tele/+/SENSOR"], "tele/plug/SENSOR", {"ENERGY": {"Power": [4, 5]}}, {"plug.ENERGY.Power.1": 4, "plug.ENERGY.Power.2": 5}),
         (["z/a", "z/b"], "z/b", {"open": True, "battery": "97", "action": None}, {"b.open": "true", "b.battery": 97}),
-        (["a"], "a", {"Time": 5, "seen": "2026-01-01T00:00:00", "x:y,\n": 1, "log": "x" * 99}, {"sender_time": 5, "x_y__": 1}),
-        *((["a"], "a", payload, {}) for payload in ("nan", "", "online", "1e999", "{broken", '{"a":' * 3000, "1" * 20_000, "[1]")),
+        (["a"], "a", {"Time": 5, "x:y,\n": 1, "log": "x" * 99}, {"sender_time": 5, "x_y__": 1}),
+        (["a"], "a", '{"t":nan,"u":-Infinity,"note":"a nan","p":41}\0', {"note": "a nan", "p": 41}),
+        (["a"], "a", {"P+": 1, "P*": 2, "rom": "26011E23", "note": "=1+1"}, {"P__2": 1, "P_": 2, "rom": "26011E23", "note": "'=1+1"}),
+        (["a"], "a", [7, 8], {"1": 7, "2": 8}),
+        (["a"], "a", "21,5", {"a": 21.5}),
+        (["a"], "a", "-21.5 °C", {"a.C": -21.5}),
     ],
     ids=lambda value: str(value)[:20],
 )
 def test_message_becomes_named_values(filters, topic, payload, expected):
     text = payload if isinstance(payload, str) else json.dumps(payload)
-    assert PayloadDecoder(filters).decode(topic, text.encode()) == expected
+    assembler = make_assembler(topics=filters)
+    assembler.add(topic, text.encode(), START)
+    assert list_values(assembler) == [{name: str(value) for name, value in expected.items()}]
+
+
+@pytest.mark.parametrize(
+    "payload",
+    ["online", "1,234", "1e999", "{broken", '{"a":' * 3000, "1" * 20_000, str([1] * 33), "[[[[[1]]]]]"],
+    ids=lambda text: text[:9],
+)
+def test_skipped_message_is_counted_with_an_example(payload):
+    state = FeedState()
+    assembler = make_assembler(state=state)
+    assembler.add("home/good", b"1", START)
+    assembler.add("home/bad", payload.encode(), START)
+    assert len(assembler.pending) == 1
+    assert state.skipped == 1
+    assert "home/bad" in state.skipped_example
+
+
+def test_batch_of_timed_readings_gives_a_row_for_each():
+    assembler = make_assembler(topics=["a"])
+    assembler.add("a", b'[{"ts": 1, "w": 5}, {"ts": 2, "w": 6}]', START)
+    assert list_values(assembler) == [{"ts": "1", "w": "5"}, {"ts": "2", "w": "6"}]
+
+
+@pytest.mark.parametrize(("topics", "columns"), [(["a/old/w", "a/new/w"], ["w", "new.w"]), (["a/new/w"], ["w"])])
+def test_column_keeps_its_name_when_a_sensor_is_added_or_replaced(topics, columns):
+    state = FeedState()
+    make_assembler(topics=["a/old/w"], state=state).add("a/old/w", b"1", START)
+    assembler = make_assembler(topics=topics, earlier_topics=[["a/old/w"]], state=state)
+    for topic in topics:
+        assembler.add(topic, b"2", START)
+    assert list_values(assembler) == [{column: "2"} for column in columns]
+
+
+def merge(messages, every_s=60):
+    assembler = make_assembler(every_s, topics=["a"])
+    for offset_s, payload in messages:
+        assembler.add("a", json.dumps(payload).encode(), START + offset_s)
+    assembler.close_period(START + DAY_S)
+    return list_values(assembler)
+
+
+def test_period_does_not_average_error_codes_totals_or_angles():
+    good = {"celsius": 20, "total": 5000, "wind_dir_deg": 350}
+    bad = {"celsius": -127, "total": 0, "wind_dir_deg": 10}
+    rows = merge([(0, good), (20, bad), (40, good), (60, bad)])
+    assert rows == [{name: str(value) for name, value in payload.items()} for payload in (good, bad)]
+
+
+def test_period_is_weighted_by_time_and_followed_by_the_level_that_stays():
+    messages = [(second, {"w": 2000}) for second in range(6)]
+    assert merge([*messages, (6, {"w": 2})]) == [{"w": "201.8"}, {"w": "2"}]
+
+
+def test_sensors_on_one_topic_get_separate_rows():
+    messages = [(10 * k, {"channel": 1 + k % 2, "t": (-18, 21)[k % 2]}) for k in range(6)]
+    assert merge(messages) == [{"channel": "1", "t": "-18"}, {"channel": "2", "t": "21"}]
 
 
 def test_invalid_topic_filters_are_found():
@@ -56,7 +119,8 @@ def test_period_gives_one_row_with_the_mean_and_the_last_state():
     assembler.close_period(START + 239)
     assert list_values(assembler) == [{"t": "20.5", "door": "OFF"}]
     assembler.close_period(START + 240)
-    assert list_values(assembler)[1:] == [{"t": "5"}]
+    # The sensor reports unevenly, so 21 has lasted for the first 20 seconds.
+    assert [float(row["t"]) for row in list_values(assembler)[1:]] == pytest.approx([(20 * 21 + 40 * 5) / 60])
 
 
 def test_rate_limit_allows_a_burst_and_recovers():

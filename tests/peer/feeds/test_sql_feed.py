@@ -12,9 +12,11 @@ from msgspec.structs import replace
 
 from peer.api_client import ControlError
 from peer.feeds import sql_feed
-from peer.feeds.sql_feed import SqlFeed, UpdateFailed, normalize_query, split_database_url, update_table
+from peer.feeds.sql_addresses import resolve_tls_files, split_database_url
+from peer.feeds.sql_feed import SqlFeed, UpdateFailed, normalize_query, update_table
 from peer.feeds.storage import FeedState, SqlSettings, choose_folder
 from peer.tabular.dataset_profile import profile_source
+from tests.peer.tabular.device_logs import TRANSPORTED_LOGS, list_wrong_days, make_log, read_as_new_task
 
 pytest.importorskip("sqlalchemy")
 
@@ -108,6 +110,63 @@ def test_wrong_password_is_reported_without_it_and_an_unchanged_table_is_not_rew
     assert (runner.state.error, runner.state.failing_since, feed.table.stat().st_ino) == (None, None, inode)
 
 
+def test_unchanged_rows_write_nothing(runner, feed):
+    asyncio.run(runner.update())
+    paths = [feed.folder, *feed.folder.iterdir()]
+    before = [path.stat().st_mtime_ns for path in paths]
+    asyncio.run(runner.update())
+    assert [path.stat().st_mtime_ns for path in paths] == before
+    assert runner.state.updated_at > feed.load_state().updated_at
+
+
+def test_values_that_the_driver_would_change_are_copied(server, feed):
+    database = "ward"
+    if server.scheme == "mariadb":
+        columns = "a TIME, b VARBINARY(4), c BIT(9)"
+        values = "'01:00', 'F', 257"
+        expected = ["01:00:00", "F", "257"]
+    else:
+        database = "legacy"
+        server.execute("CREATE DATABASE legacy ENCODING SQL_ASCII TEMPLATE template0", "ALTER USER reader SET DateStyle = German")
+        server.execute("ALTER USER reader SET TimeZone = UTC")
+        columns = "a TIME, b TEXT, c DATE, d TIMESTAMP, e TIMESTAMPTZ"
+        values = "'24:00', 'F', 'infinity', '-infinity', '2026-03-04 05:06Z'"
+        expected = ["24:00:00", "F", "infinity", "-infinity", "2026-03-04 05:06:00+00:00"]
+    server.execute(f"CREATE TABLE odd ({columns})", f"INSERT INTO odd VALUES ({values})", database=database)
+    asyncio.run(update_table(feed, make_settings(server.url.replace("ward", database), table="odd"), FeedState(), ""))
+    assert read_cells(feed)[1] == expected
+
+
+@pytest.mark.parametrize(("host", "is_accepted"), [("localhost", True), ("127.0.0.1", False)])
+def test_authority_verifies_the_name_of_the_server(server, runner, feed, monkeypatch, host, is_accepted):
+    with monkeypatch.context() as patch:
+        patch.chdir(server.folder)
+        url = server.url.replace("127.0.0.1", host)
+        if server.scheme == "mariadb":
+            url = resolve_tls_files(f"{url}?ssl_ca=server.pem&ssl_verify_identity=true", None)
+        else:
+            url = resolve_tls_files(url, "server.pem")
+    runner.settings = replace(runner.settings, url=url)
+    asyncio.run(runner.update())
+    if is_accepted:
+        assert runner.state.error is None
+    else:
+        check_failure(runner, feed, "No secure connection")
+
+
+@pytest.mark.parametrize("device", TRANSPORTED_LOGS[:2], ids=str)
+def test_known_signal_survives_the_database(server, feed, device):
+    log = make_log(0, *device)
+    rows = ", ".join(f"({number}, '{moment}', {value})" for number, (moment, value) in enumerate(log.rows))
+    server.execute(
+        "DROP TABLE IF EXISTS meter",
+        f"CREATE TABLE meter (id INT PRIMARY KEY, time TIMESTAMP, {log.column} DECIMAL(15, 5))",
+        f"INSERT INTO meter VALUES {rows}",
+    )
+    asyncio.run(update_table(feed, make_settings(server.url, table="meter"), FeedState(), ""))
+    assert not list_wrong_days(log, read_as_new_task(str(feed.table), log.column, 3600))
+
+
 def test_dropped_connection_keeps_the_table_and_is_retried_soon(server, runner, feed):
     runner.settings = replace(runner.settings, table=None, query=f"SELECT seq AS id, 1 AS days FROM {server.format_numbers(10**10)}")
 
@@ -189,6 +248,8 @@ def list_recorder_statements():
         "CREATE TABLE statistics (metadata_id INT, start_ts DOUBLE PRECISION, mean DOUBLE PRECISION)",
         "INSERT INTO statistics_meta VALUES (1, 'sensor.house_power'), (2, 'sensor.outdoor_temperature'), (3, 'sensor.other')",
         f"INSERT INTO statistics VALUES {hours}",
+        "ALTER TABLE statistics ADD COLUMN sum DOUBLE PRECISION",
+        "UPDATE statistics SET sum = mean, mean = NULL WHERE metadata_id = 1",
     ]
 
 

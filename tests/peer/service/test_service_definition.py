@@ -14,7 +14,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from peer.service import install, launchd, systemd, windows
+from peer.service import install, launchd, launchd_job, systemd, windows
 from peer.service.service_definition import ServicePlan, ServiceTarget
 
 PEER = ServiceTarget(Path("/home/ada/.local/share/chinwag"), "ada", "/opt/chinwag/bin/python")
@@ -96,11 +96,21 @@ def test_units_pass_systemd_analyze(tmp_path: Path) -> None:
     assert float(exposure[1]) < 2
 
 
+def test_launchd_job_fails_only_if_a_restart_can_help(monkeypatch) -> None:
+    monkeypatch.setattr("chinwag.main", lambda: 2)
+    launchd_job.main()
+    monkeypatch.setattr("chinwag.main", lambda: 1)
+    with pytest.raises(SystemExit, match="1"):
+        launchd_job.main()
+
+
 def test_launch_agent_restarts_only_after_failure() -> None:
     plan = launchd.build_user_plan(PEER, 501)
     assert plan.file == Path.home() / "Library/LaunchAgents/chinwag.plist"
     values = plistlib.loads(plan.text.encode())
-    assert values["ProgramArguments"] == [*START_COMMAND, "--json", "--own-log"]
+    command = ["peer.service.launchd_job" if word == "chinwag" else word for word in START_COMMAND]
+    assert values["ProcessType"] == "Interactive"
+    assert values["ProgramArguments"] == [*command, "--json", "--own-log"]
     assert values["KeepAlive"] == {"SuccessfulExit": False}
     assert values["StandardOutPath"] == values["StandardErrorPath"] == "/home/ada/.local/share/chinwag/daemon.log"
     assert "UserName" not in values

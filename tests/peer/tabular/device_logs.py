@@ -5,6 +5,11 @@ from datetime import datetime, timedelta
 
 import numpy as np
 
+from peer.tabular.dataset_profile import profile_source
+from peer.tabular.forecast_proposal import ForecastChoices, propose_forecast
+from peer.tabular.readings import read_readings
+from protocol.task_drafts import NO_TARGET, draft_task
+
 START = datetime(2026, 2, 1)
 FIRST_DAY = (START - datetime(1970, 1, 1)).days
 N_DAYS = 8
@@ -14,6 +19,9 @@ N_MINUTES = N_DAYS * DAY_MINUTES
 COLUMNS = {"level": "power", "amount": "kwh", "total": "kwh", "resetting": "kwh", "daily": "kwh", "net": "kwh"}
 SCHEDULES = ("fixed", "faster", "slower", "on change", "bursts", "daytime")
 FAULTS = ("glitch", "clock ahead", "clock behind", "outage")
+
+TRANSPORTED_LOGS = (("level", "on change"), ("net", "slower", "glitch"), ("amount", "faster"), ("total", "daytime", "clock ahead"))
+"""The devices whose logs also travel through feeds."""
 
 
 @dataclass
@@ -112,6 +120,12 @@ def make_log(seed, meter, schedule, fault=None):
     if fault == "outage":
         del rows[start:end]
     return DeviceLog(COLUMNS[meter], rows, truth, damaged_days)
+
+
+def read_as_new_task(source, column, step_s, time_column=None):
+    fields, settings = propose_forecast(profile_source(source), ForecastChoices(column, time_column, step_s=step_s), {})
+    task = draft_task(fields.columns, NO_TARGET, "forecast", forecast=settings)
+    return read_readings(task, source, {})
 
 
 def list_wrong_days(log, readings):

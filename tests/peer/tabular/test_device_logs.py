@@ -8,11 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.tabular.dataset_profile import profile_source
-from peer.tabular.forecast_proposal import ForecastChoices, propose_forecast
-from peer.tabular.readings import read_readings
-from protocol.task_drafts import NO_TARGET, draft_task
-from tests.peer.tabular.device_logs import COLUMNS, FAULTS, SCHEDULES, list_wrong_days, make_log
+from tests.peer.tabular.device_logs import COLUMNS, FAULTS, SCHEDULES, list_wrong_days, make_log, read_as_new_task
 
 CAUSES = {
     None: "was reset",
@@ -21,12 +17,6 @@ CAUSES = {
     "clock behind": "clock",
     "outage": "gap",
 }
-
-
-def read_as_new_task(source, column, step_s):
-    fields, settings = propose_forecast(profile_source(source), ForecastChoices(column, step_s=step_s), {})
-    task = draft_task(fields.columns, NO_TARGET, "forecast", forecast=settings)
-    return read_readings(task, source, {})
 
 
 def write_files(folder, log, is_rotated):

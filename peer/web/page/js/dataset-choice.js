@@ -71,7 +71,8 @@ function renderFeed(dataset) {
 	const formatMoment = (at) => new Date(at * 1000).toLocaleString([], { dateStyle: "medium", timeStyle: "short" });
 	const age = feed.updated_at == null ? "No reading has arrived yet." : `Last updated ${formatMoment(feed.updated_at)}.`;
 	const problem = feed.error ? `Failing since ${formatMoment(feed.failing_since)}. ${feed.error} To repair it: ${feed.next}` : feed.warning;
-	return [h("p", { class: "soft" }, `Fed from ${feed.address}. ${age}`), problem && h("p", { class: "trouble" }, problem)];
+	const skipped = feed.skipped ? ` Skipped: ${feed.skipped.toLocaleString()}, most recently ${feed.skipped_example}.` : "";
+	return [h("p", { class: "soft" }, `Fed from ${feed.address}. ${age}${skipped}`), problem && h("p", { class: "trouble" }, problem)];
 }
 
 function renderDataset(dataset) {
