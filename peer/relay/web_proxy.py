@@ -34,8 +34,10 @@ def find_proxy(settings: BrokerSettings) -> str | None:
     configured = urllib.request.getproxies().get("https")
     if configured is None:
         return settings.proxy
-    host, _ = settings.address
-    return None if urllib.request.proxy_bypass(host) else configured
+    host, port = settings.address
+    if urllib.request.proxy_bypass(host) or urllib.request.proxy_bypass(f"{host}:{port}"):
+        return None
+    return configured
 
 
 def remember_proxy(settings: BrokerSettings) -> BrokerSettings:

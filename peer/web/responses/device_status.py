@@ -156,7 +156,7 @@ class FeedStatus(ResponseModel, frozen=True):
     """A feed that keeps the file `source` of a dataset up to date from the database or broker at `address`.
 
     `updated_at` is the time of the last query or reading. While `error` is set, the last good table stays in use, and `next` suggests a
-    repair. `warning` describes a problem that does not stop the feed.
+    repair. `warning` describes a problem that does not stop the feed. `skipped` counts the messages and values that were not recorded.
     """
 
     dataset: str
@@ -170,6 +170,8 @@ class FeedStatus(ResponseModel, frozen=True):
     error: str | None
     next: str | None
     warning: str | None
+    skipped: int = 0
+    skipped_example: str | None = None
 
 
 class Status(ResponseModel, frozen=True, kw_only=True):
