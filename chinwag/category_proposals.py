@@ -43,7 +43,7 @@ def propose_frame_values(home: Path, name: str, X: Any, y: Any) -> None:
             csv.writer(file).writerows([list(columns), *zip(*columns.values(), strict=True)])
         proposal = find_proposal(control, card, str(path), {})
     if send_proposal(control, card, proposal):
-        added = {task.target.name: proposal["classes"], **proposal["categories"]}
+        added = {task.target.name: proposal.classes, **proposal.categories}
         listing = "; ".join(f"{column}: {', '.join(text or '(missing)' for text in texts)}" for column, texts in added.items() if texts)
         sys.stderr.write(f"Added to the card of {task.name}, where every member sees it: {listing}\n")
         _wait_until_saved(home, control, task_id.hex())

@@ -8,6 +8,8 @@ from datetime import date, datetime, time, timedelta
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from peer.api_client import READ_TIMEOUT_S, Control, ControlError
 from peer.client.standing_grants import revoke_grants
 from peer.formatting import escape_unprintable
@@ -110,6 +112,7 @@ def disallow(device: str, data: str | None = None, *, leave: bool = False, home:
     accepted. Raises ValueError if the device has no standing consent, or the daemon is not running.
     """
     try:
-        return revoke_grants(Control.of(Home.find(home).path), device, data, leave=leave)
+        revoked = revoke_grants(Control.of(Home.find(home).path), device, data, leave=leave)
     except ControlError as error:
         raise ValueError(error.sentence) from None
+    return [msgspec.json.decode(msgspec.json.encode(grant)) for grant in revoked]

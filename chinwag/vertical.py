@@ -16,7 +16,7 @@ import msgspec
 
 from peer.api_client import Control, ControlError, Exit
 from peer.client.sources import resolve_storable_source
-from peer.client.vertical import check_all_joint, check_policy, parse_bucket, post_vertical, select_vertical_task
+from peer.client.vertical import check_policy, parse_bucket, post_vertical, read_predictions, select_vertical_task
 from peer.formatting import escape_unprintable
 from peer.home.config import Home
 from peer.home.uploads import PendingUpload
@@ -152,17 +152,16 @@ class VerticalTask:
         if data is None:  # The daemon would request the scores of the whole training table.
             raise VerticalTaskError("Pass the rows to predict as a data frame or a path.")
         extra = {"probabilities": True} if probabilities else {}  # An older daemon rejects fields that it does not know.
-        result = self._post("predict", data, timezone=timezone, **extra)
-        if hasattr(data, "columns") and len(data) != len(result["rows"]):
-            raise VerticalTaskError(f"{len(result['rows']):,} of {len(data):,} rows were read. Remove empty rows and rows of totals.")
-        if require_all:
-            with _translate_errors():
-                check_all_joint(result)
-        if result["notes"]:
-            warn_caller(_format_message(" ".join(result["notes"]), result["next"]))
-        frame = pandas.DataFrame(result["rows"], data.index if isinstance(data, pandas.DataFrame) else None, result["columns"])
-        if result["classes"]:
-            frame["prediction"] = frame["prediction"].map(_parse_labels(result["classes"]))
+        response = self._post("predict", data, timezone=timezone, **extra)
+        with _translate_errors():
+            result = read_predictions(response, require_all=require_all)
+        if hasattr(data, "columns") and len(data) != len(result.rows):
+            raise VerticalTaskError(f"{len(result.rows):,} of {len(data):,} rows were read. Remove empty rows and rows of totals.")
+        if result.notes:
+            warn_caller(_format_message(" ".join(result.notes), result.next))
+        frame = pandas.DataFrame(result.rows, data.index if isinstance(data, pandas.DataFrame) else None, result.columns)
+        if result.classes:
+            frame["prediction"] = frame["prediction"].map(_parse_labels(result.classes))
         return frame
 
     def answer(self, request: Mapping[str, Any]) -> None:

@@ -3,41 +3,44 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
+
+from .responses import decode_response
 
 if TYPE_CHECKING:
     from ..api_client import Control
-
-
-NO_PROPOSAL: Final[Mapping[str, Any]] = {"classes": [], "categories": {}, "doubtful": []}
+    from ..web.responses.tasks import ProposedValues
 
 
 def find_proposal(
     control: Control, card: Mapping[str, Any], source: str | None, mapping: Mapping[str, str], propose: bool | None = None
-) -> Mapping[str, Any]:
+) -> ProposedValues:
     """Ask the daemon which class labels and categories in the local data are missing from a task definition.
 
     Incompatible data gives an empty result, or raises ControlError if `propose` is True.
     """
     from ..api_client import READ_TIMEOUT_S, ControlError, Exit
+    from ..web.responses.tasks import ProposedValues
 
+    nothing = ProposedValues(classes=[], categories={}, doubtful=[])
     if not (card.get("accepts_proposals") if propose is None else propose):
-        return NO_PROPOSAL
+        return nothing
     query = {"source": source, "map": dict(mapping) or None, "is_forced": bool(propose)}
     try:
-        return control.post(f"/tasks/{card['id']}/compare", query, timeout_s=READ_TIMEOUT_S)
+        response = control.post(f"/tasks/{card['id']}/compare", query, timeout_s=READ_TIMEOUT_S)
     except ControlError as error:
         if propose or error.exit not in (Exit.SCHEMA, Exit.REFUSED):
             raise
-        return NO_PROPOSAL
+        return nothing
+    return decode_response(response, ProposedValues)
 
 
-def send_proposal(control: Control, card: Mapping[str, Any], proposal: Mapping[str, Any]) -> dict[str, Any]:
+def send_proposal(control: Control, card: Mapping[str, Any], proposal: ProposedValues) -> dict[str, Any]:
     """Propose new classes and categories for a task to all members, if there are any.
 
     Return the fields to add to the command's JSON output.
     """
-    proposed = {key: proposal[key] for key in ("classes", "categories")}
+    proposed = {"classes": proposal.classes, "categories": proposal.categories}
     if not any(proposed.values()):
         return {}
     control.post(f"/tasks/{card['id']}/propose", proposed)

@@ -2,33 +2,43 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ..api_client import Control, ControlError, Exit
+from .responses import decode_response
+
+if TYPE_CHECKING:
+    from ..web.responses.standing_grants import StandingGrantSummary
 
 
-def revoke_grants(control: Control, device: str, dataset: str | None, *, leave: bool) -> list[dict[str, Any]]:
+def revoke_grants(control: Control, device: str, dataset: str | None, *, leave: bool) -> list[StandingGrantSummary]:
     """Revoke the standing grants of a device, given its name or id, and return them. Raises ControlError if it has none."""
     revoked = []
     for grant in find_grants(control, device):
-        terms = grant["terms"]
-        has_effect = grant["state"] != "revoked" or bool(grant["running"])
-        if has_effect and dataset in (None, terms["dataset"], terms["dataset_name"]):
-            revoked.append(control.post(f"/standing-grants/{grant['id']}/revoke", {"leave": leave}))
+        terms = grant.terms
+        has_effect = grant.state != "revoked" or bool(grant.running)
+        if has_effect and dataset in (None, terms.dataset, terms.dataset_name):
+            revoked.append(control.post(f"/standing-grants/{grant.id}/revoke", {"leave": leave}))
     if not revoked:
         scope = f" for {dataset}" if dataset else ""
         raise ControlError(f"{device} has no standing consent{scope}.", "chinwag grants", Exit.USAGE)
-    return revoked
+    return _decode_grants(revoked)
 
 
-def find_grants(control: Control, device: str) -> list[dict[str, Any]]:
+def find_grants(control: Control, device: str) -> list[StandingGrantSummary]:
     """Return the standing grants of a device, given its name or id."""
-    grants = fetch_standing_grants(control)
+    grants = _decode_grants(fetch_standing_grants(control))
     if not grants:
         return []
     references = {peer["id"] for peer in control.get("/peers")["peers"] if device in (peer["name"], peer["short"])}
     references.add(device)
-    return [grant for grant in grants if grant["terms"]["device"] in references or grant["terms"]["device_name"] == device]
+    return [grant for grant in grants if grant.terms.device in references or grant.terms.device_name == device]
+
+
+def _decode_grants(grants: object) -> list[StandingGrantSummary]:
+    from ..web.responses.standing_grants import StandingGrantSummary
+
+    return decode_response(grants, list[StandingGrantSummary])
 
 
 def fetch_standing_grants(control: Control) -> list[dict[str, Any]]:

@@ -11,6 +11,7 @@ from ..terminal.output import plural
 
 if TYPE_CHECKING:
     from ..api_client import Control
+    from ..web.responses.vertical import JointPredictions
 
 
 UNIT_SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
@@ -23,13 +24,18 @@ def post_vertical(control: Control, path: str, /, **body: Any) -> dict[str, Any]
     return control.post(f"/vertical{path}", {name: value for name, value in body.items() if value is not None}, READ_TIMEOUT_S)
 
 
-def check_all_joint(result: dict[str, Any]) -> None:
-    """Raise ControlError if the local model predicted any row of `result`."""
+def read_predictions(response: object, *, require_all: bool) -> JointPredictions:
+    """Decode the predictions of a vertical task. With `require_all`, raise ControlError if the local model predicted any row."""
     from ..api_client import ControlError, Exit
+    from ..web.responses.vertical import JointPredictions
+    from .responses import decode_response
 
-    if local := len(result["rows"]) - result["joint_rows"]:
-        message = " ".join([f"{plural(local, 'row')} cannot be predicted jointly.", *result["notes"]])
-        raise ControlError(message, result["next"] or "omit --require-all to use the local model for them", Exit.UNREACHABLE)
+    result = decode_response(response, JointPredictions)
+    n_local = len(result.rows) - result.joint_rows
+    if require_all and n_local:
+        message = " ".join([f"{plural(n_local, 'row')} cannot be predicted jointly.", *result.notes])
+        raise ControlError(message, result.next or "omit --require-all to use the local model for them", Exit.UNREACHABLE)
+    return result
 
 
 def check_policy(text: str) -> str:

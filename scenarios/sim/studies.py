@@ -35,13 +35,13 @@ COLUMNS: Final = ("u", "v", "y")
 
 
 class SimulatedStudy:
-    """A federated analytics study on simulated devices, in which the first device submits the queries.
+    """A federated analytics study on simulated devices, in which the first running device submits the queries.
 
     Unless the study uses differential privacy, every input is recorded for the differencing attack checker.
     """
 
     def __init__(self, world: Consortium, **terms: Any) -> None:
-        self.world, self.analyst, self._random = world, world.devices[0], Random(world.queue.now)
+        self.world, self.analyst, self._random = world, world.online[0], Random(world.queue.now)
         identity, columns = self.analyst.identity, [StudyColumn(name, True) for name in COLUMNS]
         # Declared levels spare every start the search for categories.
         terms.setdefault("categories", {name: ["0", "0.5", "1"] for name in COLUMNS})

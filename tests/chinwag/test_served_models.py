@@ -1,10 +1,14 @@
 """Tests of `load_model` on a stored home folder."""
 
+import pickle
+
+import msgspec
 import numpy as np
 import pandas as pd
 import pytest
 
 import chinwag
+from peer.home.config import Home, TaskTable, load_config, save_config
 from tests.peer.cli.models.test_predict import HEADER, ROWS, store_model
 
 
@@ -42,3 +46,23 @@ def test_unknown_task_and_home_are_explained(home):
         chinwag.load_model("svm", home=home)
     with pytest.raises(ValueError, match="chinwag init"):
         chinwag.load_model("lda", home=home / "absent")
+
+
+def test_frame_with_the_devices_own_column_names_is_mapped(home):
+    config = load_config(Home(home))
+    save_config(Home(home), msgspec.structs.replace(config, tasks={"lda": TaskTable(map={"temp": "inside"})}))
+    frame = pd.DataFrame({"rpm": [1460, 1400], "temp": [29, 21]})
+    model = pickle.loads(pickle.dumps(chinwag.load_model("lda", home=home)))  # noqa: S301
+    np.testing.assert_allclose(model.predict_proba(frame.rename(columns={"temp": "inside"})), model.predict_proba(frame))
+    with pytest.warns(UserWarning, match="mapping"):
+        model.predict(frame.assign(inside=[5, 6]))
+
+
+def test_exported_file_loads_without_a_home_folder(home):
+    exported = home.with_name("model.safetensors")
+    with pytest.raises(ValueError, match="cannot be read"):
+        chinwag.load_model(str(exported), home=home)
+    assert chinwag.main(["--home", str(home), "model", "export", "lda", "-o", str(exported)]) == 0
+    frame = pd.DataFrame({"rpm": [1460], "temp": [29]})
+    expected = chinwag.load_model("lda", home=home).predict_proba(frame)
+    np.testing.assert_allclose(chinwag.load_model(str(exported), home=home / "absent").predict_proba(frame), expected)

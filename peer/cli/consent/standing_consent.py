@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,6 +18,9 @@ from ...terminal.short_form import format_request
 from ..root_command import Command
 from ..tasks.display import require_consent
 from .deadline_option import DeadlineOption
+
+if TYPE_CHECKING:
+    from ...web.responses.standing_grants import StandingGrantSummary
 
 
 @click.command(cls=Command, short_help="Accept a device's requests in advance.")
@@ -105,12 +108,14 @@ def disallow(device: str, dataset: str | None, leave: bool) -> None:
     _print_revocation(out, device, revoke_grants(Control.of(out.home), device, dataset, leave=leave))
 
 
-def _print_revocation(out: CommandOutput, device: str, revoked: list[dict[str, Any]]) -> None:
-    lines = [f"Requests from {revoked[0]['terms']['device_name']} ask again."]
-    running = [name for grant in revoked for name in grant["running"]]
+def _print_revocation(out: CommandOutput, device: str, revoked: list[StandingGrantSummary]) -> None:
+    import msgspec
+
+    lines = [f"Requests from {revoked[0].terms.device_name} ask again."]
+    running = [name for grant in revoked for name in grant.running]
     if running:
         lines.append(f"This device still takes part in: {', '.join(running)}.")
-    out.print_result({"grants": revoked}, *lines)
+    out.print_result({"grants": msgspec.to_builtins(revoked)}, *lines)
     if running:
         out.next(shlex.join(["chinwag", "disallow", device, "--leave"]), "to leave these too")
 
@@ -118,10 +123,10 @@ def _print_revocation(out: CommandOutput, device: str, revoked: list[dict[str, A
 def offer_to_end_standing_consent(out: CommandOutput, author: str, *, is_sure: bool) -> None:
     """Tell an owner who has left a request that its author still has standing consent, and offer to revoke that at a prompt."""
     control = Control.of(out.home)
-    active = [grant for grant in find_grants(control, author) if grant["state"] == "active"]
+    active = [grant for grant in find_grants(control, author) if grant.state == "active"]
     if not active:
         return
-    datasets = ", ".join(grant["terms"]["dataset_name"] for grant in active)
+    datasets = ", ".join(grant.terms.dataset_name for grant in active)
     out.print_info(f"{author} still has your standing consent for {datasets}, so its other requests are accepted without asking.")
     if is_sure or not out.is_terminal or not click.confirm("End that standing consent too?", default=False):
         out.next(shlex.join(["chinwag", "disallow", author]), "to end it")

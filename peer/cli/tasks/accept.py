@@ -18,6 +18,7 @@ from .local_choices import add_local_choices
 
 if TYPE_CHECKING:
     from ...api_client import Control
+    from ...web.responses.tasks import ProposedValues
 
 
 def accept_built_in(out: CommandOutput, control: Control, card: dict[str, Any], chosen: dict[str, Any]) -> None:
@@ -57,13 +58,13 @@ def _find_saved_source(out: CommandOutput, card: Mapping[str, Any]) -> str | Non
     return config.rows.source
 
 
-def format_proposal(card: Mapping[str, Any], proposal: Mapping[str, Any]) -> list[str]:
+def format_proposal(card: Mapping[str, Any], proposal: ProposedValues) -> list[str]:
     """Return lines that tell the owner which local classes and categories will be added to a task's shared definition.
 
     If some local labels may be other names for the task's existing classes, return only a warning that lists those labels.
     """
-    added = ({card["target"]: proposal["classes"]} if proposal["classes"] else {}) | proposal["categories"]
-    if doubtful := ", ".join(proposal["doubtful"]):
+    added = ({card["target"]: proposal.classes} if proposal.classes else {}) | proposal.categories
+    if doubtful := ", ".join(proposal.doubtful):
         return [f"These labels may be other names for the card's classes: {doubtful}. If they are new classes, accept with --propose."]
     lines = [f"  {column}: {', '.join(filter(None, texts))}" for column, texts in added.items() if any(texts)]
     heading = "This device will add these values to the card, where every member sees them (task accept --no-propose declines):"
@@ -78,7 +79,7 @@ def format_proposal(card: Mapping[str, Any], proposal: Mapping[str, Any]) -> lis
 
 
 def _preview_rows(
-    out: CommandOutput, card: dict[str, Any], proposal: Mapping[str, Any], source: str | None, mapping: dict[str, str]
+    out: CommandOutput, card: dict[str, Any], proposal: ProposedValues, source: str | None, mapping: dict[str, str]
 ) -> list[str]:
     """Return text lines that show a few local rows as a task will parse them, or say why the data does not fit the task."""
     from protocol.task_revisions import extend_task
@@ -89,7 +90,7 @@ def _preview_rows(
     from ..datasets.options import load_mapping
     from ..datasets.row_preview import draft_from_card, format_row_preview
 
-    task = extend_task(draft_from_card(card), proposal["classes"], proposal["categories"])
+    task = extend_task(draft_from_card(card), proposal.classes, proposal.categories)
     try:
         source = require_source(out, source)
         with out.progress(f"reading {source_label(source)}") if is_large(source) else nullcontext() as on_progress:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from ...client.sources import resolve_source
-from ...client.vertical import check_all_joint, check_policy
+from ...client.vertical import check_policy, read_predictions
 from ...status.references import format_reference
 from ...terminal.output import CommandOutput, get_output, plural
 from ...terminal.short_form import format_request
@@ -17,6 +17,9 @@ from ...terminal.vertical_tasks import describe_cost, format_vertical_card, form
 from ..tasks.display import require_consent
 from .commands import post_from_cli, require_vertical_task, resolve_table
 from .options import TABLE_PARAMETERS, reject_horizontal_options
+
+if TYPE_CHECKING:
+    from ...web.responses.vertical import JointPredictions
 
 WATCH_INTERVAL_S: Final = 1.0
 
@@ -150,29 +153,28 @@ def predict_jointly(
     extra = {"probabilities": True} if probabilities else {}  # An older daemon rejects fields that it does not know.
     out = get_output()
     with open_source(file, sheet) as source:
-        result = post_from_cli(f"/tasks/{task['id']}/predict", source=resolve_source(source), timezone=timezone, **extra)
-        if require_all:
-            check_all_joint(result)
+        response = post_from_cli(f"/tasks/{task['id']}/predict", source=resolve_source(source), timezone=timezone, **extra)
+        result = read_predictions(response, require_all=require_all)
         _write_predictions(source, task["join_on"], result, target, form)
-    count = len(result["rows"])
-    joint = result["joint_rows"]
+    count = len(result.rows)
+    joint = result.joint_rows
     if target != "-":
-        summary = {"task": task["name"], "rows": count, "joint_rows": joint, "out": str(Path(target).absolute()), "notes": result["notes"]}
+        summary = {"task": task["name"], "rows": count, "joint_rows": joint, "out": str(Path(target).absolute()), "notes": result.notes}
         out.print_result(summary, f"{plural(count, 'row')} predicted into {target}")
-    for note in (f"model: joint for {plural(joint, 'row')}, local for {count - joint:,}", *result["notes"]):
+    for note in (f"model: joint for {plural(joint, 'row')}, local for {count - joint:,}", *result.notes):
         out.note(note)
-    if result["next"]:
-        out.note(f"next: {result['next']}")
+    if result.next:
+        out.note(f"next: {result.next}")
 
 
-def _write_predictions(source: str, join_on: str, result: dict[str, Any], target: str, form: str | None) -> None:
+def _write_predictions(source: str, join_on: str, result: JointPredictions, target: str, form: str | None) -> None:
     """Write the table in the file `source` to `target`, with the prediction columns from `result` appended."""
     import json
 
     from ...tabular.io.output_format import write_table
     from ...vertical.prediction_table import append_predictions
 
-    header, rows, style = append_predictions(source, join_on, result, target, form)
+    header, rows, style = append_predictions(source, join_on, {"columns": result.columns, "rows": result.rows}, target, form)
     if target == "-" and get_output().is_json:
         for row in rows:
             click.echo(json.dumps(dict(zip(header, row, strict=True))))

@@ -229,3 +229,14 @@ class Accepted(ResponseModel, frozen=True):
 
     id: str
     report: RowsReport | UnsetType = UNSET
+
+
+class ProposedValues(ResponseModel, frozen=True):
+    """The local classes and categories that this device could propose for a task.
+
+    `doubtful` lists labels that may be other names for existing classes. If there are any, nothing is proposed.
+    """
+
+    classes: list[str]
+    categories: dict[str, list[str]]
+    doubtful: list[str]

@@ -106,3 +106,17 @@ class VerticalStatus(ResponseModel, frozen=True):
     offers: list[ReceivedOffer]
     offered_to: list[str]
     """The names of the devices to which this one has offered columns."""
+
+
+class JointPredictions(ResponseModel, frozen=True):
+    """The predictions of a vertical federated model, with one row per input row.
+
+    The last column, `used`, is "joint", or "local" if only this device's features were available. `notes` explain such fallbacks.
+    """
+
+    columns: list[str]
+    rows: list[list[str | float]]
+    joint_rows: int
+    classes: list[str]
+    notes: list[str]
+    next: str | None

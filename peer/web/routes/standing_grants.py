@@ -12,15 +12,15 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from ...api_client import ControlError, Exit
-from ...consent.short_forms import ShortForm
 from ...consent.standing_consent import StandingTerms, UpdatePolicy, derive_limits, find_excess_disclosure, list_local_columns
 from ...consent.standing_form import build_standing_form
 from ...home.config import load_config
 from ...home.datasets import Dataset
-from ...home.standing_grants import AcceptedRequest, GrantState, StandingGrant, Statement
+from ...home.standing_grants import StandingGrant, Statement
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
+from ..responses.standing_grants import StandingGrants, StandingGrantSummary
 from ..routing import json_route, read_json_body
 from ..standing_acceptance import StandingAcceptor
 from ..standing_requests import OwnerRequest
@@ -75,36 +75,6 @@ class SuggestionQuery(RequestModel, frozen=True):
     """A request for the standing grant that would cover requests like the accepted task or study with this id."""
 
     id: str
-
-
-class UncoveredRequest(ResponseModel, frozen=True):
-    """A request that waits for the owner although its author has standing consent, and the reason."""
-
-    id: str
-    name: str
-    why: str
-
-
-class StandingGrantSummary(ResponseModel, frozen=True):
-    """A standing grant with the text that the owner saw at the Unix time `at`.
-
-    `accepted` lists the requests that it has accepted, and `running` the names of those in which the device still takes part under it.
-    """
-
-    id: str
-    state: GrantState
-    terms: StandingTerms
-    form: ShortForm
-    at: float
-    accepted: list[AcceptedRequest]
-    running: list[str]
-    waiting: list[UncoveredRequest]
-
-
-class StandingGrants(ResponseModel, frozen=True):
-    """All standing grants, oldest first."""
-
-    grants: list[StandingGrantSummary]
 
 
 class StandingSuggestion(ResponseModel, frozen=True):

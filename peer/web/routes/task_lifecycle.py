@@ -25,6 +25,7 @@ from ...core.tasks.summary import check_size, describe
 from ...drafting.revision import Revision, warn_of_older_members
 from ..requests import RequestModel
 from ..responses import ResponseModel, TaskNamed
+from ..responses.tasks import ProposedValues
 from ..routing import json_route, read_json_body, resolve_task, submit_command
 from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Preview
@@ -54,15 +55,9 @@ class ProposalQuery(RequestModel, frozen=True):
     with_preview: bool = False
 
 
-class FoundProposal(ResponseModel, frozen=True):
-    """The local classes and categories that this device could propose for a task, and a preview of its rows under the extended task.
+class FoundProposal(ProposedValues, frozen=True):
+    """The values that this device could propose for a task, and a preview of its rows under the extended task."""
 
-    `doubtful` lists labels that may be other names for existing classes. If there are any, nothing is proposed.
-    """
-
-    classes: list[str]
-    categories: dict[str, list[str]]
-    doubtful: list[str]
     preview: Preview | None
 
 

@@ -32,6 +32,7 @@ from ...vertical.table_copies import copy_if_uploaded, delete_unused_copies
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel, VerticalTaskStatus
+from ..responses.vertical import JointPredictions
 from ..routing import json_route, read_json_body, submit_command
 from .datasets import FileName
 from .devices import resolve_peer
@@ -143,20 +144,6 @@ class OfferedTable(ResponseModel, frozen=True):
     width: int
     disclosure: str
     notes: list[str]
-
-
-class JointPredictions(ResponseModel, frozen=True):
-    """The predictions of a vertical federated model, with one row per input row.
-
-    The last column, `used`, is "joint", or "local" if only this device's features were available. `notes` explain such fallbacks.
-    """
-
-    columns: list[str]
-    rows: list[list[str | float]]
-    joint_rows: int
-    classes: list[str]
-    notes: list[str]
-    next: str | None
 
 
 TableRequest = TypeVar("TableRequest", bound=JoinedTable | VerticalSource)

@@ -9,13 +9,16 @@ from peer.consent.grants import Grant
 from peer.core import events as ev
 from peer.core.studies.coordinator import Studies
 from peer.web.study_reports import StudyReporter
+from protocol.secagg.groups import is_in_group
 from protocol.signed_envelopes import card_id, sign_card
+from protocol.studies.study_definition import StudyCard
 from protocol.task_drafts import draft_private_task
 from protocol.task_notices import NOTICES
 from protocol.tasks import Thresholds
 from scenarios.sim.network import Barrier
 from scenarios.sim.secagg_test_network import Consortium, Device, _draft_card
 from scenarios.sim.studies import SimulatedStudy
+from tests.peer.core.custom_models import test_rounds as rounds
 from tests.peer.core.release_rule.test_lifecycle import change_first_rows, start
 from tests.peer.core.release_rule.test_stalled_sessions import start_with_holdout
 from tests.peer.core.release_rule.test_unattended_updates import restore_while_another_sleeps
@@ -305,6 +308,10 @@ def create_noisy_task(world):
     author = world.devices[0]
     header = {"name": "noisy", "network": author.identity.network, "author": author.peer, "created": int(author.now())}
     task = draft_private_task(replace(_draft_card(None, **header), thresholds=Thresholds(1, 3)), 2.0)
+    return offer_to_all(world, author, task)
+
+
+def offer_to_all(world, author, task):
     card = sign_card("task", task.encode(), author.identity.key)
     world.tasks[card_id(card)] = task
     for device in world.devices:
@@ -345,6 +352,27 @@ def waive_while_a_witness_is_cut_off():
     world.network.raise_barrier(barrier)
     e.feed(ev.LeaveTask(task, erase=False, at_once=True))
     return Situation(world, task, a, lambda device: world.network.lift_barrier(barrier))
+
+
+@produces("group-quorum", "check-peers")
+def train_with_one_of_two_groups():
+    world = Consortium(9)
+    world.limit_cohorts(6)
+    groups = [[device for device in world.devices if is_in_group(bit, device.peer)] for bit in "01"]
+    small, large = sorted(groups, key=len)
+    author = large[0]
+    header = {"name": "large", "network": author.identity.network, "author": author.peer, "created": int(author.now())}
+    task = _draft_card("immediate", "linear-sgd", wait_for_absent=3600, **header)
+    repair = break_job(small[0], "ledger.compare")
+    task_id = offer_to_all(world, author, replace(task, thresholds=Thresholds(5, 8)))
+    world.queue.run(120, lambda: (author.get_status(task_id)["wait"] or {}).get("cause") == "group-quorum")
+
+    def restart_broken_device(device):
+        repair(small[0])
+        fleet.switch_off(world, small[0])
+        fleet.wake(world, small[0])
+
+    return Situation(world, task_id, author, restart_broken_device)
 
 
 # Studies
@@ -466,7 +494,7 @@ def refresh_after_correction(viewer):
 def test_action_ends_its_wait(cause, kind):
     produce, arguments, following = SITUATIONS[cause, kind]
     situation = produce(**arguments)
-    if cause != "failed":  # That wait shows only between two attempts.
+    if cause not in ("failed", "group-quorum"):  # These show only between two attempts.
         situation.world.run(12)
     wait = situation.get_wait()
     assert (wait["cause"], wait["action"]["kind"]) == (cause, kind)
@@ -474,3 +502,36 @@ def test_action_ends_its_wait(cause, kind):
     situation.take(wait["action"])
     situation.world.run(35)
     assert (situation.get_wait() or {}).get("cause") == following
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cause", ["many-sites", "analyst-revoked"])
+def test_new_study_gets_the_answers_that_the_old_one_cannot(monkeypatch, cause):
+    monkeypatch.setattr(StudyCard, "site_limit", property(lambda card: card.max_sites or 3))
+    world = Consortium(4)
+    study = SimulatedStudy(world, updates="per-site")
+    study.accept(world.devices)
+    if cause == "analyst-revoked":
+        membership = type(study.get_member(study.analyst).context.membership)
+        monkeypatch.setattr(membership, "is_barred", lambda self, peer: peer == study.analyst.peer)
+        fleet.switch_off(world, study.analyst)
+    wait = Situation(world, study, world.online[0]).get_wait()
+    assert (wait["cause"], wait["action"]["kind"]) == (cause, "new-study")
+
+    successor = SimulatedStudy(world, updates="per-site", max_sites=128)
+    successor.accept(world.online)
+    assert successor.wait(successor.start(), 60).devices == len(world.online)
+    assert Situation(world, successor, successor.analyst).get_wait() is None
+
+
+def test_closing_ends_the_wait_for_lost_initial_weights():
+    simulation = rounds.build([rounds.make_training_script(1.0)] * 3, seconds=2.0)
+    command = simulation.command
+    simulation.command = lambda host, verb, value: verb == "seed" or command(host, verb, value)
+    simulation.run()
+    author = simulation.hosts[0]
+    run = simulation.get_protocol(author).run
+    assert (run.status()["wait"]["cause"], run.status()["wait"]["action"]["kind"]) == ("weights-lost", "close")
+    author.feed(ev.ExtensionCommand(NOTICES, "close", {"task": simulation.task_id}))
+    simulation.queue.run(4.0)
+    assert run.status()["wait"]["cause"] == "closed"

@@ -30,6 +30,7 @@ pytestmark = pytest.mark.slow
 OPEN = ["--privacy", "open"]
 SECURE = ["--updates", "immediate"]
 NOISY = ["--epsilon", "3", "--range", "weight=30:130", "--range", "height=130:210", "--range", "days=0:40"]
+NOISY += ["--class", "no,yes", "--category", "ward=east,west"]
 BMI = ["--define", "bmi = weight / (height / 100)^2"]
 
 OPTIONS = {
@@ -74,7 +75,7 @@ def network(tmp_path_factory):
     try:
         with start_sites(run_command, folder, [make_table(seed, 120) for seed in range(3)]) as (peers, sites):
             sites[0]("relay", "use", broker.url)
-            yield SimpleNamespace(sites=sites, home=peers[0].home, broker=broker)
+            yield SimpleNamespace(peers=peers, sites=sites, home=peers[0].home, broker=broker)
     finally:
         broker.kill()
 
@@ -179,16 +180,19 @@ def check_interfaces(network, folder, name, model, options, own_options):
         rows.loc[2, "height"] = np.nan
     train(network, name, model, options, own_options)
     try:
-        if KINDS[model].is_trained:  # Gossip would go on changing the weights between the requests.
-            for site in network.sites[1:]:
-                site("pause")
+        if "robust" in options:  # Gossip would go on changing the weights between the requests.
+            for peer in network.peers[1:]:
+                peer.kill()
             time.sleep(2)
         results = predict_everywhere(network, name, rows, folder)
     finally:
+        if "robust" in options:
+            for peer in network.peers[1:]:
+                peer.start()
+                peer.control(time.monotonic() + 120)
         network.sites[0]("task", "close", name, "--yes")
         for site in network.sites:
             site("leave", name, "--yes")
-            site("resume")
     expected = np.array(results["predict"], dtype=float)
     assert np.isfinite(expected).any()
     for interface, result in results.items():

@@ -1,0 +1,43 @@
+"""Response schemas for standing consent."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ...consent.short_forms import ShortForm
+from ...consent.standing_consent import StandingTerms
+from ...home.standing_grants import AcceptedRequest, GrantState
+from .base import ResponseModel
+
+if TYPE_CHECKING:
+    pass
+
+
+class UncoveredRequest(ResponseModel, frozen=True):
+    """A request that waits for the owner although its author has standing consent, and the reason."""
+
+    id: str
+    name: str
+    why: str
+
+
+class StandingGrantSummary(ResponseModel, frozen=True):
+    """A standing grant with the text that the owner saw at the Unix time `at`.
+
+    `accepted` lists the requests that it has accepted, and `running` the names of those in which the device still takes part under it.
+    """
+
+    id: str
+    state: GrantState
+    terms: StandingTerms
+    form: ShortForm
+    at: float
+    accepted: list[AcceptedRequest]
+    running: list[str]
+    waiting: list[UncoveredRequest]
+
+
+class StandingGrants(ResponseModel, frozen=True):
+    """All standing grants, oldest first."""
+
+    grants: list[StandingGrantSummary]
