@@ -47,7 +47,7 @@ NAMED_CAPABILITIES: Final = (
 )
 """The capabilities that HELLO lists by name. This list never changes."""
 
-FLAGGED_CAPABILITIES: Final[tuple[str, ...]] = ("studies-4",)
+FLAGGED_CAPABILITIES: Final[tuple[str, ...]] = ("studies-4", "training-runs")
 """The later capabilities. The position of each is its bit, so new ones are appended and none is removed."""
 
 # An entry has at most 32 bytes, which leaves 26 hexadecimal digits, or 104 bits.
