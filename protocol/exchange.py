@@ -82,6 +82,9 @@ BUSY_RETRY_MS: Final = 100
 SHARE_SCALE: Final = 2**53
 """Fixed-point scale of the mixing coefficient in PROPOSE. It represents the coefficients of an all-reduce schedule exactly."""
 
+TERMS_PREFIX: Final = "terms/"
+"""Prefix of the names under which an update holds the `terms` of its offer."""
+
 PLANS: Final = "plans"
 """HELLO capability of peers that accept proposals with an explicit mixing coefficient."""
 
@@ -327,7 +330,8 @@ class Exchanges:
         if prepared is None or prepared.partner != partner:
             return []
         del self._prepared[message.xid]
-        if isinstance(message, Done) and self._provider.epoch(prepared.subject) == prepared.epoch:
+        has_terms = any(name.startswith(TERMS_PREFIX) for name in prepared.delta)
+        if isinstance(message, Done) and (has_terms or self._provider.epoch(prepared.subject) == prepared.epoch):
             return [UpdateCommitted(prepared.xid, prepared.subject, partner, prepared.delta, True)]
         return [ExchangeDropped(prepared.subject, partner, "aborted by the partner", 0, prepared.xid)]
 
@@ -423,7 +427,9 @@ class Exchanges:
         assert active.arrived is not None, "an update requires a complete, validated snapshot"
         share = active.share or active.their_weight / (active.mine.weight + active.their_weight)
         own = decode(active.mine.manifest, active.mine.payload, active.mine.encoding)
-        return compute_increments(active.mine.manifest, own, active.arrived, share)
+        increments = compute_increments(active.mine.manifest, own, active.arrived, share)
+        terms = {TERMS_PREFIX + name: value for name, value in (active.mine.terms or {}).items()}
+        return {**increments, **terms}
 
     def _abort(self, active: ActiveExchange, reason: str) -> list[Effect]:
         send = SendMessage(active.link, Aborted(xid=active.xid), active.subject)

@@ -51,6 +51,11 @@ class Offer:
     weight: int
     payload: bytes
     digest: bytes
+    terms: Arrays | None = None
+    """Local values that say what the snapshot refers to, such as its feature scaling. They are never sent.
+
+    They are stored with the update, which the caller can then interpret even after it has left the epoch.
+    """
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ ROW_SCORES: Final = "scores of single rows"
 
 PART_DESCRIPTIONS: Final = {
     "statistics": "sums over its rows",
+    "scaling": "sums over rows, averaged over several devices",
     "slopes": "gradient sums over its rows",
     "weights": "weights trained on its rows",
     "update": "its script's weights, example count and metrics",

@@ -66,6 +66,11 @@ class GrantedTask(Protocol):
     def describe(self) -> dict[str, Any]: ...
 
 
+def encode_scaling(participation: Participation, statistics: Arrays) -> bytes:
+    """Serialize the statistics of a feature scaling, whose digest identifies it. Only `EgressGate.release_scaling` may send them."""
+    return encode(participation.statistics.manifest, statistics, participation.statistics.encoding, None)
+
+
 class EgressGate:
     """Checks outgoing data against the device owner's consent terms, and records each disclosure for the audit log.
 
@@ -159,7 +164,15 @@ class EgressGate:
         self._grant_names[to, subject] = consent.grant_name  # The exchange is logged when its payload is sent.
         self._mark_exact(participation)
         payload = encode(part.manifest, snapshot.arrays, snapshot.encoding, snapshot.seed)
-        return Offer(snapshot.epoch, part.manifest, part.schema, snapshot.encoding, snapshot.weight, payload, digest(payload))
+        return Offer(
+            snapshot.epoch, part.manifest, part.schema, snapshot.encoding, snapshot.weight, payload, digest(payload), snapshot.terms
+        )
+
+    def release_scaling(self, participation: Participation, statistics: Arrays, to: PeerId, now: Seconds) -> bytes | None:
+        """Serialize and log the averaged statistics that standardize a model's features, or return None if the owner's terms forbid it."""
+        payload = encode_scaling(participation, statistics)
+        denial = self.release_payload(self.get_consent(participation), "scaling", to, payload, now)
+        return payload if denial is None else None
 
     def encode_stored_statistics(self, participation: Participation, own: Arrays, last: float | None, now: Seconds) -> bytes | None:
         """Serialize this device's own statistics for a signed card, or return None if the owner's terms forbid a new one now.

@@ -45,6 +45,7 @@ from .secagg.sessions import SecAggCoordinator
 from .secagg.statistics import SecureStatistics
 from .secagg.sum_runner import SumRunner
 from .tasks.participation import Participation
+from .training_run_sync import TrainingRunSync
 
 NO_RESULT_RETRY_MS: Final = 2_000
 """Retry delay in milliseconds given to a neighbour that requests a result before one exists."""
@@ -83,6 +84,8 @@ class ExchangeCoordinator:
         self.sums = SumRunner(me, links, random, reputation)
         self.is_pinned: Callable[[PeerId | None], bool] = lambda peer: False
         """Tells whether a protocol extension needs its connection to a peer."""
+        self.training_runs: TrainingRunSync
+        """The extension that agrees on the scaling of weights. It is attached when the extensions are created."""
         self._subprotocols: tuple[Subprotocol, ...] = (self._exchanges, self._fetches)
         self._began: dict[Subject, float] = {}
         self._bytes: dict[Subject, int] = {}
@@ -319,6 +322,8 @@ class ExchangeCoordinator:
                     actions += self._send(link, [message_frame(message)], subject)
                 case SendPayload(link, xid, payload, subject):
                     if (to := self._links.get(LinkId(link))) is not None and to.peer is not None:
+                        if self._answer is None or self._answer.payload is not payload:
+                            actions += self.training_runs.before_payload(subject.task, subject.part, to, now)
                         self._log_disclosure(to.peer, payload, subject, now)
                     actions += self._send(link, (encode_frame(CHUNK_TYPE, c) for c in chunks(xid, payload)), subject)
                 case Prepared(xid, subject, partner, epoch, delta):
@@ -399,8 +404,10 @@ class ExchangeCoordinator:
             self._view.record_stall(dropped.partner, now)
         self._asked_to_wait[dropped.partner, dropped.subject] = now + dropped.retry_ms / 1000
         participation.parts[dropped.subject.part].rounds.failed(now)
+        link = self.link_to(dropped.partner)
+        if link is not None and (dropped.theirs is not None or dropped.reason == "nothing-yet"):
+            actions += self._compare_scalings(dropped.subject, dropped.theirs, link, now)
         if dropped.theirs is not None and dropped.reason == "epoch":
-            link = self.link_to(dropped.partner)
             actions += self._handle_remote_epoch(participation, dropped.subject.part, dropped.theirs, link, now)
         facts = {"task": participation.task.name, "part": dropped.subject.part, "peer": dropped.partner.hex(), "reason": dropped.reason}
         return [*actions, Notify("exchange.dropped", facts)]
@@ -423,11 +430,21 @@ class ExchangeCoordinator:
         participation = self._tasks.get(TaskId(message.task))
         if participation is None or self._exchanges.subject_on(link.id) is not None:
             return []
-        return self._handle_remote_epoch(participation, message.part, Epoch(message.epoch, PeerId(message.starter)), link, now)
+        theirs = Epoch(message.epoch, PeerId(message.starter))
+        actions = self._compare_scalings(Subject(message.task, message.part), theirs, link, now)
+        return actions + self._handle_remote_epoch(participation, message.part, theirs, link, now)
+
+    def _compare_scalings(self, subject: Subject, theirs: Epoch | None, link: Link, now: Seconds) -> list[Action]:
+        """Start to agree on a feature scaling if a neighbour's weights are not in this peer's."""
+        if subject.part != "weights" or theirs == self.epoch(subject):
+            return []
+        return self.training_runs.on_other_scaling(subject.task, link, now)
 
     def _handle_remote_epoch(self, participation: Participation, name: str, theirs: Epoch, link: Link | None, now: Seconds) -> list[Action]:
         part = participation.parts.get(name)
         if part is None:
+            return []
+        if part is not participation.statistics and participation.is_in_training_run:
             return []
         is_of_this_id = theirs.starter == self._me and part is participation.statistics
         theirs = part.resolve_epoch(theirs)
@@ -454,6 +471,9 @@ class ExchangeCoordinator:
         partners = self._view.partners(participation.task_id)
         reachable = [n.peer for n in partners if now >= n.backoff_until and (n.links or (may_dial and n.dialling.is_ready(now)))]
         free = [peer for peer in reachable if (peer, subject) not in self._asked_to_wait]
+        if part is participation.gossip_weights and any(n.links for n in partners):
+            # On a sparse graph most members are unreachable, and each attempt to dial one would cost a round of training.
+            free = [peer for peer in free if self._view.is_linked(peer)]
         partner = part.rounds.partner(self._scheduler.filter_partners(participation, part, free, now))
         if partner is None:
             return []

@@ -25,6 +25,7 @@ from .software_distribution import Releases
 from .statistics_forwarding import StatisticsForwarding
 from .studies.coordinator import Studies
 from .tasks.lifecycle import TaskLifecycle
+from .training_run_sync import TrainingRunSync
 from .vertical.coordinator import VerticalCoordinator
 
 E = TypeVar("E", bound=Extension)
@@ -37,6 +38,7 @@ def create_extensions(context: NodeContext, saved: Saved, exchanges: ExchangeCoo
     exchanges.secagg.attach_ledger(ledger, saved)
     group_runs = GroupRuns(context, saved, exchanges.secagg)
     exchanges.secagg.attach_group_runs(group_runs)
+    exchanges.training_runs = TrainingRunSync(context, saved)
     return [
         lifecycle,
         ledger,
@@ -46,6 +48,7 @@ def create_extensions(context: NodeContext, saved: Saved, exchanges: ExchangeCoo
         CustomModels(context, saved),
         Releases(context, saved),
         StatisticsForwarding(context, saved),
+        exchanges.training_runs,
         MembershipCommands(context, saved, commands),
     ]
 

@@ -14,7 +14,8 @@ bounded     The core retains no closed links, and its links, dials and neighbour
 settled     After the last fault, running peers that can reach each other are connected, and no exchange remains in doubt
             except with a peer that may be banned.
 pooled      Two epochs after the last fault, every peer predicts with the pooled statistics of the participants.
-recentred   By then, the participants' control variates also sum to zero, even if peers were lost (gradient-trained models only).
+recentred   By then, connected participants are in one training run, and the row-weighted control variates of its contributors sum
+            to zero. Devices that are switched off count, and those that left do not (gradient-trained models only).
 
 `secagg_invariants.py` adds checks for secure aggregation, for which `pooled` means that all connected peers use the same aggregate.
 """
@@ -30,10 +31,13 @@ from typing import Any, Final
 import numpy as np
 
 from peer.core.events import TaskId
+from peer.core.model_state.weights import RUN_STORAGE_NAME
 from peer.core.node import MAX_DIALS, MAX_LINKS
 from peer.core.overlay.partial_view import MAX_CANDIDATES, MAX_NEIGHBOURS
 from peer.core.persisted_records import Apply, EraseTask, HoldState, KeepPause, KeepResult, KeepTask, Prepare, Settle
 from peer.learning.local_statistics import layout
+from peer.learning.training.gossip_sgd import rescale_control
+from peer.worker.jobs import select_prefixed
 from protocol.exchange import Epoch
 from protocol.identity import PeerId
 from protocol.merge_rules import merge_array
@@ -68,7 +72,7 @@ It is larger than the convergence threshold (1e-7, `peer/core/model_state/gossip
 DRIFT_TOLERANCE: Final = 1e-4
 """The tolerance for |sum(n h)| / sum(|n h|), where h is a peer's control variate and n its row count.
 
-It matches the threshold at which the averaging of drift is considered converged.
+It allows for rounding in conversions between feature scalings, and is far below the effect of one lost update.
 """
 
 RECOVERY_TIME_S: Final = 240.0
@@ -234,13 +238,13 @@ class InvariantChecker:
     def _compute_weighted_update(self, host: int, part: str, after: HoldState) -> Arrays:
         """Return the change that one averaging exchange made to a peer's arrays.
 
-        Changes to model weights are multiplied by its row count.
+        Changes to model weights are multiplied by its averaging weight.
         """
         before = self._states.get((host, part))
         if before is None:
             self._record_violation("conserved", f"{self._name(host)} exchanged state that it had not persisted")
             return {}
-        weight = len(self._hosts[host].trainer.rows or ()) if part == "weights" else 1
+        weight = after.facts["last_weight"] if part == "weights" else 1
         names = [n for n in after.arrays if (n.startswith("weights/") if part == "weights" else n not in self._names_of_bounds)]
         return {n: weight * (after.arrays[n] - before.arrays[n]) for n in names}
 
@@ -248,8 +252,6 @@ class InvariantChecker:
         assert exchange.responder_update is not None
         if exchange.part == "weights" and self._task.protocol == "robust":
             return  # Preserving the mean would preserve an attacker's share of it.
-        if exchange.part == "weights" and any(h in self._rows_changed for h in (host, exchange.responder)):
-            return  # The exchange may have been weighted by the previous row count.
         states = [self._states[h, exchange.part].arrays for h in (host, exchange.responder) if (h, exchange.part) in self._states]
         for name, change in initiator_update.items():
             residual = float(np.abs(change + exchange.responder_update[name]).max())
@@ -357,7 +359,7 @@ class InvariantChecker:
                 self._check_pooled()
             else:
                 self._check_same_aggregate()
-            if "drift" in self._task.parts and not self._rows_changed and not any(p.liar for p in self._world.peers):
+            if "drift" in self._task.parts and not any(p.liar for p in self._world.peers):
                 self._checked.add("recentred")
                 self._check_recentred()
 
@@ -434,24 +436,39 @@ class InvariantChecker:
                 self._record_violation("pooled", f"{' and '.join(behind)} do not use the latest aggregate")
 
     def _check_recentred(self) -> None:
-        """Record a violation unless the control variates of connected peers, weighted by their row counts, sum to zero.
+        """Record a violation unless the control variates of a training run, weighted by their row counts, sum to zero.
 
-        This invariant applies only to runs without data changes or Byzantine peers.
+        This invariant applies only to simulations without Byzantine peers.
         """
         if any(exchange.part == "weights" and exchange.responder_update is not None for exchange in self._exchanges.values()):
             return  # The responder has applied its update and the initiator has not yet.
+        trained = [k for k in range(len(self._hosts)) if (k, "weights") in self._states and (k, RUN_STORAGE_NAME) in self._states]
+        runs = {k: self._states[k, RUN_STORAGE_NAME].facts["number"] for k in trained}
         for component in self.components():
-            participants = [k for k in component if self._is_participant(k) and (k, "weights") in self._states]
-            weighted = []
-            for k in participants:
-                arrays = self._states[k, "weights"].arrays
-                h = np.concatenate([np.ravel(arrays[name]) for name in sorted(arrays) if name.startswith("control/")])
-                weighted.append(len(self._hosts[k].trainer.rows or ()) * h)
+            participants = [k for k in component if k in runs and self._is_participant(k)]
+            if len(participants) < 2:
+                continue
+            if len({self._epoch(k, "weights") for k in participants}) > 1:
+                self._record_violation("recentred", f"the {len(participants)} peers present differ in their training run or scaling")
+            absent = [k for k in runs if k not in component and runs[k] >= runs[participants[0]]]
+            if any(runs[k] > runs[participants[0]] for k in absent):
+                continue  # Another part of the network has discarded its variates for a later run.
+            weighted = [self._compute_weighted_control(k, participants[0]) for k in participants + absent]
             size = float(sum(np.linalg.norm(v) for v in weighted))
             if size > 0.0 and not (residual := float(np.linalg.norm(sum(weighted))) / size) <= DRIFT_TOLERANCE:
                 self._record_violation(
-                    "recentred", f"the control variates of the {len(participants)} peers present add up to {residual:.3g} of their size"
+                    "recentred", f"the control variates of the {len(weighted)} contributors add up to {residual:.3g} of their size"
                 )
+
+    def _compute_weighted_control(self, host: int, reference: int) -> Array:
+        """Return a peer's row count times its control variate as one vector, in the feature scaling of the peer `reference`."""
+        scalings = []
+        for number in (host, reference):
+            arrays = self._states[number, "weights"].arrays
+            scalings.append(select_prefixed("training/", arrays) or select_prefixed("preparation/", arrays))
+        state = self._states[host, "weights"]
+        control = rescale_control(self._task, select_prefixed("control/", state.arrays), *scalings)
+        return int(state.facts["rows"]) * np.concatenate([np.ravel(control[name]) for name in sorted(control)])
 
     def _is_participant(self, number: int) -> bool:
         host = self._hosts[number]

@@ -46,6 +46,8 @@ class Snapshot:
     encoding: str
     weight: int = 1
     seed: int | None = None
+    terms: Arrays | None = None
+    """Local values that are stored with the update and never sent (`Offer.terms`)."""
 
 
 class ModelInUse(NamedTuple):

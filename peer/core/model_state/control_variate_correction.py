@@ -1,5 +1,8 @@
 """The `drift` part, which recentres the control variates once per epoch.
 
+It runs only while the weights follow the epochs, for the sake of a participant without training runs. Recentring over the devices that
+are online removes the influence of all others, whether they have left or are merely switched off.
+
 It averages n * h over the network, where n is a peer's row count and h its control variate. Each peer contributes its value on entering
 the weights' epoch, before exchanging any weights. Weight exchanges stay within an epoch and preserve the sum of n * h, so the
 contributions remain valid while training continues.
@@ -59,6 +62,8 @@ class DriftPart(AveragedPart):
 
         The caller must store them in the same transaction as the new standardization.
         """
+        if not self.weights.run.follows_epochs:
+            return []
         epoch = self.weights.epoch
         if epoch is None or self.weights.rows == 0 or self._epoch == epoch:
             return []
@@ -92,9 +97,11 @@ class DriftPart(AveragedPart):
 
         All are zero at first, and sending them would cost as much as the weights. Any nonzero value spreads to all peers.
         """
-        return self.mixed is not None and bool(self.mixed["size"])
+        return self.weights.run.follows_epochs and self.mixed is not None and bool(self.mixed["size"])
 
     @property
     def shift(self) -> dict[str, Any] | None:
         """Correction to subtract from the control variate, or None until the average converges."""
+        if not self.weights.run.follows_epochs:
+            return None
         return compute_correction(self.mixed) if self.mixed is not None and self.rounds.is_settled else None

@@ -5,6 +5,7 @@ The local input (`own`) is stored beside the running average (`mixed`), so that 
 
 from __future__ import annotations
 
+import math
 from random import Random
 from typing import Any, ClassVar, Final
 
@@ -21,7 +22,7 @@ CONVERGENCE_TOLERANCE: Final = 1e-12
 """Relative change below which an exchange counts as converged. Rounding alone contributes 1e-16 per exchange."""
 
 SCALING_TOLERANCE: Final = 1e-7
-"""Looser tolerance for statistics that only standardize features. It saves a third of the exchanges that precede training."""
+"""Looser tolerance for statistics that only standardize features. It saves a third of their exchanges."""
 
 EPOCH_S: Final = 3600.0
 """Maximum epoch length in seconds. Periodic restarts bound the lifetime of any undetected error."""
@@ -48,6 +49,8 @@ class AveragedPart(Part):
         self.began = float(saved.facts["began"]) if saved else 0.0
         self.disturbed = 0
         """Number of times that convergence had to restart because a converged average moved or local data changed."""
+        self.last_change = math.inf
+        """Relative change of the average in the last exchange."""
         self.tolerance = SCALING_TOLERANCE if "weights" in context.task.parts else CONVERGENCE_TOLERANCE
 
     @property
@@ -101,7 +104,8 @@ class AveragedPart(Part):
 
     def apply_exchange(self, delta: Arrays, took_s: float, now: float) -> list[Any]:
         assert self.mixed is not None
-        is_still = self._measure_change(delta) <= self.tolerance
+        self.last_change = self._measure_change(delta)
+        is_still = self.last_change <= self.tolerance
         self.mixed = apply_increments(self.manifest, self.mixed, delta)
         self.exchanges_in_epoch += 1
         self.disturbed += self.rounds.is_settled and not is_still

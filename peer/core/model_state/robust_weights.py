@@ -33,6 +33,9 @@ ATTACKERS: Final = 1
 class RobustWeights(WeightsPart):
     """Model weights that are updated by Byzantine-robust aggregation of recent partners' weights instead of pairwise averaging."""
 
+    has_runs = False
+    """Any member can restart a run or set its scaling, so one attacker could prevent training."""
+
     def __init__(self, context: TaskContext, period_s: float | None, random: Random) -> None:
         super().__init__(context, period_s, random)
         self._partners: dict[PeerId | None, Floats] = {}

@@ -13,11 +13,12 @@ The scalar `starter` is 1 at the peer that started the epoch and 0 elsewhere, so
 from __future__ import annotations
 
 from random import Random
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, NamedTuple
 
 import numpy as np
 
 from protocol.exchange import Epoch
+from protocol.identity import PeerId
 from protocol.merge_rules import measure_relative_distance
 from protocol.tensors import Arrays
 
@@ -31,6 +32,26 @@ MIN_MIXING_EXCHANGES: Final = 10
 
 MIN_GROWTH_FACTOR: Final = 1.25
 """Factor by which an unconverged average must exceed the current result's row count to replace it."""
+
+MIN_ESTIMATE_EXCHANGES: Final = 4
+"""Exchanges after which the average serves as a provisional feature scaling. It then mixes up to sixteen devices."""
+
+PROTECTED_EXCHANGES: Final = 80
+PROTECTED_S: Final = 600.0
+"""The exchanges, and at most the seconds, for which departures cannot end an epoch whose predecessor was cut short.
+
+Random partners agree to about six digits after half as many exchanges.
+"""
+
+ROUGH_TOLERANCE: Final = 1e-2
+"""Relative change per exchange below which a protected epoch's average is used, although arriving rows keep it from converging."""
+
+
+class PooledEstimate(NamedTuple):
+    """A peer's best knowledge of the mean statistics of several devices."""
+
+    arrays: Arrays
+    is_converged: bool
 
 
 class StatisticsPart(AveragedPart):
@@ -50,6 +71,10 @@ class StatisticsPart(AveragedPart):
         self._seen: tuple[Arrays | None, KeepResult | None, bool, bool] | None = None
         """Inputs of the last `publish` call, cached to skip repeated work."""
         self._shared = self.result if self.is_shared else None
+        self._follows_interruption = False
+        """True if the previous epoch ended before it had converged."""
+        self.withdrawals: dict[PeerId, int] = {}
+        """The times at which devices withdrew their stored statistics, if the task has any."""
 
     @property
     def number(self) -> int:
@@ -89,6 +114,31 @@ class StatisticsPart(AveragedPart):
 
     # Epochs
 
+    def enter(self, epoch: Epoch, now: float) -> list[Any]:
+        records = self._publish_rough_average()
+        if self.exchanges_in_epoch >= MIN_MIXING_EXCHANGES or self.rounds.is_settled:
+            # Shorter epochs say nothing, because they also arise whenever several peers restart at once.
+            self._follows_interruption = not self.rounds.is_settled
+        return [*super().enter(epoch, now), *records]
+
+    def is_protected(self, now: float) -> bool:
+        """Return True if a departure must not end the epoch yet. Otherwise, frequent departures would let no epoch produce a result."""
+        return self._follows_interruption and self.exchanges_in_epoch < PROTECTED_EXCHANGES and now < self.began + PROTECTED_S
+
+    def _publish_rough_average(self) -> list[Any]:
+        """Use the average of a protected epoch that ends close to convergence, and return the records to persist."""
+        if not self._follows_interruption or self.mixed is None or self.rounds.is_settled or self._task.is_stepwise:
+            return []
+        peers = estimate_peer_count(self.mixed)
+        if peers is None or self.exchanges_in_epoch < PROTECTED_EXCHANGES // 2 or self.last_change > ROUGH_TOLERANCE:
+            return []
+        facts = {"is_settled": False, "exchanges": self.exchanges_in_epoch, "peers": peers}
+        result = KeepResult(self._task_id, self.name, self._epoch, dict(self.mixed), facts)
+        self._use(result)
+        if peers > 1.5:
+            self._shared = result
+        return [result]
+
     def next_epoch(self) -> Epoch:
         return Epoch(self._epoch.number + 1, self._me)
 
@@ -100,6 +150,16 @@ class StatisticsPart(AveragedPart):
         return None
 
     # Results
+
+    def estimate_pooled(self) -> PooledEstimate | None:
+        """Return the running average, or None while it reflects too few devices."""
+        if self.mixed is None:
+            return None
+        if self.rounds.is_settled and (estimate_peer_count(self.mixed) or 1.0) > 1.5:
+            return PooledEstimate(self.mixed, is_converged=True)
+        if self.exchanges_in_epoch >= MIN_ESTIMATE_EXCHANGES:
+            return PooledEstimate(self.mixed, is_converged=False)
+        return None
 
     def get_publishable_arrays(self, *, is_alone: bool) -> Arrays | None:
         """Return the statistics to build the model from, which by default are the running average."""
@@ -156,6 +216,8 @@ class StatisticsPart(AveragedPart):
         """
         if self._shared is not None and self._shared.epoch >= epoch and self.mixed is not None:
             return []
+        if epoch.number == 0 and self.mixed is not None and self.exchanges_in_epoch > 0:
+            return []  # This is the scaling of a training run, which may be rougher than the running average.
         current = self.result
         if current is not None and current.epoch == epoch and all(np.array_equal(arrays[n], current.arrays[n]) for n in current.arrays):
             return []

@@ -17,14 +17,14 @@ from protocol.exchange import Epoch
 from protocol.identity import PeerId
 from protocol.light_dataclasses import dataclass
 from protocol.merge_rules import apply_increments
-from protocol.stored_statistics import MAX_CARDS, MAX_CONTRIBUTORS, MAX_STATISTICS_BYTES, RESTRICTED, DeviceStatistics
+from protocol.stored_statistics import MAX_CARDS, MAX_CONTRIBUTORS, MAX_STATISTICS_BYTES, RESTRICTED, WITHDRAWN, DeviceStatistics
 from protocol.tasks import Task
 from protocol.tensors import Arrays, decode
 
 from ...learning.local_statistics import layout
 from ..persisted_records import KeepResult
 from .base import TaskContext
-from .statistics import StatisticsPart
+from .statistics import PooledEstimate, StatisticsPart
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +63,7 @@ class StoredStatistics(StatisticsPart):
     def combine(self, cards: Mapping[PeerId, StoredCard]) -> KeepResult | None:
         """Adopt and return the result that `cards` imply. Return None if it is unchanged, or if pairwise averaging must supply it."""
         shared = {peer: cards[peer].content for peer in sorted(cards) if cards[peer].content.values is not None}
+        self.withdrawals = {peer: card.content.signed for peer, card in cards.items() if card.content.state == WITHDRAWN}
         is_restricted = any(card.content.state == RESTRICTED for card in cards.values())
         self.uses_cards = 2 <= len(shared) <= MAX_CONTRIBUTORS and len(cards) < MAX_CARDS and not is_restricted
         if not self.uses_cards:
@@ -92,6 +93,14 @@ class StoredStatistics(StatisticsPart):
             if spec.rule == "mean":
                 total[spec.name] = np.asarray(total[spec.name] / len(inputs))
         return total
+
+    def estimate_pooled(self) -> PooledEstimate | None:
+        if self.uses_cards and self.result is not None:
+            return PooledEstimate(self.result.arrays, is_converged=True)
+        return super().estimate_pooled()
+
+    def _publish_rough_average(self) -> list[Any]:
+        return [] if self.uses_cards else super()._publish_rough_average()
 
     def publish(self, *, is_alone: bool) -> KeepResult | None:
         return None if self.uses_cards else super().publish(is_alone=is_alone)

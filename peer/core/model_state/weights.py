@@ -1,8 +1,12 @@
 """The `weights` part: parameters trained by gossip SGD with symmetric control variates (`gossip_sgd`).
 
-Each round is a local update of K steps followed by one exchange. Weights are expressed in the feature scaling of the converged
-statistics and share their epoch. Peers exchange only within an epoch; one that lags fetches the new statistics and rescales its weights
-without changing predictions. Weights are sent as int8, and both sides compute the update from the transmitted bytes.
+Each round is a local update of K steps followed by one exchange. Two peers exchange weights only in the same feature scaling, which
+`peer.core.training_run_sync` supplies. A peer that adopts another scaling converts its weights without changing predictions. Weights are
+sent as int8, and both sides compute the update from the transmitted bytes.
+
+Within a training run, rows times control variate sums to zero over all contributors, including those that are switched off. The
+variates of the others then stand in for an absent device's gradient, which keeps its rows in the model. Nothing but an exchange may
+therefore change that product. A new run starts from the initial weights, and the previous model is served until it has caught up.
 """
 
 from __future__ import annotations
@@ -10,11 +14,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 from random import Random
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 import numpy as np
 
-from protocol.exchange import Epoch, Refusal
+from protocol.exchange import TERMS_PREFIX, Epoch, Refusal
 from protocol.tensors import Arrays
 
 from ...learning.stats.sufficient_statistics import pooled_rows
@@ -22,12 +26,29 @@ from ...learning.training import gossip_sgd
 from ..events import Train
 from ..persisted_records import HoldState, KeepResult
 from .base import ModelInUse, Part, Snapshot, TaskContext
+from .training_run import TrainingRun
 
 FULL_RATE_EXCHANGES: Final = 320
-"""Exchanges after which training slows down. No measured learning curve improved beyond noise after this many."""
+"""Exchanges after which a run slows down. No measured learning curve improved beyond noise after this many.
+
+The learning rate decays no further either, so that an old task can still follow drift.
+"""
 
 RETRAIN_EXCHANGES: Final = 80
-"""Extra full-rate exchanges after the pooled data changes. Training unlearns departed peers, which takes hours at the idle rate."""
+"""Extra full-rate exchanges after the pooled data changes, which would take hours to learn at the idle rate."""
+
+HANDOVER_EXCHANGES: Final = 80
+"""Exchanges for which the previous run's model stays in use, about ten seconds. Learning curves have flattened by then."""
+
+EARLY_EXCHANGES: Final = 40
+EARLY_SLOWDOWN: Final = 4.0
+"""During a peer's first weight exchanges, which gain the most, its statistics are exchanged this many times less often."""
+
+STALE_AFTER_S: Final = 180.0
+STALE_SHARE: Final = 0.1
+"""Weights are stale after three idle periods without an exchange. They then count with this share of their rows, for one exchange."""
+
+RUN_STORAGE_NAME: Final = "training run"
 
 SAME_DATA_TOLERANCE: Final = 1e-6
 """Relative tolerance within which two epochs' averages count as the same data."""
@@ -49,50 +70,150 @@ class WeightsPart(Part):
     makes_model = True
     job = "train"
 
+    has_runs: ClassVar = True
+    """True if the part can train independently of the epochs of the statistics."""
+
     def __init__(self, context: TaskContext, period_s: float | None, random: Random) -> None:
         self._random = Random(random.getrandbits(64))
         super().__init__(context, period_s, random)
-        task = context.task
         self.rows = 0
         self.is_training = False
-        saved = context.states.get(self.name)
-        self.weights = _select_prefix(saved.arrays, "weights/") if saved else gossip_sgd.initial_weights(task)
-        self.control = _select_prefix(saved.arrays, "control/") if saved else gossip_sgd.zero_control_variate(task)
-        self.average = _select_prefix(saved.arrays, "average/") if saved else dict(self.weights)
-        self.taken = (_select_prefix(saved.arrays, "taken/") if saved else {}) or gossip_sgd.zero_control_variate(task)
-        self.round = int(saved.facts["round"]) if saved else 0
-        self.eager = int(saved.facts.get("eager", 0)) if saved else 0
-        self.is_trained = bool(saved.facts["is_trained"]) if saved else False
-        self.alone_rounds = 0
-        self._start: Arrays = {}
+        self.round = 0
+        """The number of weight exchanges in all runs."""
+        self.run = TrainingRun(follows_epochs=not self.has_runs)
+        self._control_rows = 0
+        """The row count to which the control variate refers. Unlike `rows`, it outlasts a restart or a pause."""
+        self._last_weight = 0
+        """The averaging weight with which this peer took part in its last exchange."""
+        self._previous_scaling: Arrays = {}
+        """The scaling of `result` while that is the model of a previous run. Otherwise it is empty."""
+        self._handover_age = 0
+        self._known_statistics = context.results.get("statistics")
+        self._reset_training()
+        if self.name in context.states:
+            self._restore(context.states[self.name])
+        if RUN_STORAGE_NAME in context.states:
+            self.run = TrainingRun.from_facts(context.states[RUN_STORAGE_NAME].facts)
+
+    def _reset_training(self) -> None:
+        self.weights = gossip_sgd.initial_weights(self._task)
+        self.average = dict(self.weights)
+        self.control = gossip_sgd.zero_control_variate(self._task)
+        self.taken = gossip_sgd.zero_control_variate(self._task)
         self.preparation: KeepResult | None = None
-        if saved:
-            facts = {"is_settled": True, "exchanges": 0, "peers": saved.facts["peers"]}
-            self.preparation = KeepResult(context.task_id, "statistics", saved.epoch, _select_prefix(saved.arrays, "preparation/"), facts)
+        """The statistics with which features are standardized for training."""
+        self.eager = 0
+        self.alone_rounds = 0
+        self.is_trained = False
+        self.has_departures = False
+        """True if a contributor to the run is known to have left."""
+        self._exchanged_at = 0.0
+        self._is_stale = False
+        self._start: Arrays | None = None
+        """The weights from which the running local update started, or None if its result is no longer wanted."""
+
+    def _restore(self, saved: HoldState) -> None:
+        self.weights = _select_prefix(saved.arrays, "weights/")
+        self.control = _select_prefix(saved.arrays, "control/")
+        self.average = _select_prefix(saved.arrays, "average/")
+        self.taken = _select_prefix(saved.arrays, "taken/") or self.taken
+        self.round = int(saved.facts["round"])
+        self.eager = int(saved.facts.get("eager", 0))
+        self.is_trained = bool(saved.facts["is_trained"])
+        self._control_rows = int(saved.facts.get("rows", 0))
+        self._handover_age = int(saved.facts.get("handover_age", 0))
+        served = _select_prefix(saved.arrays, "preparation/")
+        training = _select_prefix(saved.arrays, "training/")
+        if training:
+            self._previous_scaling = served
+        facts = {"is_settled": True, "exchanges": 0, "peers": saved.facts["peers"]}
+        self.preparation = KeepResult(self._task_id, "statistics", saved.epoch, training or served, facts)
 
     @property
     def epoch(self) -> Epoch | None:
-        """The id of the federated statistics used to standardize features, or None if they are purely local.
-
-        Two peers can average their weights only if their ids match.
-        """
-        return self.scale.epoch if self.scale is not None else None
+        """The id of the shared feature scaling, or None if there is none. Two peers can average their weights only if their ids match."""
+        if self.scale is None:
+            return None
+        if self.scale.epoch.number == 0 and self.run.revision == 0:
+            return None  # The scaling was fetched with a model, and its run is not known yet.
+        return self.scale.epoch
 
     @property
     def scale(self) -> KeepResult | None:
         return self.preparation if self.preparation is not None and is_shared(self.preparation) else None
 
+    @property
+    def age(self) -> int:
+        """The number of weight exchanges in the current run."""
+        return self.round - self.run.first_round
+
+    @property
+    def is_retraining(self) -> bool:
+        """True if the model in use still holds a departed device, and is about to be replaced."""
+        return self.has_departures or (bool(self._previous_scaling) and self._handover_age > 0)
+
+    # Data and scaling
+
     def on_data_loaded(self, own: Arrays, rows: int, now: float) -> list[Any]:
+        if self.rows > 0:
+            self._resume_full_rate(now)  # Corrected labels may leave all statistics as they were.
+        earlier_rows = self._control_rows or rows
         self.rows = rows
-        return []
+        self._control_rows = rows
+        if self.preparation is None or earlier_rows == rows:
+            return []
+        if not self.run.follows_epochs:
+            self.control = {name: value * (earlier_rows / rows) for name, value in self.control.items()}
+        return [self._make_state_record()]
 
     def withdraw(self) -> None:
         self.rows = 0
 
     def synchronize(self, now: float) -> list[Any]:
-        """Adopt the feature scaling of the latest statistics once they have converged."""
-        settled = self._context.parts["statistics"].result
-        return self.prepare(settled, now) if settled is not None and settled.facts["is_settled"] else []
+        """React to new statistics. Their scaling is adopted here only if no training run supplies one."""
+        statistics = self._context.parts["statistics"]
+        statistics.rounds.slow_down(self._choose_slowdown())
+        self._is_stale = now - self._exchanged_at > STALE_AFTER_S
+        settled = statistics.result
+        if settled is None or not settled.facts["is_settled"]:
+            return []
+        if self.run.follows_epochs:
+            return self.prepare(settled, now)
+        if self.scale is None and not is_shared(settled):
+            return self.prepare(settled, now)
+        known = self._known_statistics
+        self._known_statistics = settled
+        if known is not None and known is not settled and _has_data_changed(known.arrays, settled.arrays):
+            self._resume_full_rate(now)
+        return []
+
+    def _choose_slowdown(self) -> float:
+        """Return the minimum period of the statistics, as a multiple of that of the weights. A run does not wait for them."""
+        if self.run.follows_epochs or self.epoch is None or self.has_plateaued:
+            return 0.0
+        return EARLY_SLOWDOWN if self.round < EARLY_EXCHANGES else 1.0
+
+    def _resume_full_rate(self, now: float) -> None:
+        self.eager = RETRAIN_EXCHANGES
+        if self.rounds.is_settled:
+            self.rounds.start(now)
+
+    def begin_run(self, number: int) -> None:
+        """Return to the initial weights, and keep the current model in use meanwhile. The caller must then call `prepare`."""
+        if self.result is not None and self.preparation is not None and not self._previous_scaling:
+            self._previous_scaling = self.preparation.arrays
+            self._handover_age = min(self.age, HANDOVER_EXCHANGES)
+        if number != self.run.number:
+            self.run = TrainingRun(number, first_round=self.round)
+        self._reset_training()
+
+    def restart_alone(self, now: float) -> list[Any]:
+        """Train afresh on the local rows, because all other devices have left. Return the records to persist."""
+        statistics = self._context.parts["statistics"].result
+        assert statistics is not None
+        self.begin_run(self.run.number + 1)
+        self._handover_age = 0
+        return [*self.prepare(statistics, now), self.make_run_record()]
 
     def prepare(self, statistics: KeepResult, now: float) -> list[Any]:
         """Convert the weights and control variate to the feature standardization given by `statistics`. Return the records to persist."""
@@ -100,17 +221,25 @@ class WeightsPart(Part):
         if self.preparation is not None:
             if self.preparation.epoch == statistics.epoch and is_shared(self.preparation) == is_shared(statistics):
                 return self._add_new_classes(statistics, now)
-            before, after = self.preparation.arrays, statistics.arrays
+            before = self.preparation.arrays
+            after = statistics.arrays
             self.weights, self.average = (gossip_sgd.rescale_weights(self._task, w, before, after) for w in (self.weights, self.average))
             self.control = gossip_sgd.rescale_control(self._task, self.control, before, after)
-            self.eager = RETRAIN_EXCHANGES if _has_data_changed(before, after) else self.eager
-            if self.result is not None and self.result.epoch == self.preparation.epoch:
+            if _has_data_changed(before, after):
+                self.eager = RETRAIN_EXCHANGES
+            if self.result is not None and self.result.epoch == self.preparation.epoch and not self._previous_scaling:
                 # Rescale the published model too, so that its weights always match the stored scaling, even after a crash.
                 facts = {**self.result.facts, "peers": statistics.facts["peers"]}
                 arrays = gossip_sgd.rescale_weights(self._task, self.result.arrays, before, after)
                 self.result = KeepResult(self._task_id, self.name, statistics.epoch, arrays, facts)
                 records.append(self.result)
-        self.preparation, self.taken = statistics, gossip_sgd.zero_control_variate(self._task)
+        if self.result is not None and self._previous_scaling:
+            # Readers of the store pair a result with the state of the same epoch.
+            self.result = replace(self.result, epoch=statistics.epoch)
+            records.append(self.result)
+        self.preparation = statistics
+        self.taken = gossip_sgd.zero_control_variate(self._task)
+        self._start = None
         self.rounds.start(now)
         return [self._make_state_record(), *records]
 
@@ -142,11 +271,13 @@ class WeightsPart(Part):
         """This peer's SGD control variate without centring, that is, with the estimated mean over all peers added back."""
         return {name: value + self.taken[name] for name, value in self.control.items()}
 
+    # Training and exchanges
+
     def next_job(self, *, has_partners: bool = True) -> Train | None:
         """Return a worker job that runs the next local SGD steps, or None if no training is due."""
         if self.preparation is None or self.rows == 0 or self.is_training:
             return None
-        if self.is_trained and (self.epoch is not None or self.round > 0 or self.alone_rounds >= MAX_SOLO_UPDATES):
+        if self.is_trained and (self.scale is not None or self.age > 0 or self.alone_rounds >= MAX_SOLO_UPDATES):
             return None
         self.is_training = True
         arrays = {
@@ -159,54 +290,90 @@ class WeightsPart(Part):
             self._task_id,
             self.job,
             arrays,
-            {"seed": self._random.getrandbits(63), "round": self.round or self.alone_rounds},
+            {"seed": self._random.getrandbits(63), "round": min(self.age, FULL_RATE_EXCHANGES) or self.alone_rounds},
         )
 
     def on_job_done(self, arrays: Arrays | None, now: float) -> list[Any]:
         """Add the change produced by a local update to the current weights."""
         self.is_training = False
-        if arrays is None or self.preparation is None:
+        if arrays is None or self._start is None:
             return []
         after = _select_prefix(arrays, "weights/")
         self.weights = {n: self.weights[n] + (after[n] - self._start[n]) for n in self.weights}
         self.is_trained = True
-        self.has_new_model |= self.epoch is None  # Without partners, no exchange would flag the new model.
-        if self.epoch is None and self.round == 0:
+        self.has_new_model |= self.scale is None  # Without partners, no exchange would flag the new model.
+        if self.scale is None and self.age == 0:
             self.average = gossip_sgd.update_average(self.average, self.weights)
             self.alone_rounds += 1
         return [self._make_state_record()]
 
     def snapshot(self) -> Snapshot | Refusal:
-        if self.scale is None or self.rows == 0:
+        if self.scale is None or self.epoch is None or self.rows == 0:
             return Refusal("nothing-yet", BUSY_MS)
         if not self.is_trained or self.is_training:
             return Refusal("busy", BUSY_MS)
-        return Snapshot(self.scale.epoch, self.weights, self._task.encoding, self.rows, self._random.getrandbits(63))
+        snapshot = Snapshot(self.epoch, self.weights, self._task.encoding, self.rows, self._random.getrandbits(63))
+        if self.run.follows_epochs:
+            return snapshot
+        weight = max(round(STALE_SHARE * self.rows), 1) if self._is_stale else self.rows
+        # An exchange in doubt may be resolved after the rows or the scaling have changed, and must still cancel the partner's update.
+        terms = {"run": np.array(float(self.run.number)), "weight": np.array(float(weight)), **_add_prefix("scaling/", self.scale.arrays)}
+        return replace(snapshot, weight=weight, terms=terms)
 
     def check_weight(self, weight: int) -> str | None:
         """Validate the row count that a neighbour claims as its averaging weight.
 
-        Return the rejection reason "weight" if it exceeds twice the network's total row count, or None otherwise.
+        Return the rejection reason "weight" if it exceeds twice the network's total row count, or None otherwise. A training run
+        starts before that count is known, and goes on while it is outdated, so it has no such limit.
         """
-        rows = pooled_rows(self.preparation.arrays) if self.preparation is not None else None
+        if self.preparation is None or not self.run.follows_epochs:
+            return None
+        rows = pooled_rows(self.preparation.arrays)
         return None if rows is None or weight <= 2 * rows else "weight"
 
     def _mix(self, delta: Arrays) -> None:
-        self.weights, self.control = gossip_sgd.apply_exchange(self._task, self.weights, self.control, delta)
+        assert self.preparation is not None
+        terms = _select_prefix(delta, TERMS_PREFIX)
+        if not terms:
+            self._last_weight = self._control_rows
+            self.weights, self.control = gossip_sgd.apply_exchange(self._task, self.weights, self.control, delta)
+            return
+        self._last_weight = int(terms["weight"])
+        share = self._last_weight / (self._control_rows or self.rows)
+        control_change = {name: share * gain * delta[name] for name, gain in gossip_sgd.gains(self._task).items()}
+        scaling = _select_prefix(terms, "scaling/")
+        if all(np.array_equal(scaling[name], self.preparation.arrays[name]) for name in scaling):
+            self.weights = {name: value + delta[name] for name, value in self.weights.items()}
+        else:
+            # Training makes up for a lost update of the weights, but never for one of the control variate.
+            control_change = gossip_sgd.rescale_control(self._task, control_change, scaling, self.preparation.arrays)
+        self.control = {name: value + control_change[name] for name, value in self.control.items()}
 
     def apply_exchange(self, delta: Arrays, took_s: float, now: float) -> list[Any]:
+        if self.preparation is None or delta.get(TERMS_PREFIX + "run", self.run.number) != self.run.number:
+            return []
         self._mix(delta)
-        self.average = gossip_sgd.update_average(self.average, self.weights)
+        if self._is_stale and not self.run.follows_epochs and self.age == 0:
+            self.average = dict(self.weights)
+        else:
+            self.average = gossip_sgd.update_average(self.average, self.weights)
         self.round += 1
         self.eager = max(self.eager - 1, 0)
-        self.is_trained, self.has_new_model = False, True
+        self.is_trained = False
+        self.has_new_model = True
+        self._exchanged_at = now
         self.rounds.committed(took_s, self.has_plateaued, now)
         return [self._make_state_record()]
 
+    # The model in use
+
     def publish(self) -> KeepResult | None:
-        """Adopt and return the moving average of the SGD weights as the model for prediction, or return None before any training."""
-        if self.preparation is None or self.round + self.alone_rounds == 0:
+        """Adopt and return the moving average of the SGD weights as the model for prediction, or return None if it is not ready."""
+        if self.preparation is None or self.age + self.alone_rounds == 0:
             return None
+        if self._previous_scaling and self.age < self._handover_age:
+            return None
+        self._previous_scaling = {}
         facts = {"is_settled": self.has_plateaued, "exchanges": self.round, "peers": self.preparation.facts["peers"]}
         self.result = KeepResult(self._task_id, self.name, self.preparation.epoch, dict(self.average), facts)
         return self.result
@@ -217,35 +384,53 @@ class WeightsPart(Part):
         They are ignored if their feature scaling differs, or if this peer already takes part in weight averaging.
         """
         statistics = self._context.parts["statistics"].result
-        if statistics is None or statistics.epoch != epoch or (self.round > 0 and not is_listening):
+        is_averaging = self.round > 0 or self.run.revision > 0
+        if statistics is None or statistics.epoch != epoch or (is_averaging and not is_listening):
             return []
-        self.weights, self.average, self.is_trained = dict(arrays), dict(arrays), False
-        self.preparation, self.taken = statistics, gossip_sgd.zero_control_variate(self._task)
-        self.result = KeepResult(
-            self._task_id, self.name, epoch, dict(arrays), {"is_settled": True, "exchanges": 0, "peers": statistics.facts["peers"]}
-        )
+        if self.run.revision > 0:
+            # This device no longer has enough rows. If it gets them back, it joins like a newcomer.
+            self.run = TrainingRun(first_round=self.round)
+        self._reset_training()
+        self.weights = dict(arrays)
+        self.average = dict(arrays)
+        self.preparation = statistics
+        self._previous_scaling = {}
+        facts = {"is_settled": True, "exchanges": 0, "peers": statistics.facts["peers"]}
+        self.result = KeepResult(self._task_id, self.name, epoch, dict(arrays), facts)
         self.has_new_model = True
-        return [self.result, self._make_state_record()]
+        return [self.result, self._make_state_record(), self.make_run_record()]
 
     def get_current_model(self) -> ModelInUse | None:
         """Return the averaged weights with their scaling, or a neighbour's weights if this peer does not train."""
-        published = self.publish() if self.rows else None
+        records: list[Any] = []
+        had_previous_model = bool(self._previous_scaling)
+        if self.rows and self.publish() is not None:
+            records.append(self.result)
+            if had_previous_model:
+                records.append(self._make_state_record())
         arrays = self.get_model_arrays()
-        return ModelInUse(arrays, self.epoch, (published,) if published is not None else ()) if arrays is not None else None
+        if arrays is None:
+            return None
+        return ModelInUse(arrays, self._get_evaluation_epoch(), tuple(records))
+
+    def _get_evaluation_epoch(self) -> Epoch | None:
+        """Return the epoch in which scores are averaged. Unlike a scaling it keeps changing, so that outdated scores drop out."""
+        if self.run.follows_epochs or self.epoch is None:
+            return self.epoch
+        statistics = self._context.parts["statistics"].get_current_model()
+        return statistics.epoch if statistics is not None else None
 
     def get_model_arrays(self) -> Mapping[str, Arrays] | None:
         if self.result is None or self.preparation is None:
             return None
-        return {"statistics": self.preparation.arrays, self.name: self.result.arrays}
+        return {"statistics": self._previous_scaling or self.preparation.arrays, self.name: self.result.arrays}
 
     def erase(self) -> None:
-        self.weights, self.control, self.average = (
-            f(self._task) for f in (gossip_sgd.initial_weights, gossip_sgd.zero_control_variate, gossip_sgd.initial_weights)
-        )
-        self.taken = gossip_sgd.zero_control_variate(self._task)
-        self.preparation = self.result = None
-        self.round = self.alone_rounds = self.eager = 0
-        self.is_trained = False
+        self._reset_training()
+        self.result = None
+        self.round = 0
+        self.run = TrainingRun(follows_epochs=not self.has_runs)
+        self._previous_scaling = {}
 
     @property
     def wants_exchange(self) -> bool:
@@ -254,17 +439,37 @@ class WeightsPart(Part):
 
     @property
     def published(self) -> KeepResult | None:
+        if self._previous_scaling:
+            return None
         return self.result if self.result is not None and self.round > 0 and is_shared(self.result) else None
 
     @property
     def has_plateaued(self) -> bool:
-        return self.round >= FULL_RATE_EXCHANGES and self.eager == 0
+        return self.age >= FULL_RATE_EXCHANGES and self.eager == 0
+
+    # Storage
+
+    def make_run_record(self) -> HoldState:
+        return HoldState(self._task_id, RUN_STORAGE_NAME, Epoch(self.run.number, self._me), {}, self.run.to_facts())
 
     def _make_state_record(self) -> HoldState:
         assert self.preparation is not None
         arrays = {**_add_prefix("weights/", self.weights), **_add_prefix("control/", self.control), **_add_prefix("average/", self.average)}
-        arrays |= _add_prefix("taken/", self.taken) | _add_prefix("preparation/", self.preparation.arrays)
-        facts = {"round": self.round, "eager": self.eager, "is_trained": self.is_trained, "peers": self.preparation.facts["peers"]}
+        if self.run.follows_epochs:
+            arrays |= _add_prefix("taken/", self.taken)
+        # "preparation/" is always the scaling of the model in use, because commands read it from the store.
+        arrays |= _add_prefix("preparation/", self._previous_scaling or self.preparation.arrays)
+        if self._previous_scaling:
+            arrays |= _add_prefix("training/", self.preparation.arrays)
+        facts = {
+            "round": self.round,
+            "eager": self.eager,
+            "is_trained": self.is_trained,
+            "peers": self.preparation.facts["peers"],
+            "rows": self._control_rows,
+            "last_weight": self._last_weight,
+            "handover_age": self._handover_age,
+        }
         return HoldState(self._task_id, self.name, self.preparation.epoch, arrays, facts)
 
 

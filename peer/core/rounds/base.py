@@ -38,6 +38,10 @@ class Rounds(ABC):
     def began(self, now: float) -> None:
         """Schedule the next gossip round. This is called at the start of each round, even if no partner is available."""
 
+    def slow_down(self, factor: float) -> None:
+        """Keep exchanges at least `factor` usual periods apart, in favour of another part. A scheduler may ignore this request."""
+        return None
+
     def hurry(self, now: float) -> None:
         """Bring the next exchange forward to `now`, because a partner in an all-reduce schedule is waiting."""
         self.due = min(self.due, now)

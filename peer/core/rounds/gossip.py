@@ -61,6 +61,10 @@ class GossipRounds(Rounds):
     company: int = 1
     agreed: set[PeerId | None] = field(default_factory=set)
     """Partners in the current run of negligible exchanges."""
+    slowdown: float = 0.0
+
+    def slow_down(self, factor: float) -> None:
+        self.slowdown = factor
 
     def start(self, now: float) -> None:
         self.still = self.failures = 0
@@ -110,7 +114,8 @@ class GossipRounds(Rounds):
     def _period(self) -> float:
         usual = self._usual()
         quiet = min(usual * 2.0 ** min(self.still - CONVERGED_AFTER, 20), max(usual, QUIET_PERIOD_S)) if self.is_settled else usual
-        return quiet * (1 + JITTER * (2 * self.random.random() - 1))
+        shortest = self.slowdown * (self.period_s or USUAL_PERIOD_S)
+        return max(quiet, shortest) * (1 + JITTER * (2 * self.random.random() - 1))
 
     def partner(self, neighbours: Sequence[PeerId]) -> PeerId | None:
         """Choose a neighbour uniformly at random, independently of the input order."""

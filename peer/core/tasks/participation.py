@@ -22,6 +22,7 @@ from ...learning.local_statistics import StateRefused, validate
 from ..events import Action, Notify, Persist, TaskId, Train, Trained
 from ..model_state import Part, TaskContext
 from ..model_state.gossip_average import EPOCH_S
+from ..model_state.weights import WeightsPart
 from ..persisted_records import Saved
 from ..secagg.statistics import SecureStatistics
 from .consent_text import has_exact_unlearning
@@ -83,6 +84,9 @@ class Participation:
             TaskContext(me, task_id, task, states, results, self.parts, saved.shown.get(task_id, ())), period_s, random
         )
         """The statistics part, which every task has. It determines participation and defines the task's epochs."""
+        weights = self.parts.get("weights")
+        self.gossip_weights = weights if isinstance(weights, WeightsPart) else None
+        """The weights part, if the model is trained by gossip SGD."""
         self._model = next(part for part in reversed(self.parts.values()) if part.makes_model)
         self._unlearning = UnlearningTracker(is_exact=has_exact_unlearning(task))
         self._by_precedence = sorted(self.parts.values(), key=lambda part: part.precedence)
@@ -182,6 +186,12 @@ class Participation:
         return self._unlearning.is_unlearned
 
     @property
+    def is_in_training_run(self) -> bool:
+        """True if this peer trains weights independently of the epochs of the statistics."""
+        weights = self.gossip_weights
+        return weights is not None and weights.run.revision > 0 and not weights.run.follows_epochs
+
+    @property
     def has_rows(self) -> bool:
         return int(self.facts.get("train_rows", 0)) >= self.task.thresholds.min_rows
 
@@ -257,6 +267,8 @@ class Participation:
         """
         self.request_epoch(now)
         self._is_own = self.restart_at is not None
+        if self.gossip_weights is not None and self.is_in_training_run:
+            self.gossip_weights.run.is_damaged = True
 
     def drop_request(self) -> None:
         """Cancel the scheduled restart of averaging."""
@@ -282,6 +294,8 @@ class Participation:
         if is_cut_off:
             self.restart_at = self.restart_at and max(self.restart_at, now + DEBOUNCE_S)
             return False
+        if self.restart_at is not None and self.restart_at <= now and partners > 0 and self.statistics.is_protected(now):
+            self.restart_at = now + DEBOUNCE_S
         is_old = partners > 0 and now - self.statistics.began >= EPOCH_S
         return is_old or (self.restart_at is not None and self.restart_at <= now)
 
@@ -347,7 +361,7 @@ class Participation:
             self._withdraw()
             return [notice]
         rows = int(self.facts["train_rows"])
-        if "drift" in self.parts:
+        if self.gossip_weights is not None:
             # Gossip weights each device's model by its rows, which count with their sample weights.
             rows = max(round(float(event.arrays["rows"])), 1)
         records = [record for part in self.parts.values() for record in part.on_data_loaded(event.arrays, rows, now)]
@@ -447,7 +461,7 @@ class Participation:
         if self.decision != "accepted" or self.denial is not None or not self.facts or now < self._fetch_at:
             return False
         is_content = self._asked >= CATCH_UP_FETCHES and self.statistics.is_counted if self.task.has_private_sums else True
-        if self.has_rows and self.statistics.is_shared and is_content:
+        if self.has_rows and (self.statistics.is_shared or self.is_in_training_run) and is_content:
             self._fetch_at = 0.0
             return False
         return True

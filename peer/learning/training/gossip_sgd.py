@@ -27,7 +27,7 @@ from ..encoded_dataset import Rows
 from ..learners.layers import standardize
 from ..learners.losses import softmax
 from ..models import LEARNERS, learner_of
-from ..stats.pooled_moments import compute_scaling
+from ..stats.pooled_moments import ROW_NORM, compute_scaling
 from ..stats.sufficient_statistics import Floats
 
 STEPS: Final = LEARNERS["logistic"].steps
@@ -47,6 +47,12 @@ DECAY_UPDATES: Final = 20.0
 
 GAIN: Final = 0.5
 """Fraction of an exchange's displacement that the control variate absorbs. A value of 1 diverges."""
+
+MAX_SQUARED_ROW_NORM: Final = 3.0 * ROW_NORM**2
+"""Mean squared norm of a device's standardized rows above which its learning rate falls in proportion.
+
+The shared scaling may not reflect these rows yet. Least squares can diverge at four times the usual value.
+"""
 
 SMOOTHING: Final = 0.8
 """Decay of the moving average of the weights. Predictions use the average, while training continues from the last iterate."""
@@ -68,7 +74,8 @@ def train(task: Task, rows: Rows, statistics: Arrays, weights: Arrays, control: 
     x, target = standardize(compute_scaling(task, statistics), rows.X), learner.loss.target(task, statistics, rows.y)
     weights = {name: np.array(value) for name, value in weights.items()}
     decay = float(np.sqrt(1.0 + round / DECAY_UPDATES))
-    solver = learner.solver(task, decay)
+    excess = float(np.vdot(x, x)) / (len(x) * MAX_SQUARED_ROW_NORM)
+    solver = learner.solver(task, decay * max(excess, 1.0))
     indices = sample_batches(rows, learner.steps, seed)
     for batch, batch_targets in zip(x[indices], target[indices], strict=True):
         gradient = learner.gradient(task, weights, batch, batch_targets)

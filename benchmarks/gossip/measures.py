@@ -1,0 +1,161 @@
+"""The experiments of the gossip benchmark. Each takes a seed and returns one row of a table, with accuracies in percent."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import replace
+from statistics import fmean
+from typing import Any, Final
+from unittest.mock import patch
+
+import numpy as np
+
+from peer.core.rounds import USUAL_PERIOD_S
+from peer.learning.encoded_dataset import Rows
+from peer.learning.models import fit
+from peer.worker.jobs import fit_local_model
+from scenarios.datasets import concatenate_rows
+from scenarios.sim.simulator import Fault, Outcome, Simulation, World
+from scenarios.sim.trainer import SimulatedTrainer
+
+from .plain import PlainGossip
+from .worlds import DISTURBED_S, MODELS, Conditions, build_world, draw_conditions, list_online, list_rows
+
+SPAMBASE_TARGET: Final = 0.91
+RARE_CLASS: Final = 9
+
+
+def simulate(world: World, seed: int) -> tuple[Simulation, Outcome]:
+    """Run a world without the local baselines, which would take as long as the run. Raise AssertionError if an invariant fails."""
+    simulation = Simulation(world, seed)
+    with patch.object(SimulatedTrainer, "score_local_baseline", return_value=None):
+        outcome = simulation.run()
+    assert not outcome.violations, outcome.verdicts
+    return simulation, outcome
+
+
+def compute_curve(world: World, outcome: Outcome) -> dict[float, float]:
+    """Return the mean accuracy of the online peers at each sampling time. A peer without a model scores 0."""
+    scores = defaultdict(list)
+    for sample in outcome.samples:
+        if sample.peer in list_online(world, sample.at):
+            scores[sample.at].append(sample.score or 0.0)
+    return {at: fmean(values) for at, values in scores.items()}
+
+
+def compare_in_world(seed: int) -> dict[str, Any]:
+    """Compare with plain gossip in the second half of the disturbances and of the whole run, and with the pooled model at the end."""
+    conditions = draw_conditions(seed)
+    world = build_world(conditions, seed)
+    simulation, outcome = simulate(world, seed)
+    ours = compute_curve(world, outcome)
+    plain = PlainGossip(world, seed).run()
+    pooled = fit_local_model(simulation.task, concatenate_rows(list_rows(world, world.seconds)))
+    return {
+        "data": conditions.dataset,
+        "model": conditions.model,
+        "graph": f"{conditions.graph} of {conditions.peers}",
+        "skew": conditions.skew,
+        "availability": conditions.availability,
+        "changes": conditions.changes,
+        "statistics": "stored" if conditions.stores_statistics else "averaged",
+        "disturbed": _average_second_half(ours, DISTURBED_S),
+        "disturbed, plain": _average_second_half(plain, DISTURBED_S),
+        "second half": _average_second_half(ours, world.seconds),
+        "second half, plain": _average_second_half(plain, world.seconds),
+        "end": _to_percent(ours[world.seconds]),
+        "pooled": _to_percent(pooled.score(world.test)),
+    }
+
+
+def measure_start(seed: int) -> dict[str, Any]:
+    """Count the exchanges per peer, of statistics and weights together, until 100 peers reach the target on Spambase."""
+    conditions = Conditions("spambase", "logistic", "regular", 100, skew=100.0, degree=20)
+    world = replace(build_world(conditions, seed), seconds=6.0, sample_every_s=USUAL_PERIOD_S)
+    simulation, outcome = simulate(world, seed)
+    row: dict[str, Any] = {"exchanges": None, "exchanges, plain": None}
+    reached_at = _find_first_time(compute_curve(world, outcome))
+    if reached_at is not None:
+        row["exchanges"] = round(fmean(sample.exchanges for sample in outcome.samples if sample.at == reached_at), 1)
+    reached_at = _find_first_time(PlainGossip(world, seed).run())
+    if reached_at is not None:
+        row["exchanges, plain"] = round(2 * reached_at / USUAL_PERIOD_S)
+    pooled = fit_local_model(simulation.task, concatenate_rows(list_rows(world, 0.0)))
+    return row | {"pooled": _to_percent(pooled.score(world.test))}
+
+
+def measure_departure(seed: int) -> dict[str, Any]:
+    """Compare a network that the only holder of one digit has left with a network that never had that device."""
+    conditions = Conditions("digits", MODELS[seed % 2], "full", 6, skew=0.5, stores_statistics=seed % 4 < 2)
+    world, rare_rows = _withhold_rare_class(build_world(conditions, seed))
+    *others, last = world.peers
+    leaver = replace(last, rows=concatenate_rows([list_rows(world, 0.0)[-1], rare_rows]))
+    variants = {
+        "before": replace(world, peers=(*others, leaver), seconds=15.0),
+        "after": replace(world, peers=(*others, leaver), seconds=45.0, faults=(Fault(15.0, "leave", (len(others),)),)),
+        "never had it": replace(world, peers=tuple(others), seconds=45.0),
+    }
+    row: dict[str, Any] = {"model": conditions.model, "statistics": "stored" if conditions.stores_statistics else "averaged"}
+    for name, variant in variants.items():
+        simulation, _ = simulate(variant, seed)
+        row[name] = _score_final_models(simulation, world.test)
+        row[f"{name}, its class"] = _score_final_models(simulation, _select_rare_class(world.test))
+    return row
+
+
+def measure_frequent_departures(seed: int) -> dict[str, Any]:
+    """Let one of 200 peers leave every ten rounds, and score a class whose rows reach twenty peers meanwhile."""
+    conditions = Conditions("pendigits", ("logistic", "gaussian-nb")[seed % 2], "regular", 200, skew=100.0, degree=8)
+    world, rare_rows = _withhold_rare_class(build_world(conditions, seed))
+    world = replace(world, seconds=40.0, sample_every_s=0.0, period_s=USUAL_PERIOD_S)
+    times = np.arange(5.0, world.seconds, 10 * USUAL_PERIOD_S)
+    faults = [Fault(float(at), "leave", (conditions.peers - 1 - k,)) for k, at in enumerate(times)]
+    for peer, rows in enumerate(list_rows(world, 0.0)[:20]):
+        added = rare_rows.take(np.arange(peer, len(rare_rows), 20))
+        faults.append(Fault(20.0, "rows_change", (peer,), rows=concatenate_rows([rows, added])))
+    world = replace(world, faults=tuple(faults))
+    simulation, _ = simulate(world, seed)
+    final_rows = list_rows(world, world.seconds)
+    pooled = fit_local_model(simulation.task, concatenate_rows([final_rows[peer] for peer in list_online(world, world.seconds)]))
+    return {
+        "model": conditions.model,
+        "end": _score_final_models(simulation, world.test),
+        "pooled": _to_percent(pooled.score(world.test)),
+        "new class": _score_final_models(simulation, _select_rare_class(world.test)),
+        "new class, pooled": _to_percent(pooled.score(_select_rare_class(world.test))),
+    }
+
+
+def _withhold_rare_class(world: World) -> tuple[World, Rows]:
+    """Remove one class from all peers, and return the new world and the removed rows."""
+    shares = list_rows(world, 0.0)
+    plans = []
+    for plan, rows in zip(world.peers, shares, strict=True):
+        plans.append(replace(plan, rows=rows.take(np.flatnonzero(rows.y != RARE_CLASS))))
+    return replace(world, peers=tuple(plans)), _select_rare_class(concatenate_rows(shares))
+
+
+def _select_rare_class(rows: Rows) -> Rows:
+    return rows.take(np.flatnonzero(rows.y == RARE_CLASS))
+
+
+def _score_final_models(simulation: Simulation, rows: Rows) -> float:
+    scores = []
+    for peer in list_online(simulation.world, simulation.world.seconds):
+        model = simulation._get_published_model(simulation.hosts[peer])
+        assert model is not None
+        statistics, weights = model
+        scores.append(fit(simulation.task, statistics, weights or None).score(rows))
+    return _to_percent(fmean(scores))
+
+
+def _find_first_time(curve: dict[float, float]) -> float | None:
+    return next((at for at, score in curve.items() if score >= SPAMBASE_TARGET), None)
+
+
+def _average_second_half(curve: dict[float, float], end_s: float) -> float:
+    return _to_percent(fmean(score for at, score in curve.items() if end_s / 2 <= at < end_s))
+
+
+def _to_percent(share: float) -> float:
+    return round(100.0 * share, 1)

@@ -1,0 +1,107 @@
+"""The rules by which a peer revises the feature scaling of a training run (SPEC 7.9).
+
+A scaling is given by the statistics of a gradient-trained model. It only conditions the problem, sets the unit of the penalty and fills
+in missing values, so an estimate serves until the statistics converge. Changing it preserves predictions, unless a column becomes
+constant or a class disappears. A revision therefore keeps every column and class, which may be known only from an absent device.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+
+from protocol.tasks import Task
+from protocol.tensors import Arrays
+
+from ..learners.losses import target_scale
+from ..stats.pooled_moments import compute_scaling
+from ..stats.sufficient_statistics import Floats, estimate_peer_count, nullable_columns
+
+MAX_MEAN_SQUARE: Final = 4.0
+"""Mean square of standardized values, ideally 1, above which a scaling is too narrow for the learning rates."""
+
+REVISION_TOLERANCE: Final = 0.05
+"""Relative change in a mean, deviation or count that justifies a revision. Each one interrupts the exchanges for about a round."""
+
+MIN_DEVICE_SHARE: Final = 0.75
+"""Share of a converged scaling's devices that other statistics must cover to replace it. Fewer indicate that the rest are absent."""
+
+
+def is_usable(statistics: Arrays) -> bool:
+    """Return True if statistics define a scaling. A running average may not, just after rows were removed from it."""
+    has_negative_count = "counts" in statistics and bool(np.any(statistics["counts"] < -1e-9))
+    return float(statistics["rows"]) > 1e-9 and not has_negative_count
+
+
+def fill_gaps(task: Task, statistics: Arrays, other: Arrays) -> Arrays:
+    """Add the classes and varying columns that only `other` has. Return `statistics` itself if there are none."""
+    ratio = float(statistics["rows"]) / float(other["rows"])
+    filled: dict[str, Floats] = {}
+    is_constant = compute_scaling(task, statistics).deviation == 0.0
+    lacks_column = is_constant & (compute_scaling(task, other).deviation > 0.0)
+    if lacks_column.any():
+        lacks_sum = np.concatenate([lacks_column, lacks_column[nullable_columns(task)]])
+        filled["sums"] = np.where(lacks_sum, ratio * other["sums"], statistics["sums"])
+        filled["squares"] = np.where(lacks_column, ratio * other["squares"], statistics["squares"])
+    if "counts" in statistics:
+        lacks_class = (statistics["counts"] <= 0.0) & (other["counts"] > 0.0)
+        if lacks_class.any():
+            counts = np.where(lacks_class, ratio * other["counts"], statistics["counts"])
+            filled["counts"] = counts * float(statistics["rows"]) / counts.sum()
+    return {**statistics, **filled} if filled else statistics
+
+
+def widen(task: Task, current: Arrays, estimate: Arrays) -> Arrays:
+    """Return a scaling under which the rows behind `estimate` can be learned. Return `current` itself if it already is one."""
+    filled = fill_gaps(task, current, estimate)
+    if not _is_too_narrow(task, filled, estimate):
+        return filled
+    ratio = float(current["rows"]) / float(estimate["rows"])
+    mixture = {name: np.asarray((current[name] + ratio * estimate[name]) / 2.0) for name in current}
+    mixture["starter"] = current["starter"]
+    return fill_gaps(task, mixture, filled)
+
+
+def is_outdated(task: Task, current: Arrays, converged: Arrays) -> bool:
+    """Return True if newly converged statistics should replace a scaling that had converged too."""
+    if widen(task, current, converged) is not current:
+        return True
+    device_share = (estimate_peer_count(converged) or 1.0) / (estimate_peer_count(current) or 1.0)
+    if device_share < MIN_DEVICE_SHARE:
+        return False
+    shift, spread = _compare_columns(task, current, fill_gaps(task, converged, current))
+    target_shift, target_spread = _compare_targets(current, converged)
+    row_share = float(converged["rows"]) / float(current["rows"])
+    ratios = np.array([*spread, target_spread, device_share, row_share])
+    changes = np.array([*shift, target_shift, *(ratios - 1.0)])
+    return bool(np.abs(changes).max() > REVISION_TOLERANCE)
+
+
+def _is_too_narrow(task: Task, current: Arrays, estimate: Arrays) -> bool:
+    shift, spread = _compare_columns(task, current, estimate)
+    if np.sum(shift**2 + spread**2) > MAX_MEAN_SQUARE * len(shift):
+        return True
+    return bool(np.sum(np.square(_compare_targets(current, estimate))) > MAX_MEAN_SQUARE)
+
+
+def _compare_columns(task: Task, current: Arrays, other: Arrays) -> tuple[Floats, Floats]:
+    """Return the means and deviations of the columns in `other` after standardization with `current`, omitting its constant ones."""
+    ours = compute_scaling(task, current)
+    theirs = compute_scaling(task, other)
+    is_used = ours.deviation > 0.0
+    unit = ours.deviation[is_used]
+    return (theirs.mean - ours.mean)[is_used] / unit, theirs.deviation[is_used] / unit
+
+
+def _compare_targets(current: Arrays, other: Arrays) -> tuple[float, float]:
+    """Return the mean and deviation of a numeric target in `other` after standardization with `current`."""
+    if "target" not in current:
+        return 0.0, 1.0
+    mean, unit = target_scale(current)
+    # `target_scale` reports a deviation of 1 for a constant target, which would look like a wide spread here.
+    other_mean, other_square = other["target"] / float(other["rows"])
+    deviation = float(np.sqrt(max(other_square - other_mean**2, 0.0)))
+    if deviation <= 1e-6 * abs(other_mean):
+        deviation = unit
+    return float(other_mean - mean) / unit, deviation / unit
