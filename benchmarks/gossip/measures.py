@@ -71,7 +71,7 @@ def compare_in_world(seed: int) -> dict[str, Any]:
 def measure_start(seed: int) -> dict[str, Any]:
     """Count the exchanges per peer, of statistics and weights together, until 100 peers reach the target on Spambase."""
     conditions = Conditions("spambase", "logistic", "regular", 100, skew=100.0, degree=20)
-    world = replace(build_world(conditions, seed), seconds=6.0, sample_every_s=USUAL_PERIOD_S)
+    world = replace(build_world(conditions, seed), seconds=4.0, sample_every_s=USUAL_PERIOD_S)
     simulation, outcome = simulate(world, seed)
     row: dict[str, Any] = {"exchanges": None, "exchanges, plain": None}
     reached_at = _find_first_time(compute_curve(world, outcome))
@@ -107,12 +107,12 @@ def measure_frequent_departures(seed: int) -> dict[str, Any]:
     """Let one of 200 peers leave every ten rounds, and score a class whose rows reach twenty peers meanwhile."""
     conditions = Conditions("pendigits", ("logistic", "gaussian-nb")[seed % 2], "regular", 200, skew=100.0, degree=8)
     world, rare_rows = _withhold_rare_class(build_world(conditions, seed))
-    world = replace(world, seconds=40.0, sample_every_s=0.0, period_s=USUAL_PERIOD_S)
-    times = np.arange(5.0, world.seconds, 10 * USUAL_PERIOD_S)
+    world = replace(world, seconds=24.0, sample_every_s=0.0, period_s=USUAL_PERIOD_S)
+    times = np.arange(2.5, world.seconds, 10 * USUAL_PERIOD_S)
     faults = [Fault(float(at), "leave", (conditions.peers - 1 - k,)) for k, at in enumerate(times)]
     for peer, rows in enumerate(list_rows(world, 0.0)[:20]):
         added = rare_rows.take(np.arange(peer, len(rare_rows), 20))
-        faults.append(Fault(20.0, "rows_change", (peer,), rows=concatenate_rows([rows, added])))
+        faults.append(Fault(10.0, "rows_change", (peer,), rows=concatenate_rows([rows, added])))
     world = replace(world, faults=tuple(faults))
     simulation, _ = simulate(world, seed)
     final_rows = list_rows(world, world.seconds)

@@ -3,7 +3,6 @@
     run [MINUTES]   Run the measurements that are missing from results.jsonl.
     show            Print benchmarks/RESULTS.md.
     prices          Print the table of communication costs per model.
-    draw            Print docs/departures.svg.
 
 Each measurement is one line of results.jsonl, so a run can be interrupted and resumed at any time.
 """
@@ -62,10 +61,6 @@ def main(args: list[str]) -> int:
             from .tables import merge_seeds, print_costs
 
             print_costs(list(merge_seeds(load_measurements())))
-        case ["draw"]:
-            from .picture import render_departures
-
-            print(render_departures(next(line for line in load_measurements() if line["kind"] == "departures")), end="")
         case _:
             print(__doc__, file=sys.stderr)
             return 2

@@ -15,7 +15,7 @@ from peer.learning.stats.sufficient_statistics import Floats
 from peer.learning.training.gossip_sgd import BATCH, GAIN
 from peer.learning.training.local_baseline import fit_local_baseline
 
-from . import departures, exact, methods, weighting, wire
+from . import exact, methods, weighting, wire
 from .engine import ArrayLearner, LinearLearner, MLPArrayLearner, PeerBatch
 from .methods import Hyperparameters, Ledger, TrainingCheckpoint
 from .problems import REPORTED_SEEDS, SYNTHETIC_DATASET, TUNING_SEEDS, Problem, ScaledProblem, make_problem, scale_problem
@@ -130,7 +130,6 @@ def iter_cells() -> Iterator[MeasuredCell]:
                 yield MeasuredCell("sgd", data, model, peers, method, SAME_STEPS, seeds=seeds)
                 if peers == 32:
                     yield MeasuredCell("sgd", data, model, peers, method, "best", seeds=seeds)
-    yield MeasuredCell("departures", "digits", peers=departures.PEERS, seeds=REPORTED_SEEDS[:3])
 
 
 def build_tuning_grid(model: str) -> dict[str, Hyperparameters]:
@@ -153,8 +152,6 @@ def measure(cell: MeasuredCell, known: Sequence[dict[str, Any]]) -> dict[str, An
             record = wire.measure(cell.data, cell.model, cell.peers, cell.seeds[0])
         case "exact":
             record = exact.run(cell.data, cell.model, cell.peers, cell.setting, cell.lost, cell.seeds)
-        case "departures":
-            record = departures.run(cell.seeds, cell.data, cell.model)
         case "weighting":
             record = weighting.run(cell.data, cell.peers, cell.seeds)
         case _:

@@ -8,7 +8,6 @@ from typing import Final
 from .tables import (
     Measurement,
     merge_seeds,
-    print_departures,
     print_exact_models,
     print_goals,
     print_learning_curves,
@@ -23,7 +22,6 @@ TABLES: Final[Mapping[str, Callable[[Sequence[Measurement]], None]]] = {
     "@courses": print_learning_curves,
     "@exact": print_exact_models,
     "@wired": print_traffic,
-    "@departed": print_departures,
     "@tuning": print_tuning,
 }
 """The function that prints the table for each placeholder in `PAGE`."""
@@ -106,15 +104,6 @@ The other methods have no daemon, so their traffic in the tables above is calcul
 For `fedavg` and `scaffold`, only uploads are counted.
 
 @wired
-
-## Departed peers
-
-Three splits were run in the simulator (`benchmarks/learning/departures.py`). Of sixteen peers on digits, four fail permanently at 150 s,
-and four new peers join at 300 s. Drift is the norm of the sum of the control variates relative to the sum of their norms, and is ideally 0.
-The membership inference attack treats rows with a low loss as training data; an AUC of 0.5 is chance level.
-[Unlearning](../docs/concepts/unlearning.md) explains what this means for an owner who leaves.
-
-@departed
 
 ## Tuning
 

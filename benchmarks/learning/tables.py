@@ -270,19 +270,6 @@ def _format_trial(score: float, best: float) -> str:
     return f"**{score:.3f}**" if score == best else f"{score:.3f}"
 
 
-def print_departures(lines: Sequence[Measurement]) -> None:
-    """Print the residual influence of departed peers at five points in time."""
-    times = {"before failure": 149.0, "after failure": 151.0, "an epoch later": 240.0, "before joins": 299.0, "after joins": 420.0}
-    runs = {"as it is": "default", "never taken off": "without drift correction", "never there": "departed peers never contributed"}
-    print("| time | variant | accuracy, mean/worst | control variate drift | attack AUC | loss on departed peers' data |")
-    print("|---" * 6 + "|")
-    [line] = [line for line in lines if line["kind"] == "departures"]
-    for when, at in times.items():
-        for name, label in runs.items():
-            score, worst, drift, attack, loss, _ = line[name][line["looks"].index(at)]
-            print(f"| {when} | {label} | {score:.3f}/{worst:.3f} | {drift:.0e} | {attack:.3f} | {loss:.3f} |")
-
-
 def _format_mean_std(values: Any, digits: int = 1) -> str:
     samples = np.asarray(values, float)
     return f"{samples.mean():z.{digits}f} ± {samples.std(ddof=1) if len(samples) > 1 else float('nan'):.{digits}f}"

@@ -210,7 +210,11 @@ class TrainingRunSync(Extension):
         if link.peer is None or link.hello is None or self.name in link.hello.capabilities or self.context.links.is_guest(link):
             return []
         neighbour = self.context.view.neighbours.get(link.peer)
-        sequence = neighbour.record.sequence if neighbour is not None and neighbour.record is not None else 0
+        sequence = 0
+        if neighbour is not None and neighbour.record is not None:
+            if not neighbour.takes_part_in(tracker.participation.task_id):
+                return []
+            sequence = neighbour.record.sequence
         is_changed = tracker.weights.run.add_contributors([Contributor(link.peer, sequence, True)])
         return self._save_contributors(tracker) if is_changed else []
 

@@ -42,6 +42,7 @@ from .secagg import fuzz_secagg
 from .stored_statistics import fuzz_stored_statistics
 from .studies import fuzz_circuits, fuzz_expressions, fuzz_questions, fuzz_studies, fuzz_unreadable_files
 from .sums import fuzz_sums
+from .training_runs import fuzz_training_runs
 from .vertical import fuzz_vertical
 
 NOW = 1_800_000_000.0
@@ -323,6 +324,7 @@ TARGETS: dict[str, Callable[[bytes], None]] = {
     "vertical": fuzz_vertical,
     "releases": fuzz_releases,
     "statistics": fuzz_stored_statistics,
+    "training": fuzz_training_runs,
     "groups": fuzz_group_runs,
     "membership": fuzz_membership,
 }

@@ -31,6 +31,7 @@ from protocol import (
     stored_statistics,
     task_notices,
     tasks,
+    training_runs,
     vertical,
     wire,
 )
@@ -86,6 +87,7 @@ STRUCTURES: dict[str, type[Structure]] = {
     **{s.__name__: s for s in (vertical.JoinRule, vertical.TableOffer, vertical.VerticalParty, vertical.VerticalCard)},
     **{s.__name__: s for s in (vertical.VerticalConsent, vertical.VerticalRequest, vertical.VerticalReply)},
     **{s.__name__: s for s in (task_notices.Notices, task_notices.TaskNotice, task_notices.ProposedCategories)},
+    **{name: getattr(training_runs, name) for name in ("TrainingState", "SharedScaling", "Contributor")},
     "PeerRecord": peer_records.PeerRecord,
     "RevocationBody": revocations.RevocationBody,
     "LogHead": audit_checkpoints.LogHead,

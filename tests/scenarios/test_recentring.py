@@ -1,4 +1,4 @@
-"""Tests that drift correction restores zero-sum control variates after peers fail and others join."""
+"""Tests that drift correction restores zero-sum control variates after peers fail and others join, if weights follow the epochs."""
 
 from __future__ import annotations
 
@@ -17,6 +17,11 @@ from scenarios.sim.simulator import Simulation
 GONE = (1, 4)
 LATE = (6, 7)
 LOST_AT_S, JOIN_AT_S, ENDS_AT_S = 15.0, 45.0, 62.0
+
+
+@pytest.fixture(autouse=True)
+def _follow_epochs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(WeightsPart, "has_runs", False)
 
 
 def world(seed: int) -> World:

@@ -56,6 +56,9 @@ SAME_DATA_TOLERANCE: Final = 1e-6
 MAX_SOLO_UPDATES: Final = 40
 """Local updates before meeting any peer: enough for a usable model, but few enough to limit divergence."""
 
+INTERIM_UPDATES: Final = 4
+"""Local updates of a peer that is about to join a training run, which discards them."""
+
 BUSY_MS: Final = 100
 """Retry delay in milliseconds given to a proposer during a local update, which takes about 10 ms."""
 
@@ -157,6 +160,8 @@ class WeightsPart(Part):
     def on_data_loaded(self, own: Arrays, rows: int, now: float) -> list[Any]:
         if self.rows > 0:
             self._resume_full_rate(now)  # Corrected labels may leave all statistics as they were.
+        if not self.run.follows_epochs:
+            self.is_trained = False  # The next exchange should already reflect these rows.
         earlier_rows = self._control_rows or rows
         self.rows = rows
         self._control_rows = rows
@@ -277,7 +282,8 @@ class WeightsPart(Part):
         """Return a worker job that runs the next local SGD steps, or None if no training is due."""
         if self.preparation is None or self.rows == 0 or self.is_training:
             return None
-        if self.is_trained and (self.scale is not None or self.age > 0 or self.alone_rounds >= MAX_SOLO_UPDATES):
+        solo_updates = INTERIM_UPDATES if has_partners and not self.run.follows_epochs else MAX_SOLO_UPDATES
+        if self.is_trained and (self.scale is not None or self.age > 0 or self.alone_rounds >= solo_updates):
             return None
         self.is_training = True
         arrays = {

@@ -1,10 +1,11 @@
-"""The part of an open task's status that says whose stored statistics the model holds, and as of when."""
+"""The part of an open task's status that says whose rows the model holds, and as of when."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from protocol.identity import PeerId
+from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
 from ...status.wording import format_duration
 from ..overlay.partial_view import View
@@ -13,24 +14,44 @@ from .participation import Participation
 
 
 def describe_stored_coverage(participation: Participation, me: PeerId, view: View, now: float) -> dict[str, Any]:
-    """Return the status field `coverage` if the model was fitted from stored statistics, or else {}."""
-    result = participation.statistics.result
-    if result is None or "devices" not in result.facts:
+    """Return the status field `coverage` if the model's contributors are known, or else {}."""
+    contributors = _list_contributors(participation, me)
+    if not contributors:
         return {}
-    devices = []
-    for peer_hex, (_, signed) in result.facts["devices"].items():
-        peer = PeerId(bytes.fromhex(peer_hex))
+    devices: list[dict[str, Any]] = []
+    for peer, signed in contributors.items():
         devices.append({"name": view.name(peer), "as_of": signed, "is_online": peer == me or view.is_linked(peer)})
     devices.sort(key=lambda device: device["name"])
     partners = view.partners(participation.task_id, with_lost=True)
-    missing = sorted(view.name(partner.peer) for partner in partners if partner.peer.hex() not in result.facts["devices"])
+    missing = sorted(view.name(partner.peer) for partner in partners if partner.peer not in contributors)
 
     clauses = []
     offline = [device for device in devices if not device["is_online"]]
     if offline:
         names = join_names([device["name"] for device in offline])
-        age_s = now - min(device["as_of"] for device in offline)
-        clauses.append(f"the model holds the rows of {names} (not connected) as of up to {format_duration(age_s)} ago")
+        clause = f"the model holds the rows of {names} (not connected)"
+        times = [device["as_of"] for device in offline]
+        if None not in times:
+            clause += f" as of up to {format_duration(now - min(times))} ago"
+        clauses.append(clause)
     if missing:
         clauses.append(f"the model lacks the rows of {join_names(missing)}")
+    if participation.gossip_weights is not None and participation.gossip_weights.is_retraining:
+        clauses = ["the model may hold a departed device's rows until it has been trained afresh"]
     return {"coverage": {"devices": devices, "missing": missing, "is_unfinished": False, "summary": "; ".join(clauses) or None}}
+
+
+def _list_contributors(participation: Participation, me: PeerId) -> dict[PeerId, int | None]:
+    """Return the devices in the model, each with the time of its stored statistics if it has any."""
+    stored: dict[PeerId, int | None] = {}
+    result = participation.statistics.result
+    if result is not None:
+        for peer_hex, (_, signed) in result.facts.get("devices", {}).items():
+            stored[PeerId(bytes.fromhex(peer_hex))] = signed
+    weights = participation.gossip_weights
+    if weights is None:
+        return stored
+    # Stored statistics only set the scaling of a trained model. A device is in it once it has exchanged weights.
+    if not participation.is_in_training_run or len(weights.run.contributors) > MAX_LISTED_CONTRIBUTORS:
+        return {}
+    return {peer: stored.get(peer) for peer in (me, *weights.run.contributors)}

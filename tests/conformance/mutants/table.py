@@ -16,6 +16,7 @@ from .secagg import SECAGG_MUTANTS
 from .stored_statistics import STORED_STATISTICS_MUTANTS
 from .studies import STUDY_MUTANTS
 from .submodels import SUBMODEL_MUTANTS
+from .training_runs import TRAINING_RUN_MUTANTS
 from .vertical import VERTICAL_MUTANTS
 
 WIRE, FRAMES, CONNECTION = "protocol/wire.py", "protocol/frames.py", "protocol/connection.py"
@@ -454,6 +455,7 @@ MUTANTS = (
     *VERTICAL_MUTANTS,
     *RELEASE_MUTANTS,
     *STORED_STATISTICS_MUTANTS,
+    *TRAINING_RUN_MUTANTS,
     *GROUP_RUN_MUTANTS,
     *SUBMODEL_MUTANTS,
     *ABSENT_DEVICE_MUTANTS,

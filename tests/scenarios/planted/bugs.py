@@ -17,7 +17,6 @@ from peer.core.events import Persist
 from peer.core.exchange_coordinator import ExchangeCoordinator
 from peer.core.model_state import gossip_average
 from peer.core.model_state.statistics import StatisticsPart
-from peer.core.model_state.weights import WeightsPart
 from peer.core.overlay.connection_table import Links
 from peer.core.overlay.partial_view import View
 from peer.core.persisted_records import Apply
@@ -25,6 +24,7 @@ from peer.core.secagg.contribution_history import ContributionHistory
 from peer.core.secagg.group_totals import GroupTotals
 from peer.core.secagg.statistics import SecureStatistics
 from peer.core.tasks.participation import Participation
+from peer.core.training_run_sync import TrainingRunSync
 from protocol.exchange import Exchanges
 from protocol.messages import Aborted, Done
 from scenarios.sim.inputs_and_results import World
@@ -121,9 +121,9 @@ def split_epoch_transaction(patch: pytest.MonkeyPatch) -> None:
         patch.setattr(module, "merge_persists", lambda actions: actions)
 
 
-def skip_drift_correction(patch: pytest.MonkeyPatch) -> None:
-    """Disable drift correction, so that control variates retain departed peers' influence."""
-    patch.setattr(WeightsPart, "recentre", lambda self, shift: [])
+def never_train_afresh(patch: pytest.MonkeyPatch) -> None:
+    """Keep the training run after a departure, so that the control variates retain the departed peer's influence."""
+    patch.setattr(TrainingRunSync, "_restart", lambda self, tracker, now: [])
 
 
 def narrow_bounds_within_epoch(patch: pytest.MonkeyPatch) -> None:
@@ -191,7 +191,7 @@ BUGS = (
     Bug("a minimum that nobody has any more stays", "pooled", scripts.extremes_are_removed, keep_stale_bounds),
     Bug("a departed peer stays in the average", "pooled", scripts.device_leaves, keep_departed_peers),
     Bug("a peer that died unobserved is never lost", "pooled", scripts.device_dies_while_all_others_are_off, forget_who_was_met),
-    Bug("a lost peer stays in the control variates", "recentred", scripts.device_dies, skip_drift_correction),
+    Bug("a departed peer stays in the control variates", "recentred", scripts.device_leaves_training, never_train_afresh),
     Bug("masks are not bound to both names", "masked", scripts.secure_sum_with_copied_key, secagg_bugs.omit_peer_ids_from_masks),
     Bug("masks are not bound to the step", "masked", scripts.rows_change_between_steps, secagg_bugs.omit_step_from_masks),
     Bug("masks are reused for changed data", "masked", scripts.rows_change_during_a_sum, secagg_bugs.reuse_masks_for_changed_data),

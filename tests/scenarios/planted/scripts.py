@@ -76,8 +76,8 @@ def initiator_leaves_while_in_doubt():
     return make_world(faults, peers=2, sync_ms=30.0)
 
 
-def device_dies():
-    return make_world([Fault(10.0, "crash", (2,))], model="logistic")
+def device_leaves_training():
+    return make_world([Fault(10.0, "leave", (2,))], model="logistic")
 
 
 def device_leaves():

@@ -50,6 +50,7 @@ class Peer:
         assert isinstance(drift, DriftPart)
         self.weights, self.drift = weights, drift
         self.weights.rows = rows
+        self.weights.run.follows_epochs = True
 
     def keep(self, records: list[Any]) -> None:
         self.saved |= {record.part: record for record in records}
