@@ -73,6 +73,7 @@ EVENT_TEMPLATES: Final[Mapping[str, str]] = {
     "grant.changed": "the terms for {task} have changed",
     "sharing.paused": "sharing is paused; nothing derived from this device's rows is sent",
     "sharing.resumed": "sharing resumed",
+    "training.restarted": "{task}: training afresh (run {run})",
     "epoch.began": "{task}: epoch {epoch} began",
     "round.started": "{task}: training round {round}",
     "round.completed": "{task}: round {round} completed with {devices} devices",

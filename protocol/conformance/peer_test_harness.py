@@ -41,6 +41,7 @@ from protocol.release_rule.statements import Statements
 from protocol.secagg.group_run_messages import RunCall, RunOutcome
 from protocol.stored_statistics import StatisticsIndex
 from protocol.task_notices import Notices
+from protocol.training_runs import TrainingState
 from protocol.wire import WireError
 
 from ..capabilities import pack_capabilities, unpack_capabilities
@@ -61,6 +62,7 @@ UNSOLICITED: Final = (
     StatisticsIndex,
     TaskCard,
     Total,
+    TrainingState,
     Witness,
 )
 """Messages that a target may send at any time."""

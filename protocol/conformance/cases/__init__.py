@@ -41,6 +41,7 @@ from . import (  # noqa: F401
     task_notices,
     tasks,
     tls,
+    training_runs,
     vertical,
     weight_averaging,
 )

@@ -97,6 +97,7 @@ const EVENT_TYPES = [
 	"data.read",
 	"data.reading",
 	"epoch.began",
+	"training.restarted",
 	"exchange.committed",
 	"gap",
 	"grant.changed",
