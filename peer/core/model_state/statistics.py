@@ -71,8 +71,8 @@ class StatisticsPart(AveragedPart):
         self._seen: tuple[Arrays | None, KeepResult | None, bool, bool] | None = None
         """Inputs of the last `publish` call, cached to skip repeated work."""
         self._shared = self.result if self.is_shared else None
-        self._follows_interruption = False
-        """True if the previous epoch ended before it had converged."""
+        self._interrupted_exchanges = 0
+        """The exchanges in the consecutive earlier epochs that ended before they had converged."""
         self.withdrawals: dict[PeerId, int] = {}
         """The times at which devices withdrew their stored statistics, if the task has any."""
 
@@ -116,18 +116,23 @@ class StatisticsPart(AveragedPart):
 
     def enter(self, epoch: Epoch, now: float) -> list[Any]:
         records = self._publish_rough_average()
-        if self.exchanges_in_epoch >= MIN_MIXING_EXCHANGES or self.rounds.is_settled:
-            # Shorter epochs say nothing, because they also arise whenever several peers restart at once.
-            self._follows_interruption = not self.rounds.is_settled
+        self._interrupted_exchanges += self.exchanges_in_epoch
+        if self.rounds.is_settled:
+            self._interrupted_exchanges = 0
         return [*super().enter(epoch, now), *records]
+
+    @property
+    def _is_starved(self) -> bool:
+        """True if restarts have kept the average from converging. A few exchanges are lost whenever several peers restart at once."""
+        return self._interrupted_exchanges >= MIN_MIXING_EXCHANGES and not self.rounds.is_settled
 
     def is_protected(self, now: float) -> bool:
         """Return True if a departure must not end the epoch yet. Otherwise, frequent departures would let no epoch produce a result."""
-        return self._follows_interruption and self.exchanges_in_epoch < PROTECTED_EXCHANGES and now < self.began + PROTECTED_S
+        return self._is_starved and self.exchanges_in_epoch < PROTECTED_EXCHANGES and now < self.began + PROTECTED_S
 
     def _publish_rough_average(self) -> list[Any]:
         """Use the average of a protected epoch that ends close to convergence, and return the records to persist."""
-        if not self._follows_interruption or self.mixed is None or self.rounds.is_settled or self._task.is_stepwise:
+        if not self._is_starved or self.mixed is None or self._task.is_stepwise:
             return []
         peers = estimate_peer_count(self.mixed)
         if peers is None or self.exchanges_in_epoch < PROTECTED_EXCHANGES // 2 or self.last_change > ROUGH_TOLERANCE:

@@ -401,7 +401,7 @@ EXCHANGES = (
     Mutant(
         "ignores-newer-epoch",
         EXCHANGING,
-        "        return self._handle_remote_epoch(participation, message.part, Epoch(message.epoch, PeerId(message.starter)), link, now)",
+        "        return actions + self._handle_remote_epoch(participation, message.part, theirs, link, now)",
         "        return []",
         ("5.1.3",),
     ),
@@ -424,7 +424,7 @@ EXCHANGES = (
     Mutant(
         "applies-without-done",
         EXCHANGE,
-        "        if isinstance(message, Done) and self._provider.epoch(prepared.subject) == prepared.epoch:",
+        "        if isinstance(message, Done) and (has_terms or self._provider.epoch(prepared.subject) == prepared.epoch):",
         "        if self._provider.epoch(prepared.subject) == prepared.epoch:",
         ("5.4.9",),
     ),

@@ -86,7 +86,7 @@ def test_departed_device_is_forgotten_while_the_old_model_is_served(departure, s
         network.switch_off(2)
         founder.feed(ev.RevokePeer(leaver.peer))
     else:
-        leaver.feed(ev.LeaveTask(network.id) if departure == "leave" else ev.PauseSharing())
+        leaver.feed(ev.LeaveTask(network.id, erase=False) if departure == "leave" else ev.PauseSharing())
     network.run(9.0)
     network.switch_off(0)
     network.wake(founder)
@@ -102,7 +102,7 @@ def test_departed_device_is_forgotten_while_the_old_model_is_served(departure, s
 
 def test_last_device_forgets_all_others():
     network = Network(2)
-    network.devices[1].feed(ev.LeaveTask(network.id))
+    network.devices[1].feed(ev.LeaveTask(network.id, erase=False))
     network.run(30.0)
     assert network.predict_centres() == [0, 0, 0]
 
@@ -111,7 +111,7 @@ def test_last_device_forgets_all_others():
 def test_device_that_sleeps_through_a_departure_is_missing_until_it_joins_the_new_run():
     network = Network(4, stores_statistics=True)
     network.switch_off(1)
-    network.devices[2].feed(ev.LeaveTask(network.id))
+    network.devices[2].feed(ev.LeaveTask(network.id, erase=False))
     network.run(22.0)
     assert network.get_coverage()["missing"] == ["b"]
     network.switch_off(2)
@@ -151,7 +151,7 @@ def test_older_release_learns_with_the_others_and_is_forgotten_after_leaving():
     network = Network(factories={2: make_released_device})
     assert [network.predict_centres(number) for number in range(3)] == [[0, 1, 2]] * 3
     assert network.get_weights(0).run.follows_epochs
-    network.devices[2].feed(ev.LeaveTask(network.id))
+    network.devices[2].feed(ev.LeaveTask(network.id, erase=False))
     network.run(22.0)
     assert not network.get_weights(0).run.follows_epochs
     assert network.predict_centres() == [0, 1, 1]
@@ -188,10 +188,11 @@ def test_ring_trains_before_its_statistics_converge():
 
 @pytest.mark.slow
 def test_frequent_departures_do_not_keep_new_rows_out_of_the_statistics():
-    faults = [Fault(float(at), "leave", (7,), at + 2.0) for at in range(30, 70, 4)]
-    faults.append(Fault(35.0, "rows_change", (0,), rows=draw_rows(0, 50)))
-    edges = tuple((a, b) for a in range(8) for b in range(a + 2, 8))
-    world = make_world(8, "gaussian-nb", weather=NetworkConditions(topology=edges), faults=tuple(faults), period_s=0.25, seconds=68.0)
+    faults = [Fault(20.0 + 3.0 * number, "leave", (15 - number,)) for number in range(9)]
+    faults.append(Fault(26.0, "rows_change", (0,), rows=draw_rows(0, 60)))
+    # Without the edges between consecutive peers, no all-reduce schedule can finish between two departures.
+    edges = tuple((a, b) for a in range(16) for b in range(a + 2, 16))
+    world = make_world(16, "gaussian-nb", weather=NetworkConditions(topology=edges), faults=tuple(faults), period_s=0.25, seconds=46.0)
     simulation = Simulation(world, 1)
     simulation.run()
     result = simulation.hosts[3].disk.results[simulation.task_id, "statistics"]
