@@ -380,7 +380,11 @@ class WeightsPart(Part):
         if self._previous_scaling and self.age < self._handover_age:
             return None
         self._previous_scaling = {}
-        facts = {"is_settled": self.has_plateaued, "exchanges": self.round, "peers": self.preparation.facts["peers"]}
+        # A provisional scaling does not know the number of devices, and a converged one may lack those that are switched off.
+        peers = self.preparation.facts["peers"]
+        if not self.run.follows_epochs:
+            peers = max(peers, float(len(self.run.contributors)))
+        facts = {"is_settled": self.has_plateaued, "exchanges": self.round, "peers": peers}
         self.result = KeepResult(self._task_id, self.name, self.preparation.epoch, dict(self.average), facts)
         return self.result
 
