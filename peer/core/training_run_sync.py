@@ -35,6 +35,10 @@ from .tasks.participation import Participation
 REVIEW_EVERY_S: Final = 1.0
 """Minimum interval between checks for departures and for an outdated scaling. It also limits a peer's rate of revisions."""
 
+REFRESH_AFTER_S: Final = 10.0
+REFRESH_TOLERANCE: Final = 1e-4
+"""The age from which a scaling is revised even for this small a change, because an exported model takes its row count from it."""
+
 RESTART_DELAY_S: Final = 5.0
 """Seconds from noticing a departure to the next run. By then the statistics have begun an epoch without the departed device."""
 
@@ -51,6 +55,7 @@ class RunTracker:
     told: dict[LinkId, set[Contributor]] = field(default_factory=dict)
     """The contributors that each neighbour already knows."""
     reviewed_at: float = 0.0
+    adopted_at: float = 0.0
     restart_at: float | None = None
 
 
@@ -315,9 +320,12 @@ class TrainingRunSync(Extension):
         estimate = tracker.participation.statistics.estimate_pooled()
         if current is None or estimate is None or not shared_scaling.is_usable(estimate.arrays):
             return []
+        tolerance = shared_scaling.REVISION_TOLERANCE
+        if now >= tracker.adopted_at + REFRESH_AFTER_S:
+            tolerance = REFRESH_TOLERANCE
         if not estimate.is_converged:
             revised = shared_scaling.widen(task, current.arrays, estimate.arrays)
-        elif not run.is_converged or shared_scaling.is_outdated(task, current.arrays, estimate.arrays):
+        elif not run.is_converged or shared_scaling.is_outdated(task, current.arrays, estimate.arrays, tolerance):
             revised = shared_scaling.fill_gaps(task, estimate.arrays, current.arrays)
         else:
             return []
@@ -334,6 +342,7 @@ class TrainingRunSync(Extension):
         is_restart = number > weights.run.number
         if is_restart or weights.run.revision == 0:
             weights.begin_run(number)
+        tracker.adopted_at = now
         weights.run.revision = revision
         weights.run.is_converged = is_converged
         epoch = derive_epoch(number, SharedScaling(revision, is_converged, encode_scaling(participation, statistics)))

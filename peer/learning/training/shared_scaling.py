@@ -22,7 +22,7 @@ MAX_MEAN_SQUARE: Final = 4.0
 """Mean square of standardized values, ideally 1, above which a scaling is too narrow for the learning rates."""
 
 REVISION_TOLERANCE: Final = 0.05
-"""Relative change in a mean, deviation or count that justifies a revision. Each one interrupts the exchanges for about a round."""
+"""Relative change in a mean, deviation or count that justifies a revision at once. Each interrupts the exchanges for about a round."""
 
 MIN_DEVICE_SHARE: Final = 0.75
 """Share of a converged scaling's devices that other statistics must cover to replace it. Fewer indicate that the rest are absent."""
@@ -63,7 +63,7 @@ def widen(task: Task, current: Arrays, estimate: Arrays) -> Arrays:
     return fill_gaps(task, mixture, filled)
 
 
-def is_outdated(task: Task, current: Arrays, converged: Arrays) -> bool:
+def is_outdated(task: Task, current: Arrays, converged: Arrays, tolerance: float = REVISION_TOLERANCE) -> bool:
     """Return True if newly converged statistics should replace a scaling that had converged too."""
     if widen(task, current, converged) is not current:
         return True
@@ -75,7 +75,7 @@ def is_outdated(task: Task, current: Arrays, converged: Arrays) -> bool:
     row_share = float(converged["rows"]) / float(current["rows"])
     ratios = np.array([*spread, target_spread, device_share, row_share])
     changes = np.array([*shift, target_shift, *(ratios - 1.0)])
-    return bool(np.abs(changes).max() > REVISION_TOLERANCE)
+    return bool(np.abs(changes).max() > tolerance)
 
 
 def _is_too_narrow(task: Task, current: Arrays, estimate: Arrays) -> bool:

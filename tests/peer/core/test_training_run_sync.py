@@ -10,6 +10,7 @@ from peer.core import events as ev
 from peer.core.model_state.weights import RUN_STORAGE_NAME
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import LEARNERS, fit
+from peer.learning.stats.sufficient_statistics import pooled_rows
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.task_drafts import draft_task
 from protocol.tasks import Column, Target, Thresholds
@@ -64,7 +65,7 @@ class Network(Consortium):
         self.devices[number].power_off(is_silent=False, is_durable=True)
 
 
-@pytest.mark.parametrize("stores_statistics", [None, True])
+@pytest.mark.parametrize("stores_statistics", [pytest.param(None, marks=pytest.mark.slow), True])
 def test_new_rows_keep_what_a_sleeping_device_taught(stores_statistics):
     network = Network(stores_statistics=stores_statistics)
     network.switch_off(2)
@@ -98,6 +99,14 @@ def test_departed_device_is_forgotten_while_the_old_model_is_served(departure, s
     assert network.get_weights(0).run.number == 1
     assert network.predict_centres() == [0, 1, 1]
     assert network.get_coverage()["summary"] is None
+
+
+def test_model_counts_a_single_new_row():
+    network = Network(stores_statistics=True)
+    network.set_rows(network.devices[1], draw_rows(1, 31))
+    network.run(9.0)
+    _, statistics, _ = find_published_result(network.devices[0].disk, network.id, network.task)
+    assert pooled_rows(statistics) == pytest.approx(91)
 
 
 def test_last_device_forgets_all_others():
