@@ -682,7 +682,7 @@ REMEMBERED = (
         CONNECTION,
         "            if frame.type not in self._skipped_types:\n",
         "            raise\n            if frame.type not in self._skipped_types:\n",
-        ("4.22.1", "5.11.1", "15.1.1", "18.3.1", "19.2.1"),
+        ("4.22.1", "5.11.1", "7.9.1", "15.1.1", "18.3.1", "19.2.1"),
     ),
 )
 
