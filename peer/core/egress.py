@@ -67,7 +67,7 @@ class GrantedTask(Protocol):
 
 
 def encode_scaling(participation: Participation, statistics: Arrays) -> bytes:
-    """Serialize the statistics of a feature scaling, whose digest identifies it. Only `EgressGate.release_scaling` may send them."""
+    """Serialize the statistics of a feature scaling, whose digest identifies it. Sending them needs `release_payload`."""
     return encode(participation.statistics.manifest, statistics, participation.statistics.encoding, None)
 
 
@@ -167,12 +167,6 @@ class EgressGate:
         return Offer(
             snapshot.epoch, part.manifest, part.schema, snapshot.encoding, snapshot.weight, payload, digest(payload), snapshot.terms
         )
-
-    def release_scaling(self, participation: Participation, statistics: Arrays, to: PeerId, now: Seconds) -> bytes | None:
-        """Serialize and log the averaged statistics that standardize a model's features, or return None if the owner's terms forbid it."""
-        payload = encode_scaling(participation, statistics)
-        denial = self.release_payload(self.get_consent(participation), "scaling", to, payload, now)
-        return payload if denial is None else None
 
     def encode_stored_statistics(self, participation: Participation, own: Arrays, last: float | None, now: Seconds) -> bytes | None:
         """Serialize this device's own statistics for a signed card, or return None if the owner's terms forbid a new one now.

@@ -136,8 +136,9 @@ class TrainingRunSync(Extension):
         run = tracker.weights.run
         scaling = None
         if run.revision > 0 and tracker.weights.scale is not None:
-            values = self.context.gate.release_scaling(tracker.participation, tracker.weights.scale.arrays, link.peer, now)
-            if values is None:
+            values = encode_scaling(tracker.participation, tracker.weights.scale.arrays)
+            consent = self.context.gate.get_consent(tracker.participation)
+            if self.context.gate.release_payload(consent, "scaling", link.peer, values, now) is not None:
                 return []
             scaling = SharedScaling(run.revision, run.is_converged, values)
         elif not run.follows_epochs:
