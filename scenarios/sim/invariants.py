@@ -468,7 +468,8 @@ class InvariantChecker:
             scalings.append(select_prefixed("training/", arrays) or select_prefixed("preparation/", arrays))
         state = self._states[host, "weights"]
         control = rescale_control(self._task, select_prefixed("control/", state.arrays), *scalings)
-        return int(state.facts["rows"]) * np.concatenate([np.ravel(control[name]) for name in sorted(control)])
+        vector: Array = np.concatenate([np.ravel(control[name]) for name in sorted(control)])
+        return int(state.facts["rows"]) * vector
 
     def _is_participant(self, number: int) -> bool:
         host = self._hosts[number]
