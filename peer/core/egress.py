@@ -66,11 +66,6 @@ class GrantedTask(Protocol):
     def describe(self) -> dict[str, Any]: ...
 
 
-def encode_scaling(participation: Participation, statistics: Arrays) -> bytes:
-    """Serialize the statistics of a feature scaling, whose digest identifies it. Sending them needs `release_payload`."""
-    return encode(participation.statistics.manifest, statistics, participation.statistics.encoding, None)
-
-
 class EgressGate:
     """Checks outgoing data against the device owner's consent terms, and records each disclosure for the audit log.
 
@@ -164,9 +159,11 @@ class EgressGate:
         self._grant_names[to, subject] = consent.grant_name  # The exchange is logged when its payload is sent.
         self._mark_exact(participation)
         payload = encode(part.manifest, snapshot.arrays, snapshot.encoding, snapshot.seed)
-        return Offer(
-            snapshot.epoch, part.manifest, part.schema, snapshot.encoding, snapshot.weight, payload, digest(payload), snapshot.terms
-        )
+        return Offer(snapshot.epoch, part.manifest, part.schema, snapshot.encoding, snapshot.weight, payload, digest(payload))
+
+    def encode_scaling(self, participation: Participation, statistics: Arrays) -> bytes:
+        """Serialize the statistics of a feature scaling, whose digest identifies it. Sending them needs `release_payload`."""
+        return encode(participation.statistics.manifest, statistics, participation.statistics.encoding, None)
 
     def encode_stored_statistics(self, participation: Participation, own: Arrays, last: float | None, now: Seconds) -> bytes | None:
         """Serialize this device's own statistics for a signed card, or return None if the owner's terms forbid a new one now.

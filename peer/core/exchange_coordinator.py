@@ -7,6 +7,7 @@ corresponding message is sent.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from random import Random
 from typing import Final, assert_never
 
@@ -268,11 +269,12 @@ class ExchangeCoordinator:
         if part is None:
             return Refusal("schema")
         snapshot = part.snapshot()
-        return (
-            snapshot
-            if isinstance(snapshot, Refusal)
-            else self._gate.release(participation, part, snapshot, self._current_partner, self._now)
-        )
+        if isinstance(snapshot, Refusal):
+            return snapshot
+        offer = self._gate.release(participation, part, snapshot, self._current_partner, self._now)
+        if isinstance(offer, Offer) and snapshot.terms is not None:
+            return replace(offer, terms=snapshot.terms)
+        return offer
 
     def result(self, subject: Subject) -> Offer | Refusal:
         """Answer a neighbour's request for a task's converged statistics or weights with the serialized result, or with a refusal."""

@@ -24,7 +24,6 @@ from protocol.training_runs import MAX_LISTED_CONTRIBUTORS, TRAINING_RUNS, Contr
 
 from ..learning.stats.sufficient_statistics import estimate_peer_count
 from ..learning.training import shared_scaling
-from .egress import encode_scaling
 from .events import Action, LinkId, Notify, Persist, Seconds, TaskId
 from .model_state.weights import HANDOVER_EXCHANGES, WeightsPart
 from .overlay.connection_table import Link
@@ -136,7 +135,7 @@ class TrainingRunSync(Extension):
         run = tracker.weights.run
         scaling = None
         if run.revision > 0 and tracker.weights.scale is not None:
-            values = encode_scaling(tracker.participation, tracker.weights.scale.arrays)
+            values = self.context.gate.encode_scaling(tracker.participation, tracker.weights.scale.arrays)
             consent = self.context.gate.get_consent(tracker.participation)
             if self.context.gate.release_payload(consent, "scaling", link.peer, values, now) is not None:
                 return []
@@ -346,7 +345,8 @@ class TrainingRunSync(Extension):
         tracker.adopted_at = now
         weights.run.revision = revision
         weights.run.is_converged = is_converged
-        epoch = derive_epoch(number, SharedScaling(revision, is_converged, encode_scaling(participation, statistics)))
+        values = self.context.gate.encode_scaling(participation, statistics)
+        epoch = derive_epoch(number, SharedScaling(revision, is_converged, values))
         facts = {"is_settled": True, "exchanges": 0, "peers": estimate_peer_count(statistics)}
         records = weights.prepare(KeepResult(participation.task_id, "statistics", epoch, dict(statistics), facts), now)
         actions: list[Action] = [Persist((*records, weights.make_run_record()))]
