@@ -22,7 +22,10 @@ from peer.shell_quoting import append_next_step
 from peer.tabular.encoders import DAYS_TO_2000, YEAR_DAYS
 from peer.tabular.forecast_proposal import ForecastChoices, build_columns, choose_settings
 from peer.tabular.readings import Readings, TimedValues, resample
+from peer.tabular.series_logs import adapt_settings, read_all_series
+from peer.tabular.series_selection import BY
 from peer.worker.forecasts import fit_fleet_model, forecast_readings, read_live_log
+from peer.worker.series_forecasts import open_several
 from protocol.forecasts import DAY_S, FORECAST_MODEL, READING_KINDS, ReadingKind
 from protocol.task_drafts import NO_TARGET, draft_task
 from protocol.tasks import Task
@@ -30,7 +33,7 @@ from protocol.tasks import Task
 from .backend_interface import NetworkUnavailable, StoppingCriteria
 from .caller_warnings import warn_caller
 from .daemon_backend import TaskNetwork
-from .frame_readings import FrameLayout, find_layout, read_frame
+from .frame_readings import FrameLayout, find_layout, read_frame, select_frame_series
 from .networks import Network, SiteNetwork
 
 if TYPE_CHECKING:
@@ -45,8 +48,9 @@ class GossipForecaster(BaseEstimator):
 
     Parameters
     ----------
-    column : str, optional
-        The column to forecast. The default is the task's, or the only numeric one.
+    column : str or list of str, optional
+        The column to forecast. The default is the task's, or the only numeric one. A list, or a pattern such as "*.temperature", selects
+        several series, and results then have a first column `series`.
     horizon : str, timedelta or int, optional
         How far ahead to forecast, such as "24h", or a number of steps. The default is the task's, or a day, or a week of daily readings.
     step : str or timedelta, optional
@@ -76,11 +80,12 @@ class GossipForecaster(BaseEstimator):
         its latest readings, which are held out from training.
     """
 
-    readings: ReadingKind | None = None  # Older pickles lack this parameter.
+    readings: ReadingKind | None = None  # Older pickles lack these attributes.
+    _has_several_series = False
 
     def __init__(
         self,
-        column: str | None = None,
+        column: str | list[str] | None = None,
         *,
         horizon: str | timedelta | int | None = None,
         step: str | timedelta | None = None,
@@ -113,6 +118,9 @@ class GossipForecaster(BaseEstimator):
         network = self._resolve_network()
         card = self._fetch_card(network)
         self._layout = self._find_layout(X, card, network)
+        self._has_several_series = select_frame_series(X, self._layout.column) is not None
+        if card is not None and self._has_several_series:
+            raise ValueError("a task reads several series from its file or feed; use chinwag.load_model to forecast them")
         logs = read_frame(X, self._layout)
         if card is not None and len(logs) > 1:
             raise ValueError("a device contributes only its own readings to a task; pass those of one device")
@@ -207,6 +215,8 @@ class GossipForecaster(BaseEstimator):
             settings = choose_settings(longest, replace(choices, horizon_s=self._get_horizon_s(step_s)))
         except DataError as error:
             raise ValueError(append_next_step(error.sentence, error.next)) from None
+        if self._has_several_series and self.readings is None:
+            settings = replace(settings, is_counter=self.counter, readings=None)
         return draft_task(build_columns("time", "value"), NO_TARGET, FORECAST_MODEL, encoding="f32", forecast=settings)
 
     def _get_horizon_s(self, step_s: int) -> int | None:
@@ -253,10 +263,23 @@ class GossipForecaster(BaseEstimator):
         self._layout = FrameLayout(stored.task.columns[0].origin, stored.task.columns[1].name, None)
         self._readings = {}
         if stored.table.source:
-            self._readings = {None: read_live_log(stored.task, home, stored.table.source, stored.table.map)}
+            self._load_readings(home, stored.table.source, stored.table.map)
         if self.coef_ is None:
             warn_caller(f"There is no model of {stored.task.name} on this device yet, so the forecasts are naive.")
         return self
+
+    def _load_readings(self, home: Path, source: str, mapping: dict[str, str]) -> None:
+        settled = open_several(self.task_, home, source, mapping)
+        if settled is None:
+            self._readings = {None: read_live_log(self.task_, home, source, mapping)}
+            return
+        self._has_several_series = True
+        self._layout = replace(self._layout, column=mapping.get(self._layout.column) or self._layout.column)
+        for task, readings in read_all_series(self.task_, settled, mapping):
+            if len(readings.series):
+                self._readings[task.columns[1].name] = readings
+            else:
+                warn_caller(f"{task.columns[1].name} has no forecast yet, because its readings do not cover a whole step.")
 
     def _set_model(self, model: FleetModel | None) -> None:
         self._model = model
@@ -267,7 +290,12 @@ class GossipForecaster(BaseEstimator):
     def _resample(self, logs: dict[Any, TimedValues]) -> dict[Any, Readings]:
         resampled = {}
         for name, log in logs.items():
-            resampled[name] = resample(log, get_settings(self.task_), str(self._layout.column))
+            settings = get_settings(self.task_)
+            if self._has_several_series:
+                settings = adapt_settings(settings, str(name))
+                if BY in self._layout.column:
+                    settings = adapt_settings(settings, self._layout.column.rpartition(BY)[0])
+            resampled[name] = resample(log, settings, str(self._layout.column))
             for note in resampled[name].notes:
                 warn_caller(note if name is None else f"{name}: {note}", UserWarning)
         return resampled
@@ -291,7 +319,7 @@ class GossipForecaster(BaseEstimator):
     def _build_frame(self, name: Any, columns: list[str], values: list[Any]) -> Any:
         frame = import_module("pandas").DataFrame(dict(zip(columns, values, strict=True)))
         if name is not None:
-            frame.insert(0, self._layout.device, name)
+            frame.insert(0, "series" if self._has_several_series else self._layout.device, name)
         return frame
 
 

@@ -12,6 +12,7 @@ from peer.tabular.dates import DateFormatDetector
 from peer.tabular.forecast_proposal import build_columns
 from peer.tabular.mixed_series import MixedSeries, may_label_series
 from peer.tabular.readings import TimedValues, read_timed_values
+from peer.tabular.series_selection import OR, Selection, select_series
 from peer.tabular.split_timestamps import holds_time_of_day
 from peer.tabular.time_zones import add_time_zones
 from protocol.forecasts import DAY_S, FORECAST_MODEL, Forecast
@@ -40,7 +41,15 @@ def find_layout(X: Any, time: Any, column: Any, device: Any, preferred: Sequence
     """
     pd = import_module("pandas")
     frame = _to_frame(X)
-    for label in (time, column, device):
+    if isinstance(column, list):
+        for label in column:
+            if "*" not in label and label not in frame.columns:
+                raise ValueError(f"X has no column {label!r}")
+        column = OR.join(column)
+    if preferred and column is None and select_frame_series(frame, preferred[1]):
+        column = preferred[1]
+    single_column = None if select_frame_series(frame, column) else column
+    for label in (time, single_column, device):
         if label is not None and label not in frame.columns:
             raise ValueError(f"X has no column {label!r}; it has {', '.join(map(str, frame.columns[:12]))}")
     if preferred and time is None and preferred[0] in frame.columns:
@@ -57,16 +66,45 @@ def find_layout(X: Any, time: Any, column: Any, device: Any, preferred: Sequence
     return FrameLayout(time, column, device)
 
 
+def select_frame_series(X: Any, column: Any) -> Selection | None:
+    """Return the series of X that `column` selects, or None if it does not select several."""
+    if not isinstance(column, str):
+        return None
+    return select_series(column, [label for label in _to_frame(X).columns if isinstance(label, str)])
+
+
 def read_frame(X: Any, layout: FrameLayout) -> dict[Any, TimedValues]:
     """Return each device's readings, or those of the only one under the key None. Raises ValueError if one has no usable rows."""
     frame = _to_frame(X)
     if not len(frame):
         raise ValueError("X has no rows")
+    selection = select_frame_series(frame, layout.column)
+    if selection is not None:
+        return _read_selection(frame, layout, selection)
     if layout.device is None:
         return {None: _read_log(frame, layout, "X")}
     if frame[layout.device].isna().any():
         raise ValueError(f"{layout.device} is missing in some rows")
     return {name: _read_log(rows, layout, str(name)) for name, rows in frame.groupby(layout.device, sort=False, observed=True)}
+
+
+def _read_selection(frame: Any, layout: FrameLayout, selection: Selection) -> dict[Any, TimedValues]:
+    """Return the readings of each selected series that has any, by the name that a task gives it."""
+    logs = {}
+    for column in selection.columns:
+        rows = frame[frame[column].notna()]
+        if column in (layout.time, layout.device) or not len(rows):
+            continue
+        for label, log in read_frame(rows, FrameLayout(layout.time, column, selection.by or layout.device)).items():
+            if label is None:
+                logs[column] = log
+            elif len(selection.columns) == 1:
+                logs[str(label)] = log
+            else:
+                logs[f"{label}.{column}"] = log
+    if not logs:
+        raise ValueError(f"X has no readings in {layout.column}")
+    return logs
 
 
 def _read_log(frame: Any, layout: FrameLayout, label: str) -> TimedValues:

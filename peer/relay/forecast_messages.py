@@ -7,13 +7,13 @@ from typing import Any, Final
 
 import msgspec
 
-from ..learning.forecasting.report import EncodedReport, ForecastStep, ForecastSummary
+from ..learning.forecasting.report import EncodedReport, EncodedSeries, ForecastStep, SeriesSummary
 
 MAX_STEPS: Final = 96
 """Most steps in a message. They take about 10 kB, and Home Assistant does not record attributes beyond 16 kB."""
 
 
-def format_forecast(report: EncodedReport | None, now: float) -> dict[str, Any]:
+def format_forecast(report: EncodedReport | EncodedSeries | None, now: float) -> dict[str, Any]:
     """Return the payload for the topic `prediction` at the Unix time `now`. `report` is None if the log has become unreadable.
 
     `answer` is the forecast for the first step. The steps of a long `forecast` are merged into longer ones of `forecast_step_s`.
@@ -38,7 +38,7 @@ def format_forecast(report: EncodedReport | None, now: float) -> dict[str, Any]:
     }
 
 
-def _merge_steps(steps: list[ForecastStep], summary: ForecastSummary) -> ForecastStep:
+def _merge_steps(steps: list[ForecastStep], summary: SeriesSummary) -> ForecastStep:
     """Add up consecutive amounts or increases, or average levels. The bounds are combined alike, as if the errors moved together."""
     divisor = len(steps)
     if summary.is_counter or summary.is_amount:

@@ -5,6 +5,8 @@ Each entity needs a retained message at homeassistant/COMPONENT/NODE/OBJECT/conf
 
 from __future__ import annotations
 
+import hashlib
+import re
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -17,10 +19,13 @@ ID_DIGITS: Final = 12
 """Hexadecimal digits of the device and task ids used in entity ids, enough to be unique within a home."""
 
 
-def build_discovery_messages(device: str, device_name: str, card: Mapping[str, Any], topic: str) -> dict[str, dict[str, Any]]:
+def build_discovery_messages(
+    device: str, device_name: str, card: Mapping[str, Any], topic: str, series: Mapping[str, str | None] | None = None
+) -> dict[str, dict[str, Any]]:
     """Build the MQTT discovery payloads that make a task's model status and predictions appear in Home Assistant, keyed by topic.
 
     `device` is this peer's id, `card` describes the task, and `topic` is the prefix under which the values are published.
+    `series` holds the name and the unit of each series, if a forecast has several.
     """
     node = f"chinwag_{device[:ID_DIGITS]}_{card['id'][:ID_DIGITS]}"
     device_info = {
@@ -57,7 +62,8 @@ def build_discovery_messages(device: str, device_name: str, card: Mapping[str, A
     }
     if "forecast" in card:
         del configs["sensor", "score"]
-        configs |= _build_forecast_entities(card, f"{topic}/prediction")
+        del configs["sensor", "prediction"]
+        configs |= _build_series_entities(series, topic) if series else _build_forecast_entities(card["columns"][1], f"{topic}/prediction")
     for number, target in enumerate(card.get("extra_targets", ()), 2):
         key = "".join(f"\\U{ord(character):08x}" for character in target)  # Escapes keep the author's text from becoming template code.
         configs["sensor", f"prediction_{number}"] = {
@@ -77,9 +83,30 @@ def build_discovery_messages(device: str, device_name: str, card: Mapping[str, A
     }
 
 
-def _build_forecast_entities(card: Mapping[str, Any], state_topic: str) -> dict[tuple[str, str], dict[str, Any]]:
+def format_series_level(name: str) -> str:
+    """Return the topic level of a series. A name with special characters gets a digest instead of them, which keeps it distinct."""
+    level = re.sub(r"[^A-Za-z0-9_.-]", "_", name)
+    if level == name:
+        return level
+    return f"{level}-{_hash_name(name)}"
+
+
+def _hash_name(name: str) -> str:
+    return hashlib.sha256(name.encode()).hexdigest()[:ID_DIGITS]
+
+
+def _build_series_entities(series: Mapping[str, str | None], topic: str) -> dict[tuple[str, str], dict[str, Any]]:
+    configs = {}
+    for name, unit in series.items():
+        entities = _build_forecast_entities({"name": name, "unit": unit}, f"{topic}/series/{format_series_level(name)}")
+        entities["binary_sensor", "stale"]["name"] = f"{name} stale"
+        for (component, entity), config in entities.items():
+            configs[component, f"series_{_hash_name(name)}_{entity}"] = config
+    return configs
+
+
+def _build_forecast_entities(column: Mapping[str, Any], state_topic: str) -> dict[tuple[str, str], dict[str, Any]]:
     """Return the entities of a forecast task: its next value, with all steps as attributes, and whether readings are unusual or stale."""
-    column = card["columns"][1]
     unit = {"unit_of_measurement": column["unit"]} if column["unit"] else {}
     problem = {"state_topic": state_topic, "device_class": "problem"}
     return {

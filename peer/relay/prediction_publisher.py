@@ -4,6 +4,7 @@ If a task's grant names a broker and topic, these subtopics are used. The broker
 
     TOPIC/model        the model's score and its numbers of devices and rows
     TOPIC/prediction   the prediction for the newest local row, or for the last requested row; or the forecast
+    TOPIC/series/NAME  the forecast of each series, if the task has several
     TOPIC/rows         incoming prediction requests as JSON objects, if the grant allows them
     TOPIC/available    "online" or "offline"
 
@@ -15,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -25,9 +26,9 @@ import msgspec
 from ..consent.grants import PublishTarget
 from ..core.events import Publish, PublishToBroker, TaskId, Trained
 from ..home.mqtt_settings import BrokerSettings
-from ..learning.forecasting.report import EncodedReport
+from ..learning.forecasting.report import EncodedReport, EncodedSeries
 from .forecast_messages import format_forecast
-from .home_assistant import build_discovery_messages
+from .home_assistant import build_discovery_messages, format_series_level
 from .mqtt_client import MqttClient
 from .retained_topics import RetainedTopic, RetainedTopics
 
@@ -101,8 +102,13 @@ class PredictionPublishers:
                     self._publishers[task] = _TaskPublisher(self, task, card, *target)
                 if task in self._publishers:
                     self._publishers[task].card = card
-            self._retained.set_active(topic for publisher in self._publishers.values() for topic in publisher.list_retained())
-            await self._retained.delete_obsolete(brokers)
+            await self.update_retained(brokers)
+
+    async def update_retained(self, brokers: Sequence[BrokerSettings]) -> None:
+        """Record the topics that are in use, and delete the messages on all others from `brokers`."""
+        known = self._retained.list_known()
+        self._retained.set_active(topic for publisher in self._publishers.values() for topic in publisher.list_retained(known))
+        await self._retained.delete_obsolete(brokers)
 
     def publish(self, action: PublishToBroker) -> None:
         """Publish a task's model status or prediction over MQTT. The message must already have passed the consent check."""
@@ -149,6 +155,10 @@ class _TaskPublisher:
         self._newest: object = None
         """The data version and model status from which the latest prediction was made."""
         self._read_again = 0.0
+        self._units: dict[str, str | None] | None = None
+        """The unit of each series of a forecast that has several, or None until there is a forecast."""
+        self._series: dict[str, object] = {}
+        """The version of each series' forecast that was last published."""
         self._requests: asyncio.Queue[bytes] = asyncio.Queue(MAX_WAITING_ROWS)
         self._error: str | None = None
         self._broker = MqttClient(settings, lambda: (self._topic("available"), b"offline"))
@@ -163,13 +173,22 @@ class _TaskPublisher:
         state = {"is_connected": self._broker.is_connected, "is_confirmed": self._is_confirmed, "trouble": error}
         return {"task": self.card["name"], **target, **state}
 
-    def list_retained(self) -> list[RetainedTopic]:
+    def list_retained(self, known: Iterable[RetainedTopic]) -> list[RetainedTopic]:
         """Return every MQTT topic on which this task's publisher may leave a retained message."""
         topics = [*map(self._topic, ("model", "prediction", "available")), *self._build_discovery()]
+        if self._units is not None:
+            topics += map(self._format_series_topic, self._units)
+        elif "forecast" in self.card:
+            # After a restart, the series are unknown until the log has been read. Home Assistant must not lose them meanwhile.
+            own = [entry.topic for entry in known if entry.task == self.card["name"] and entry.broker == self._outlet.broker]
+            topics += [topic for topic in own if topic.startswith(self._topic("series/")) or "/series_" in topic]
         return [RetainedTopic(self.card["name"], self._outlet.broker, topic) for topic in topics]
 
     def _build_discovery(self) -> dict[str, dict[str, Any]]:
-        return build_discovery_messages(self._owner.device, self._owner.device_name, self.card, self._outlet.topic)
+        return build_discovery_messages(self._owner.device, self._owner.device_name, self.card, self._outlet.topic, self._units)
+
+    def _format_series_topic(self, name: str) -> str:
+        return self._topic(f"series/{format_series_level(name)}")
 
     def publish(self, action: PublishToBroker) -> None:
         self._published_count += 1
@@ -207,6 +226,7 @@ class _TaskPublisher:
             if self._broker.is_connected and self.card["grant"]["shut"]:
                 self._mark_offline()
             elif self._broker.is_connected:
+                await self._follow_series()
                 await self._publish_model_status()
                 if "forecast" in self.card:
                     await self._publish_forecast()
@@ -243,6 +263,7 @@ class _TaskPublisher:
         discovery = self._build_discovery() if self._model is None else {}
         if await self._submit("model", {**discovery, self._topic("model"): payload}):
             if self._model is None:
+                self._series.clear()
                 self._broker.publish(self._topic("available"), b"online", retain=True)
                 self._confirm_by = time.monotonic() + READ_BACK_S
             self._model = payload
@@ -268,11 +289,44 @@ class _TaskPublisher:
     async def _publish_forecast(self) -> None:
         """Publish the forecast if it has changed."""
         report = self._owner.get_forecast(self._task)
+        if self._units:
+            await self._publish_series(report.series if report is not None else [])
+            return
         if report is None and self._newest is None:
             return
         payload = format_forecast(report, time.time())
         if payload != self._newest and await self._submit("prediction", {self._topic("prediction"): payload}):
             self._newest = payload
+
+    async def _follow_series(self) -> None:
+        """Have the entities announced again if the series of a forecast have changed."""
+        report = self._owner.get_forecast(self._task)
+        if report is None:
+            return
+        units = {each.column: each.unit for each in report.summary.series}
+        if units == self._units:
+            return
+        if units or self._units:
+            self._model = None
+        self._units = units
+        await self._owner.update_retained([self.target[1]])
+
+    async def _publish_series(self, series: Sequence[EncodedSeries]) -> None:
+        """Publish the forecasts that have changed. A series without one gets an error."""
+        now = time.time()
+        forecasts = {each.summary.column: each for each in series}
+        versions: dict[str, object] = {}
+        payloads = {}
+        for name in self._units or ():
+            forecast = forecasts.get(name)
+            versions[name] = "unreadable"
+            if forecast is not None:
+                summary = forecast.summary
+                versions[name] = (hash(bytes(forecast.steps)), summary.is_unusual, now >= summary.stale_at)
+            if versions[name] != self._series.get(name):
+                payloads[self._format_series_topic(name)] = format_forecast(forecast, now)
+        if payloads and await self._submit("prediction", payloads):
+            self._series = versions
 
     async def _answer(self, message: bytes) -> None:
         """Run the model on a row of features received as a JSON message over MQTT, and publish the prediction or an error."""

@@ -40,6 +40,10 @@ class RetainedTopics:
         with suppress(OSError, msgspec.MsgspecError):
             self.obsolete = msgspec.json.decode(self._path.read_bytes(), type=set[RetainedTopic])
 
+    def list_known(self) -> list[RetainedTopic]:
+        """Return the topics that are in use or still have to be deleted."""
+        return [*self._active, *self.obsolete]
+
     def set_active(self, topics: Iterable[RetainedTopic]) -> None:
         """Record the MQTT topics that are in use, and mark the retained messages on all other known topics for deletion."""
         known, self._active = self._active | self.obsolete, set(topics)

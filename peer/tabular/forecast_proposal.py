@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from typing import Final
 
 from protocol.forecasts import DAY_S, FORECAST_MODEL, MAX_HORIZON_S, MAX_HORIZON_STEPS, MINUTE_S, Forecast, ReadingKind, format_span
 from protocol.model_registry import KINDS
@@ -13,6 +14,7 @@ from protocol.tasks import Column
 from ..cell_text import find_similar_name
 from ..learning.errors import DataError
 from ..learning.forecasting.series import choose_step, measure_interval
+from ..learning.models.forecast import get_settings
 from .column_types import DATE, make_date_columns
 from .dataset_profile import CardFields, DataReport
 from .dates import TIME_NAME
@@ -22,8 +24,16 @@ from .io.table import read_table
 from .mixed_series import MixedSeries
 from .reading_kinds import names_an_amount
 from .reading_notes import KINDS as KIND_DESCRIPTIONS
-from .readings import TimedValues, decide_kind, describe_combination, read_timed_values
+from .readings import TimedValues, decide_kind, describe_combination, order_log, read_timed_values
+from .series_logs import parse_series
+from .series_selection import BY, OR, Selection, matches, select_series
 from .split_timestamps import list_clock_columns
+
+MAX_NAME_BYTES: Final = 64
+LONG_SELECTION_NAME: Final = "readings"
+"""The name on the card of a selection that is too long for it. Each device then maps it to its own series."""
+
+MAX_NAMED_SERIES: Final = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +51,9 @@ class ForecastChoices:
 
 def propose_forecast(profile: DataReport, choices: ForecastChoices, mapping: Mapping[str, str]) -> tuple[CardFields, Forecast]:
     """Return the columns of a forecast task, with notes on what was chosen, and its step and horizon. Raises DataError."""
+    selection = select_series(choices.column, [column.name for column in profile.columns])
+    if selection is not None:
+        return _propose_several(profile, choices, selection, mapping)
     _check_value_column(profile, choices.column)
     candidates = _list_time_columns(profile, choices)
     unit = profile.units.get(choices.column)
@@ -59,6 +72,45 @@ def propose_forecast(profile: DataReport, choices: ForecastChoices, mapping: Map
         notes = [f"The times are in the column {time_name}, not in {', '.join(rivals)} (change this with --time)."]
     notes.append(_describe_step(timed, settings))
     notes.append(f"{choices.column} is {KIND_DESCRIPTIONS[decide_kind(timed, settings)]} (change this with --readings).")
+    return CardFields(columns, NO_TARGET, FORECAST_MODEL, KINDS[FORECAST_MODEL].alpha, tuple(notes)), settings
+
+
+def _propose_several(
+    profile: DataReport, choices: ForecastChoices, selection: Selection, mapping: Mapping[str, str]
+) -> tuple[CardFields, Forecast]:
+    """Propose a task for several series. Its step suits the median series, and each one is detected as a level, an amount or a total."""
+    patterns = choices.column if selection.by is None else choices.column.rpartition(BY)[0]
+    for pattern in patterns.split(OR):
+        if "*" not in pattern or not any(matches(pattern, column) for column in selection.columns):
+            _check_value_column(profile, pattern)
+    name = choices.column
+    if len(name.encode()) > MAX_NAME_BYTES:
+        name = LONG_SELECTION_NAME
+    time_name = _list_time_columns(profile, choices)[0]
+    columns = build_columns(time_name, name)
+    probe = draft_task(columns, NO_TARGET, FORECAST_MODEL, name="NAME", forecast=Forecast(DAY_S, 1))
+    logs = {series: order_log(log) for series, log in parse_series(probe, profile.source, {**mapping, name: choices.column}).items()}
+
+    timed = [log for log in logs.values() if measure_interval(log.times_s)] or list(logs.values())
+    timed.sort(key=lambda log: measure_interval(log.times_s) or 0.0)
+    typical = timed[len(timed) // 2]
+    settings = choose_settings(typical, choices)
+    if choices.readings is None:
+        settings = replace(settings, is_counter=choices.is_counter, readings=None)
+
+    notes = [f"The times are in the column {time_name} (change this with --time).", _describe_step(typical, settings)]
+    task = replace(probe, forecast=settings)
+    names_by_kind: dict[ReadingKind, list[str]] = {}
+    for series, log in logs.items():
+        names_by_kind.setdefault(decide_kind(log, get_settings(series.build_task(task))), []).append(series.name)
+    for kind, names in names_by_kind.items():
+        listed = ", ".join(names[:MAX_NAMED_SERIES])
+        if len(names) > MAX_NAMED_SERIES:
+            listed += f" and {len(names) - MAX_NAMED_SERIES:,} more"
+        subject = f"Each of {listed}" if len(names) > 1 else listed
+        notes.append(f"{subject} is {KIND_DESCRIPTIONS[kind]} (change this with --readings).")
+    if name != choices.column:
+        notes.append(f'The list is too long for the task, so other devices name their own series with --map "{name}=A{OR}B".')
     return CardFields(columns, NO_TARGET, FORECAST_MODEL, KINDS[FORECAST_MODEL].alpha, tuple(notes)), settings
 
 

@@ -20,6 +20,7 @@ from ..learning.errors import DataError
 from ..learning.forecasting.series import Integers
 from ..learning.stats.sufficient_statistics import Floats
 from .io.table import Table, quote_cell
+from .series_selection import BY
 
 SOURCE_NAME: Final = re.compile(
     r"(.*[\W_])?(id|(entity|sensor|device|meter|channel|topic|room|location|station|serial|node|host|metric)[\W_]?(id|name|no|number)?)",
@@ -48,27 +49,34 @@ class MixedSeries(DataError):
         self.column = column
 
 
-def check_single_series(table: Table, used: Sequence[str], rows: Integers, times_s: Integers, values: Floats) -> None:
-    """Raise MixedSeries if readings belong to several series.
+class SeriesChecker:
+    """Checks that readings from a table belong to one series. The table's labels are read once for all checks."""
 
-    `used` names the columns of the time and, last, that of the values. `rows` holds the position of each reading in the table.
-    """
-    order = np.argsort(times_s, kind="stable")
-    times_s = times_s[order]
-    values = values[order]
-    has_repeats = bool(np.count_nonzero(np.diff(times_s) == 0) > len(times_s) / 4)
-    for name, (labels, codes) in _read_labels(table, used, includes_numbers=has_repeats).items():
-        if len(codes) <= rows.max():
-            raise DataError(f"{table.source.label} changed while it was read.", "try again")
-        if _separates_series(name, labels, codes[rows], order, times_s, values):
-            examples = " and ".join(quote_cell(labels[code]) for code in np.unique(codes[rows])[:2])
-            problem = f"{table.source.label} holds a separate series for each {name}, such as {examples}, and they cannot be averaged."
-            option = quote(",".join(f'"{each}"' if "," in each else each for each in (name, *used)))
-            command = f"chinwag data add {quote(str(table.source))} --pivot {option} --name NAME"
-            raise MixedSeries(problem, f"{command}   gives each its own column, which you can forecast with --data NAME", name)
-    if _has_unlabelled_series(times_s, values):
-        problem = f"{table.source.label} has several series of readings for the same times, and no column that tells them apart."
-        raise MixedSeries(problem, "give each series its own file or column", None)
+    def __init__(self, table: Table, time_columns: Sequence[str], value_columns: Sequence[str]) -> None:
+        self._table = table
+        self._used = [*time_columns, *value_columns]
+        self._labels: dict[bool, dict[str, tuple[list[str], Integers]]] = {}
+
+    def check(self, rows: Integers, times_s: Integers, values: Floats) -> None:
+        """Raise MixedSeries if the readings in these `rows` of the table belong to several series."""
+        file = self._table.source.label
+        order = np.argsort(times_s, kind="stable")
+        times_s = times_s[order]
+        values = values[order]
+        has_repeats = bool(np.count_nonzero(np.diff(times_s) == 0) > len(times_s) / 4)
+        if has_repeats not in self._labels:
+            self._labels[has_repeats] = _read_labels(self._table, self._used, includes_numbers=has_repeats)
+        for name, (labels, codes) in self._labels[has_repeats].items():
+            if len(codes) <= rows.max():
+                raise DataError(f"{file} changed while it was read.", "try again")
+            if _separates_series(name, labels, codes[rows], order, times_s, values):
+                examples = " and ".join(quote_cell(labels[code]) for code in np.unique(codes[rows])[:2])
+                problem = f"{file} holds a separate series for each {name}, such as {examples}, and they cannot be averaged."
+                entry = quote(f"COLUMN={self._used[-1]}{BY}{name}")
+                raise MixedSeries(problem, f"to forecast each, add --by {quote(name)} to task new, or --map {entry} to task accept", name)
+        if _has_unlabelled_series(times_s, values):
+            problem = f"{file} has several series of readings for the same times, and no column that tells them apart."
+            raise MixedSeries(problem, "give each series its own file or column", None)
 
 
 def may_label_series(name: str, cells: Collection[str]) -> bool:

@@ -30,7 +30,7 @@ from .io.growing_file_reader import ProgressCallback
 from .io.source_spec import SourceLike
 from .io.table import Table
 from .loader import read_rows_and_table
-from .mixed_series import check_single_series
+from .mixed_series import SeriesChecker
 from .reading_kinds import names_an_amount
 from .reading_notes import KINDS, describe_events, describe_wrong_times
 from .split_timestamps import find_clock_column, find_date_column, lacks_time_of_day, read_times_of_day
@@ -107,6 +107,25 @@ class Readings:
         return times, np.maximum(periods - self.series.periods[-1], 1)
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class ParsedRows:
+    """The time and the value of each row of a table, or NaN. `ranks` orders the rows as they were logged."""
+
+    table: Table
+    time_columns: tuple[str, ...]
+    times_s: Floats
+    values: Floats
+    ranks: Integers
+    zone: tzinfo | None
+    notes: tuple[str, ...]
+
+    def build_log(self, rows: Integers, values: Floats) -> RawLog:
+        """Return the log of the `values` in some `rows`, which must have a time."""
+        order = np.argsort(self.ranks[rows], kind="stable")
+        combined_columns = self.time_columns if len(self.time_columns) > 1 else ()
+        return RawLog(self.times_s[rows[order]].astype(np.int64), values[order], self.zone, self.notes, combined_columns)
+
+
 def read_readings(
     task: Task, source: str, mapping: Mapping[str, str], *, is_growing: bool = False, on_progress: ProgressCallback | None = None
 ) -> Readings:
@@ -129,6 +148,20 @@ def parse_log(
 
     Raises DataError if there is no such row, and its subclass MixedSeries if the rows belong to several series.
     """
+    parsed = parse_rows(task, source, mapping, is_growing=is_growing, on_progress=on_progress)
+    value_name = task.columns[1].origin
+    kept = np.flatnonzero(~np.isnan(parsed.times_s) & ~np.isnan(parsed.values))
+    if not len(kept):
+        raise DataError(f"{source_label(source)} has no row with both a time and a number in {value_name}.", "chinwag data check")
+    checker = SeriesChecker(parsed.table, parsed.time_columns, [mapping.get(value_name, value_name)])
+    checker.check(kept, parsed.times_s[kept].astype(np.int64), parsed.values[kept])
+    return parsed.build_log(kept, parsed.values[kept])
+
+
+def parse_rows(
+    task: Task, source: SourceLike, mapping: Mapping[str, str], *, is_growing: bool = False, on_progress: ProgressCallback | None = None
+) -> ParsedRows:
+    """Read the time and the value of every row. Raises DataError if no row has a usable time."""
     time_name, value_name = (column.origin for column in task.columns)
     # One bad cell must not stop an unattended device, so invalid cells count as missing, with a note.
     rows, table, _ = read_rows_and_table(task, source, mapping, is_growing=is_growing, allow_missing=True, on_progress=on_progress)
@@ -144,29 +177,25 @@ def parse_log(
     notes = list(rows.notes)
     if clock_column is None and lacks_time_of_day(times_s):
         clock_column = find_clock_column(table, [time_column, value_column])
-    combined_columns: tuple[str, ...] = ()
+    time_columns: tuple[str, ...] = (time_column,)
     if clock_column is not None:
         times_s += read_times_of_day(table, clock_column, len(times_s))
-        combined_columns = (time_column, clock_column)
+        time_columns = (time_column, clock_column)
         notes.append(describe_combination(time_column, clock_column))
     has_time = (times_s > TIME_RANGE_S[0]) & (times_s < TIME_RANGE_S[1])
     if not has_time.any():
         problem = f"{source_label(source)} has no usable times: {time_name} must hold dates, with or without the time of day."
         raise DataError(problem, "write times such as 2026-03-01 14:05, or Unix timestamps")
-    kept = np.flatnonzero(has_time & ~np.isnan(rows.X[:, 1]))
-    if not len(kept):
-        raise DataError(f"{source_label(source)} has no row with both a time and a number in {value_name}.", "chinwag data check")
+    times_s[~has_time] = np.nan
 
-    kept = _order_files(table, kept, times_s)
-    kept_times_s = times_s[kept].astype(np.int64)
-    values = rows.X[kept, 1]
-    time_columns = combined_columns or (time_column,)
-    check_single_series(table, [*time_columns, value_column], kept, kept_times_s, values)
+    ordered = _order_files(table, np.flatnonzero(has_time), times_s)
+    ranks = np.zeros(len(times_s), np.int64)
+    ranks[ordered] = np.arange(len(ordered))
     zones = rows.conventions.time_zones if rows.conventions is not None else {}
-    trusted = kept[_list_trusted_rows(kept_times_s)]
+    trusted = ordered[_list_trusted_rows(times_s[ordered].astype(np.int64))]
     latest_row = trusted[np.argsort(times_s[trusted], kind="stable")[-1]]
     zone = _find_zone(zones.get(time_name, ""), table, time_column, int(latest_row))
-    return RawLog(kept_times_s, values, zone, tuple(notes), combined_columns)
+    return ParsedRows(table, time_columns, times_s, rows.X[:, 1], ranks, zone, tuple(notes))
 
 
 def _order_files(table: Table, rows: Integers, times_s: Floats) -> Integers:

@@ -92,3 +92,12 @@ def test_separate_date_and_time_columns_are_combined():
     with pytest.warns(UserWarning, match="combine the date"):
         forecast = GossipForecaster().fit(split).predict()
     pd.testing.assert_frame_equal(forecast, GossipForecaster().fit(log).predict())
+
+
+@pytest.mark.parametrize("column", ["*.t", ["freezer.t", "hall.t"]])
+def test_several_columns_are_forecast_as_series(column):
+    times = pd.date_range("2026-02-01", periods=96, freq="h")
+    frame = pd.DataFrame({"time": times, "freezer.t": times.hour % 2 - 18, "hall.t": times.hour % 2 + 21, "battery": 97})
+    forecaster = GossipForecaster(column, horizon=2).fit(frame)
+    means = forecaster.predict(frame).groupby("series")["forecast"].mean()
+    assert means.to_dict() == pytest.approx({"freezer.t": -17.5, "hall.t": 21.5}, abs=0.6)

@@ -35,3 +35,30 @@ def test_forecast_is_created_and_plotted(windows):
         assert audit_page(page, "forecast", **PHONE) == []
         assert len(control.get("/forecast/forecast")["steps"]) == 6
         page.goto("about:blank")
+
+
+def test_each_series_of_a_task_has_a_tab(windows):
+    with start_sites(1, 1) as (_, [control], [source]):
+        log = make_log("ada", 10)
+        rooms = {f"room{number}.power": log["kwh"] + number for number in range(12)}
+        log.assign(**rooms).to_csv(source, index=False)
+        window = windows()
+        page = window.page
+        page.goto(control.post("/links")["url"] + "/data")
+        page.locator("#file").set_input_files(source)
+        window.wait_for_text("240 rows")
+
+        page.get_by_role("link", name="New task").click()
+        page.get_by_role("link", name="Forecast readings").click()
+        page.get_by_label("Column to forecast").select_option("*.power")
+        window.wait_for_text("and 8 more is a level")
+        window.wait_for_text("now or later")
+        page.get_by_label("I understand").check()
+        page.get_by_role("button", name="Create and ask the others").click()
+
+        page.get_by_text("See the forecast").click(timeout=120_000)
+        page.get_by_role("link", name="room7.power").click()
+        page.get_by_role("heading", name="room7.power").wait_for()
+        assert audit_page(page, "forecast-series", **PHONE) == []
+        assert {each["summary"]["column"] for each in control.get("/forecast/forecast")["series"]} == set(rooms)
+        page.goto("about:blank")

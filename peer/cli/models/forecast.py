@@ -38,7 +38,7 @@ NUMBER_COLUMNS: Final = ("forecast", "low", "high")
 )
 def forecast(task: str | None, file: str | None, target: str, sheet: str | None, exported: Path | None) -> None:
     """Write the columns time, forecast, low and high for each step after the last reading. About 90 % of the readings fall between low
-    and high. For a counter, the values are its increase per step.
+    and high. For a counter, the values are its increase per step. A task with several series has a first column, series.
 
     The command needs neither a daemon nor a network. It says on standard error which method is served, whether the readings are stale,
     and whether the latest ones are unusual. Create such a task with `chinwag task new NAME --forecast COLUMN`.
@@ -56,7 +56,8 @@ def forecast(task: str | None, file: str | None, target: str, sheet: str | None,
         report = fetch_forecast(out.home, task)
     if report is None:
         report = _to_json(_forecast_with_task(out.home, task, file, sheet))
-    del report["recent"]
+    for each in (report, *report.get("series", ())):
+        del each["recent"]
     _print_report(report, target)
 
 
@@ -70,6 +71,8 @@ def _to_json(report: ForecastReport) -> dict[str, Any]:
 def _print_report(report: dict[str, Any], target: str) -> None:
     out = get_output()
     steps = report["steps"]
+    if report.get("series"):
+        steps = [step | {"series": each["summary"]["column"]} for each in report["series"] for step in each["steps"]]
     if target != "-" or not out.is_json:
         _write_steps(steps, target)
     if target == "-":
@@ -87,11 +90,13 @@ def _print_report(report: dict[str, Any], target: str) -> None:
 def _write_steps(steps: list[dict[str, Any]], target: str) -> None:
     from ...tabular.io.output_format import OutputFormat, write_table
 
+    labels = [name for name in ("series", "time") if name in steps[0]]
+    form = OutputFormat(is_safe=True)  # The names of series can come from a feed.
     rows = []
     for step in steps:
         cells = [_format_cell(step[name]) for name in NUMBER_COLUMNS]
-        rows.append([step["time"], *cells])
-    write_table(target, ("time", *NUMBER_COLUMNS), rows, OutputFormat())
+        rows.append([*(form.text(step[name]) for name in labels), *cells])
+    write_table(target, (*labels, *NUMBER_COLUMNS), rows, OutputFormat())
 
 
 def _format_cell(value: float | None) -> str:
@@ -112,6 +117,9 @@ def _forecast_with_task(home: Path, name: str | None, file: str | None, sheet: s
     if not stored.table.source:
         remedy = shlex.join(["chinwag", "forecast", stored.task.name, "--data", "FILE"])
         raise ControlError(f"This device has no readings for {stored.task.name}.", remedy, Exit.USAGE)
+    several = _forecast_several(stored.task, model, stored.table.source, stored.table.map)
+    if several is not None:
+        return several
     readings = read_live_log(stored.task, home, stored.table.source, stored.table.map)
     return build_report(stored.task, readings, model)
 
@@ -134,5 +142,22 @@ def _compute(task: Task, model: FleetModel | None, file: str, sheet: str | None,
     from .input_source import open_source
 
     with open_source(file, sheet) as source:
+        several = _forecast_several(task, model, source, mapping)
+        if several is not None:
+            return several
         readings = read_readings(task, restore_header(get_output().home, source), mapping)
     return build_report(task, readings, model)
+
+
+def _forecast_several(task: Task, model: FleetModel | None, source: str, mapping: dict[str, str]) -> ForecastReport | None:
+    """Return the forecasts of all selected series, or None if the task reads a single column."""
+    import msgspec
+
+    from ...learning.forecasting.report import ForecastReport
+    from ...worker.series_forecasts import forecast_all_series, open_several
+
+    settled = open_several(task, get_output().home, source, mapping)
+    if settled is None:
+        return None
+    encoded, _ = forecast_all_series(task, settled, mapping, model)
+    return msgspec.json.decode(encoded, type=ForecastReport)

@@ -13,6 +13,8 @@ from ...terminal.output import plural
 if TYPE_CHECKING:
     from protocol.tasks import Task
 
+MAX_NAMED_SERIES = 3
+
 
 def reject_forecast(task: Task) -> None:
     """Raise ControlError for a forecast task, in a command that applies to independent rows."""
@@ -25,6 +27,8 @@ def reject_forecast(task: Task) -> None:
 
 def format_errors(summary: Mapping[str, Any]) -> str:
     """Format the mean absolute errors of the model and the naive forecasts."""
+    if summary.get("series"):
+        return _format_relative_error(summary["series"])
     errors = summary["errors"]
     if not errors:
         return "no score yet"
@@ -34,8 +38,24 @@ def format_errors(summary: Mapping[str, Any]) -> str:
     return f"mean error{unit}: " + ", ".join(f"{label} {errors[method]:,.4g}" for method, label in labels.items() if method in errors)
 
 
+def _format_relative_error(series: list[Mapping[str, Any]]) -> str:
+    """Compare the served forecasts with the naive ones. The errors themselves cannot be averaged, because their units differ."""
+    ratios = []
+    for each in series:
+        errors = each["errors"]
+        naive_error = min(errors.get("last_value", 0.0), errors.get("previous_cycle", 0.0))
+        if naive_error and each["method"] in errors:
+            ratios.append(errors[each["method"]] / naive_error)
+    if not ratios:
+        return f"{len(series):,} series, no score yet"
+    return f"{len(series):,} series, with {sum(ratios) / len(ratios):.2f} times the error of the better naive forecast on average"
+
+
 def describe_forecast(summary: Mapping[str, Any]) -> list[str]:
     """Return the served method, the scores and any warnings."""
+    if summary.get("series"):
+        scores = [f"{each['column']}: serves the {each['method'].replace('_', ' ')}; {format_errors(each)}" for each in summary["series"]]
+        return scores + [f"warning: {each['column']}: {warning}" for each in summary["series"] for warning in list_warnings(each)]
     lines = [summary["explanation"]]
     if summary["errors"]:
         lines.append(f"{format_errors(summary)} ({describe_scoring(summary)})")
@@ -54,6 +74,8 @@ def describe_scoring(summary: Mapping[str, Any]) -> str:
 
 def list_warnings(summary: Mapping[str, Any]) -> list[str]:
     """Return the warnings about stale and unusual readings."""
+    if summary.get("series"):
+        return _summarize_warnings(summary["series"])
     warnings = []
     if summary["is_stale"]:
         warnings.append(f"the readings are stale: the last one is from {summary['last_reading']}, and the forecast starts there")
@@ -65,4 +87,17 @@ def list_warnings(summary: Mapping[str, Any]) -> list[str]:
         detail = f"stuck at {latest['value']:.4g}"
     subject = "the latest reading is unusual" if summary["is_unusual"] else "a recent reading was unusual"
     warnings.append(f"{subject}: {detail}, at {latest['time']}")
+    return warnings
+
+
+def _summarize_warnings(series: list[Mapping[str, Any]]) -> list[str]:
+    """Return at most two warnings, however many series there are."""
+    warnings = []
+    for flag, problem in (("is_stale", "the readings are stale"), ("is_unusual", "the latest reading is unusual")):
+        names = [each["column"] for each in series if each[flag]]
+        listed = ", ".join(names[:MAX_NAMED_SERIES])
+        if len(names) > MAX_NAMED_SERIES:
+            listed += f" and {len(names) - MAX_NAMED_SERIES:,} more"
+        if names:
+            warnings.append(f"{problem} in {listed}")
     return warnings

@@ -16,8 +16,23 @@ if TYPE_CHECKING:
 
     from .schema import TableSchema
 
+
+def _join_columns(context: click.Context, parameter: click.Parameter, columns: tuple[str, ...]) -> str | None:
+    """Combine repeated --forecast options into one selection of series."""
+    from ...tabular.series_selection import OR
+
+    return OR.join(dict.fromkeys(columns)) if columns else None
+
+
 FORECAST_OPTIONS: Final = (
-    click.option("--forecast", metavar="COLUMN", help="Forecast this column of a log of readings. See `chinwag forecast`."),
+    click.option(
+        "--forecast",
+        metavar="COLUMN",
+        multiple=True,
+        callback=_join_columns,
+        help='Forecast this column of a log of readings, or all that match a pattern such as "*.temperature".',
+    ),
+    click.option("--by", metavar="COLUMN", help="Column that names the sensor of each row. Each sensor gets its own forecast."),
     click.option("--horizon", type=DurationOption(), help="How far ahead to forecast (default: 24h, or 7d for daily readings)."),
     click.option("--step", type=DurationOption(), help="Time between forecast values, from 1m to 1d (default: that of the readings)."),
     click.option("--time", "time_column", metavar="COLUMN", help="Column with the time of each reading (default: detected)."),
@@ -34,7 +49,7 @@ FORECAST_OPTIONS: Final = (
     ),
 )
 
-FORECAST_PARAMETERS: Final = ("horizon", "step", "time_column", "readings", "is_counter")
+FORECAST_PARAMETERS: Final = ("by", "horizon", "step", "time_column", "readings", "is_counter")
 
 TABLE_ONLY_PARAMETERS: Final = (
     "target", "model", "drop", "ranges", "classes", "texts", "parts", "propose", "has_gaps", "test", "holdout", "split_by", "split_time",
@@ -60,17 +75,28 @@ def check_forecast_options(chosen: Mapping[str, Any]) -> None:
 def infer_forecast_schema(out: CommandOutput, source: str, chosen: Mapping[str, Any]) -> tuple[TableSchema, Forecast]:
     """Read the log `source`, and infer the columns, step and horizon of a forecast task. Raises DataError."""
     from ...tabular.forecast_proposal import ForecastChoices, propose_forecast
+    from ...tabular.series_selection import BY, select_series
     from ...tabular.unit_conversion import UNIT_KEY_SUFFIX
     from ..datasets.profile_cache import load_profile
     from .schema import TableSchema
 
     unit = dict(chosen["units"]).get(chosen["forecast"])
+    column = chosen["forecast"]
+    if chosen["by"] is not None:
+        column += BY + chosen["by"]
     choices = ForecastChoices(
-        chosen["forecast"], chosen["time_column"], chosen["step"], chosen["horizon"], chosen["is_counter"], chosen["readings"], unit
+        column, chosen["time_column"], chosen["step"], chosen["horizon"], chosen["is_counter"], chosen["readings"], unit
     )
     meanings = dict(chosen["meanings"])
     profile = load_profile(out, source, None, dict(chosen["kinds"]), meanings)
+    names = [each.name for each in profile.columns]
+    if chosen["by"] not in (None, *names):
+        raise click.UsageError(f"--by takes one of the columns {', '.join(names[:12])}.")
+    if unit is not None and select_series(column, names) is not None:
+        raise click.UsageError("--unit applies to a single series. Several series each keep the unit of the file.")
     fields, settings = propose_forecast(profile, choices, meanings)
+    if fields.columns[1].name != column:
+        meanings[fields.columns[1].name] = column
     if unit is not None and fields.columns[1].unit != unit:
         # This states or corrects the unit of the file, so the values must not be converted, and the dataset keeps it.
         meanings[choices.column + UNIT_KEY_SUFFIX] = unit

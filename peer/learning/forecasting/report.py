@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Literal, Self
 
 import msgspec
 
@@ -32,8 +32,8 @@ class FlaggedReading(msgspec.Struct, frozen=True):
     expected: float
 
 
-class ForecastSummary(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of a device's forecast. Nothing in it is shared with peers.
+class SeriesSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """The state of the forecast of one series. Nothing in it is shared with peers.
 
     `method` is the one that is served, and `explanation` says why. `errors` holds the mean absolute error of each method over the whole
     horizon, on `scored_steps` readings that the model was not fitted to. It is empty while there are too few. The readings are stale from
@@ -57,23 +57,57 @@ class ForecastSummary(msgspec.Struct, frozen=True, kw_only=True):
     is_unusual: bool
     unusual: list[FlaggedReading]
 
-    def as_of(self, now: float) -> ForecastSummary:
+    def as_of(self, now: float) -> Self:
         """Return the summary with `is_stale` set for the Unix time `now`."""
         return msgspec.structs.replace(self, is_stale=now >= self.stale_at)
 
 
+class ForecastSummary(SeriesSummary, frozen=True, kw_only=True):
+    """The state of a device's forecast. If the task selects several `series`, the other fields describe one of them."""
+
+    series: list[SeriesSummary] = []
+
+    def as_of(self, now: float) -> Self:
+        """Return the summary with `is_stale` set for the Unix time `now`."""
+        series = [each.as_of(now) for each in self.series]
+        return msgspec.structs.replace(self, is_stale=now >= self.stale_at, series=series)
+
+
+class SeriesForecast(msgspec.Struct, frozen=True, kw_only=True):
+    """The forecast of one of several series, whose name is `summary.column`."""
+
+    summary: SeriesSummary
+    steps: list[ForecastStep]
+    recent: list[RecentReading]
+    notes: list[str]
+
+
 class ForecastReport(msgspec.Struct, frozen=True, kw_only=True):
-    """A forecast for each step after the last reading, with the `recent` readings for a plot and `notes` on how the file was read."""
+    """A forecast for each step after the last reading, with the `recent` readings for a plot and `notes` on how the file was read.
+
+    If the task selects several `series`, the other fields repeat the first of them, and `notes` covers all.
+    """
 
     task: str
     summary: ForecastSummary
     steps: list[ForecastStep]
     recent: list[RecentReading]
     notes: list[str]
+    series: list[SeriesForecast] = []
 
     def as_of(self, now: float) -> ForecastReport:
         """Return the report with `is_stale` set for the Unix time `now`."""
-        return msgspec.structs.replace(self, summary=self.summary.as_of(now))
+        series = [msgspec.structs.replace(each, summary=each.summary.as_of(now)) for each in self.series]
+        return msgspec.structs.replace(self, summary=self.summary.as_of(now), series=series)
+
+
+class EncodedSeries(msgspec.Struct, frozen=True, kw_only=True):
+    """A `SeriesForecast` within an `EncodedReport`."""
+
+    summary: SeriesSummary
+    steps: msgspec.Raw
+    recent: msgspec.Raw
+    notes: list[str]
 
 
 class EncodedReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,3 +118,20 @@ class EncodedReport(msgspec.Struct, frozen=True, kw_only=True):
     steps: msgspec.Raw
     recent: msgspec.Raw
     notes: list[str]
+    series: list[EncodedSeries] = []
+
+    def select(self, name: str) -> EncodedReport | None:
+        """Return the report of one series, or None if there is none of this name. Its summary still lists the others."""
+        for each in self.series:
+            if each.summary.column == name:
+                summary = ForecastSummary(**msgspec.structs.asdict(each.summary), series=self.summary.series)
+                return EncodedReport(task=self.task, summary=summary, steps=each.steps, recent=each.recent, notes=each.notes)
+        return self if name == self.summary.column else None
+
+
+def combine_series(task: str, series: list[EncodedSeries], notes: list[str]) -> EncodedReport:
+    """Build the report of at least one series. `notes` are added to their own."""
+    first = series[0]
+    summary = ForecastSummary(**msgspec.structs.asdict(first.summary), series=[each.summary for each in series])
+    own_notes = dict.fromkeys(note for each in series for note in each.notes)
+    return EncodedReport(task=task, summary=summary, steps=first.steps, recent=first.recent, notes=[*own_notes, *notes], series=series)

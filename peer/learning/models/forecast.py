@@ -3,11 +3,13 @@
     forecast    products (memories * leads, (f + 1)(f + 2) / 2)    the sums of the products of f features and the target
 
 The rows of such a task are the device's periods, with a time and a value each. The training rows are derived from them here, so the
-release rule counts an edited reading as one changed row, although it enters the features of many.
+release rule counts an edited reading as one changed row, although it enters the features of many. With several series, each row also
+has the key of its series, and the device adds up their products.
 """
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any, Final
@@ -56,8 +58,13 @@ class ForecastModel(Model):
         raise DataError(f"{self.task.name} forecasts a log of readings and does not predict single rows.", "chinwag forecast --help")
 
     def score(self, rows: Rows) -> float:
-        """Return the skill on the held-out periods of a log: one minus the error relative to the better naive forecast's, or else 0."""
-        series = to_series(self.task, rows)
+        """Return the skill on the held-out periods of a log: one minus the error relative to the better naive forecast's, or else 0.
+
+        The skills of several series are averaged.
+        """
+        return float(np.mean([self._score_series(series) for series in split_series(self.task, rows)]))
+
+    def _score_series(self, series: Series) -> float:
         errors = score_series(series, build_predictor(series, get_settings(self.task), self.fleet_model)).errors
         naive_error = min(errors.get("last_value", 0.0), errors.get("previous_cycle", 0.0))
         if not naive_error:
@@ -82,7 +89,7 @@ class Forecasting(Kind):
         return {"products": 1.0}
 
     def add_rows(self, task: Task, found: dict[str, Floats], rows: Rows) -> None:
-        products = sum_products(to_series(task, rows), get_settings(task))
+        products = np.sum([sum_products(series, get_settings(task)) for series in split_series(task, rows)], axis=0)
         squares = products.reshape(-1, N_FEATURES + 1, N_FEATURES + 1)
         found["products"] += np.array([pack_triangle(square) for square in squares])
 
@@ -120,6 +127,20 @@ def get_settings(task: Task) -> Forecast:
 def to_rows(series: Series) -> Rows:
     """Represent a series as the rows of a forecast task: the number and the value of each period."""
     return Rows(np.column_stack([series.periods, series.values]), np.zeros(len(series)), positions=np.arange(len(series)))
+
+
+def to_keyed_rows(name: str, series: Series) -> Floats:
+    """Return the rows (n, 3) of one of several series. The key depends only on the name, so a new sensor changes no other row."""
+    key = int.from_bytes(hashlib.sha256(name.encode()).digest()[:6])  # A float holds 48 bits exactly.
+    return np.column_stack([series.periods, series.values, np.full(len(series), key)])
+
+
+def split_series(task: Task, rows: Rows) -> list[Series]:
+    """Convert the rows of one series or several back to series."""
+    if rows.X.shape[1] == len(task.columns) or not len(rows):
+        return [to_series(task, rows)]
+    keys = rows.X[:, 2]
+    return [to_series(task, rows.take(np.flatnonzero(keys == key))) for key in np.unique(keys)]
 
 
 def to_series(task: Task, rows: Rows) -> Series:

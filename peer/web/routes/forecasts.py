@@ -17,7 +17,7 @@ from ...learning.forecasting.report import ForecastReport
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import json_route, read_json_body, resolve_task
+from ..routing import json_route, parse_query, read_json_body, resolve_task
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -30,8 +30,14 @@ class Forecast(ForecastReport, ResponseModel, frozen=True):
     """A forecast for each step after the last reading, with its `summary`, the `recent` readings and `notes` on how the file was read."""
 
 
+class ForecastQuery(RequestModel, frozen=True):
+    """The name of the only `series` to return, if the task has several."""
+
+    series: str | None = None
+
+
 class ForecastChoices(RequestModel, frozen=True):
-    """The column to forecast. The column of times, the step, the horizon and what the readings measure are inferred if null."""
+    """The column to forecast, or a selection such as "*.temperature" or "state by entity_id". The rest is inferred if null."""
 
     column: str
     time_column: str | None = None
@@ -57,8 +63,13 @@ def routes(daemon: Daemon) -> list[Route]:
         if card["decision"] != "accepted":
             raise RequestRefused(409, f"This device does not take part in {card['name']}.", "chinwag task list", Exit.FAILED)
         report = await daemon.forecasts.get(task)
-        summary = report.summary.as_of(daemon.clock.now())
-        return msgspec.structs.asdict(report) | {"summary": summary}
+        name = parse_query(request, ForecastQuery).series
+        selected = report if name is None else report.select(name)
+        if selected is None:
+            raise RequestRefused(404, f"{card['name']} has no forecast of {name}.", "chinwag forecast", Exit.USAGE)
+        now = daemon.clock.now()
+        series = [msgspec.structs.replace(each, summary=each.summary.as_of(now)) for each in selected.series]
+        return msgspec.structs.asdict(selected) | {"summary": selected.summary.as_of(now), "series": series}
 
     async def propose(request: Request) -> Mapping[str, Any]:
         """Propose a forecast task for a column of the default dataset. Nothing is created."""
@@ -69,6 +80,6 @@ def routes(daemon: Daemon) -> list[Route]:
         return await daemon.read_file("forecasts.propose", {"source": source, "choices": msgspec.structs.asdict(choices)})
 
     return [
-        json_route("GET", "/forecast/{id}", get_forecast, Forecast, command="chinwag forecast"),
+        json_route("GET", "/forecast/{id}", get_forecast, Forecast, query=ForecastQuery, command="chinwag forecast"),
         json_route("POST", "/forecasts/proposal", propose, ForecastProposal, takes=ForecastChoices, command="chinwag task new"),
     ]

@@ -34,7 +34,7 @@ def test_separating_column_is_named(tmp_path, column, rows):
     with pytest.raises(MixedSeries) as caught:
         propose(tmp_path, column, rows)
     assert caught.value.column == column
-    assert f"--pivot {column},time,value" in caught.value.next
+    assert f"--by {column}" in caught.value.next
 
 
 def test_series_without_a_label_are_refused(tmp_path):

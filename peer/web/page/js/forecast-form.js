@@ -49,9 +49,20 @@ export function renderForecastForm(profile, datasetChoice) {
 	return cached.element;
 }
 
+/** Return the options that select several columns: one for each ending that columns share, and one for all. */
+function listPatterns(profile) {
+	const names = listReadingColumns(profile).map((column) => column.name);
+	const endings = names.map((name) => name.match(/[._ ][^._ ]+$/)?.[0]).filter(Boolean);
+	const shared = new Set(endings.filter((ending, index) => endings.indexOf(ending) !== index));
+	const patterns = [...shared].map((ending) => [`*${ending}`, `All that end in ${ending}`]);
+	return names.length > 1 ? [...patterns, ["*", "All columns of numbers"]] : [];
+}
+
 function createForm(profile) {
 	const toOptions = (columns) => columns.map(({ name }) => [name, name]);
-	const column = createSelect("forecast-column", toOptions(listReadingColumns(profile)), profile.target);
+	const column = createSelect("forecast-column", [...toOptions(listReadingColumns(profile)), ...listPatterns(profile)], profile.target);
+	const labelColumns = profile.columns.filter((each) => each.holds !== "date");
+	const by = createSelect("forecast-by", [["", "None"], ...toOptions(labelColumns)], "");
 	const time = createSelect("forecast-time", [["", "Detect it"], ...toOptions(listTimeColumns(profile))], "");
 	const horizon = createSelect("forecast-horizon", HORIZONS, "");
 	const step = createSelect("forecast-step", STEPS, "");
@@ -67,12 +78,15 @@ function createForm(profile) {
 	let requests = 0;
 	let isRetry = false;
 
+	const getSelection = () => (by.value ? `${column.value} by ${by.value}` : column.value);
+
 	async function send() {
 		const isTaken = state.tasks.some((task) => task.name === name.value.trim() && task.decision !== "left" && !task.is_closed);
 		if (isTaken && !isRetry) throw new Error("There is already a task with this name. Choose another.");
 		const id = await publish(await plan.getCard());
 		isRetry = true;
-		await accept(id, { source: state.file.source });
+		const stated = proposal.card.columns[1].name; // A selection that is too long for the card is mapped instead.
+		await accept(id, { source: state.file.source, ...(stated !== getSelection() && { map: { [stated]: getSelection() } }) });
 		await refresh();
 		cached = null;
 		location.hash = "#/";
@@ -89,7 +103,7 @@ function createForm(profile) {
 	async function propose() {
 		const request = ++requests;
 		const parse = (select) => (select.value ? JSON.parse(select.value) : null);
-		const choices = { column: column.value, time_column: time.value || null, horizon_s: parse(horizon), step_s: parse(step), readings: readings.value || null };
+		const choices = { column: getSelection(), time_column: time.value || null, horizon_s: parse(horizon), step_s: parse(step), readings: readings.value || null };
 		summary.hidden = true; // It describes the previous choices.
 		const answer = await post("/forecasts/proposal", choices).catch((error) => ({ error }));
 		if (request !== requests) return;
@@ -101,10 +115,10 @@ function createForm(profile) {
 		summary.hidden = false;
 	}
 
-	for (const select of [column, time, horizon, step, readings]) select.addEventListener("change", propose);
+	for (const select of [column, by, time, horizon, step, readings]) select.addEventListener("change", propose);
 	name.addEventListener("change", () => plan?.update());
 	propose();
 	const options = renderFold("More options", renderField("Step", step), renderField("Column of times", time), renderField("What the column measures", readings), controls);
-	const inputs = h("div", { class: "stack" }, slot, renderField("Column to forecast", column), renderField("How far ahead", horizon), renderField("Name", name), notes, options);
+	const inputs = h("div", { class: "stack" }, slot, renderField("Column to forecast", column), labelColumns.length > 1 && renderField("Column that names the sensor", by), renderField("How far ahead", horizon), renderField("Name", name), notes, options);
 	return { slot, element: h("form", { class: "halves-wide", onsubmit: (event) => event.preventDefault() }, inputs, summary) };
 }

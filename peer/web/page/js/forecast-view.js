@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { computeTicks, renderTable, withTableToggle } from "./charts.js";
-import { renderSection } from "./controls.js";
+import { renderParagraphs, renderSection } from "./controls.js";
 import { createResponsiveBox, h, s } from "./dom.js";
 import { toPercent } from "./format.js";
 
@@ -11,6 +11,7 @@ const DAY_S = 86400;
 const TICK_STEPS_S = [HOUR_S, 3 * HOUR_S, 6 * HOUR_S, 12 * HOUR_S, DAY_S, 2 * DAY_S, 7 * DAY_S, 14 * DAY_S, 28 * DAY_S];
 const MIN_TICK_SPACING_PX = 80;
 const MAX_TABLE_ROWS = 200;
+const MAX_NAMED_SERIES = 3;
 
 const numbers = new Intl.NumberFormat("en", { maximumSignificantDigits: 4 });
 const ticks = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 5 });
@@ -36,6 +37,7 @@ const listMethodNames = (summary) => ({
 /** Describe a forecast's quality in one sentence. */
 export function describeForecast(summary) {
 	if (!summary) return "No forecast yet.";
+	if (summary.series?.length) return `Forecasts ${summary.series.length} series.`;
 	if (summary.method !== "model") return summary.explanation;
 	const { model, last_value: lastValue, previous_cycle: previousCycle } = summary.errors;
 	const naiveError = Math.min(lastValue, previousCycle);
@@ -46,10 +48,20 @@ export function describeForecast(summary) {
 
 /** Render the warnings about stale and unusual readings. */
 export function renderForecastWarnings(summary) {
+	if (summary.series?.length) return renderSeriesWarnings(summary.series);
 	const warnings = [];
 	if (summary.is_stale) warnings.push(`The readings are stale. The last one is from ${formatMoment(summary.last_reading)}.`);
 	if (summary.is_unusual) warnings.push(`The latest reading is unusual: ${describeUnusual(summary.unusual.at(-1))}.`);
 	return warnings.map((text) => h("p", { class: "trouble" }, text));
+}
+
+function renderSeriesWarnings(series) {
+	const render = (flag, problem) => {
+		const names = series.filter((each) => each[flag]).map((each) => each.column);
+		const more = names.length > MAX_NAMED_SERIES ? ` and ${names.length - MAX_NAMED_SERIES} more` : "";
+		return names.length > 0 && h("p", { class: "trouble" }, `${problem} in ${names.slice(0, MAX_NAMED_SERIES).join(", ")}${more}.`);
+	};
+	return [render("is_stale", "The readings are stale"), render("is_unusual", "The latest reading is unusual")];
 }
 
 function describeUnusual({ kind, value, expected }) {
@@ -58,18 +70,26 @@ function describeUnusual({ kind, value, expected }) {
 }
 
 const loaded = new Map(); // By task: the last report, and the summary for which it was fetched.
+const chosenSeries = new Map(); // By task.
 
 /** Return a task's last fetched report or error. If its status has changed since, fetch another and then call `onLoaded`. */
 export function loadForecast(task, onLoaded) {
-	const key = JSON.stringify([task.forecast, task.epoch, task.state]);
+	const names = (task.forecast?.series ?? []).map((each) => each.column);
+	const series = names.find((name) => name === chosenSeries.get(task.id)) ?? names[0];
+	const query = series === undefined ? "" : `?series=${encodeURIComponent(series)}`;
+	const choose = (name) => {
+		chosenSeries.set(task.id, name);
+		onLoaded();
+	};
+	const key = JSON.stringify([task.forecast, task.epoch, task.state, series]);
 	const known = loaded.get(task.id) ?? {};
 	if (known.key !== key && !known.isLoading) {
 		loaded.set(task.id, { ...known, isLoading: true });
 		const finish = (result) => {
-			loaded.set(task.id, { key, result });
+			loaded.set(task.id, { key, result: { ...result, choose } });
 			onLoaded();
 		};
-		get(`/forecast/${task.id}`).then(finish, (error) => finish({ error: error.message }));
+		get(`/forecast/${task.id}${query}`).then(finish, (error) => finish({ error: error.message }));
 	}
 	return known.result;
 }
@@ -88,15 +108,29 @@ export function renderForecastReport(report) {
 			.filter((_, index) => index % Math.ceil(steps.length / MAX_TABLE_ROWS) === 0)
 			.map(({ time, forecast, low, high }) => [formatMoment(time), ...[forecast, low, high].map(formatValue)]);
 	return [
+		renderSeriesChoice(report),
 		renderSection(
 			title,
-			renderForecastWarnings(summary),
+			renderForecastWarnings({ ...summary, series: [] }),
 			h("p", { class: "soft" }, "The readings end at the dotted line, where the forecast begins. About 9 in 10 readings fall in the band."),
 			withTableToggle("Forecast", renderChart(report), ["Time", "Forecast", "Low", "High"], listRows),
 		),
 		renderErrors(summary),
 		renderUnusual(summary),
+		report.notes.length > 0 && renderSection("How the log was read", renderParagraphs(report.notes, "soft")),
 	];
+}
+
+function renderSeriesChoice({ summary, choose }) {
+	if (!summary.series.length) return null;
+	const renderLink = ({ column, is_stale: isStale, is_unusual: isUnusual }) => {
+		const onclick = (event) => {
+			event.preventDefault();
+			choose(column);
+		};
+		return h("a", { href: location.hash, "aria-current": column === summary.column && "page", onclick }, column, isStale && " (stale)", isUnusual && " (unusual)");
+	};
+	return h("nav", { class: "tabs", "aria-label": "Series" }, summary.series.map(renderLink));
 }
 
 function renderErrors(summary) {

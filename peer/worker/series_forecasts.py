@@ -1,0 +1,125 @@
+"""The forecasts of a task that selects several series of a log, from a full read and from the lines appended since."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from numpy.typing import NDArray
+
+from protocol.tasks import Task, open_built_in_task
+from protocol.tensors import Arrays
+
+from ..learning.errors import DataError
+from ..learning.forecasting.outlook import OutlookCache, OutlookFunction, compute_outlook, count_needed_periods
+from ..learning.forecasting.regression import FleetModel
+from ..learning.forecasting.report import EncodedSeries, combine_series
+from ..learning.models.forecast import get_settings
+from ..tabular.log_tail import FullReadNeeded, LogTail
+from ..tabular.readings import Readings, order_log, resample
+from ..tabular.recent_readings import RecentReadings
+from ..tabular.series_logs import SeriesName, parse_series
+from ..tabular.series_selection import find_selection, may_select_several
+from ..tabular.settled_source import SettledSource
+from .forecasts import build_report, fit_from_arrays
+from .live_logs import decode_state, encode_state, open_live_log
+
+
+def open_several(task: Task, home: Path, source: str, mapping: Mapping[str, str]) -> SettledSource | None:
+    """Open a log of which a task selects several series, or return None if it reads a single column. Raises DataError."""
+    name = task.columns[1].name
+    if not may_select_several(mapping.get(name) or name):
+        return None
+    settled, _ = open_live_log(task, home, source, mapping)
+    if find_selection(task, settled.table.names, mapping) is None:
+        return None
+    return settled
+
+
+def forecast_all_series(
+    task: Task, source: SettledSource, mapping: Mapping[str, str], model: FleetModel | None, tail: LogTail | None = None
+) -> tuple[bytes, dict[str, Any]]:
+    """Return a `ForecastReport` as JSON, and the arrays from which `LiveSeriesForecasts` continues the `tail`. Raises DataError."""
+    forecasts = {}
+    recent = []
+    for series, log in parse_series(task, source, mapping).items():
+        own_task = series.build_task(task)
+        settings = get_settings(own_task)
+        readings = resample(order_log(log), settings, series.name)
+        forecasts[series.name] = _forecast_series(own_task, readings, model, compute_outlook)
+        if tail is not None:
+            recent.append((series, RecentReadings.from_full_read(own_task, log, readings, count_needed_periods(settings))))
+    outputs = {}
+    if tail is not None:
+        outputs["series_tail"] = encode_state((tail, recent))
+    return _encode_report(task, forecasts.items()), outputs
+
+
+@dataclass(slots=True)
+class _LiveSeries:
+    task: Task
+    recent: RecentReadings
+    outlooks: OutlookCache = field(default_factory=OutlookCache)
+    forecast: EncodedSeries | None = None
+    """None if it is outdated, or if no step is complete."""
+
+
+class LiveSeriesForecasts:
+    """The counterpart of `LiveForecast` for several series. It renews only those that have new readings."""
+
+    def __init__(self, settings: Mapping[str, Any], encoded_tail: NDArray[Any]) -> None:
+        self._task = open_built_in_task(settings["card"])
+        self._mapping = settings["map"]
+        self._tail, recent = decode_state(encoded_tail, tuple[LogTail, list[tuple[SeriesName, RecentReadings]]])
+        self._series = {name: _LiveSeries(name.build_task(self._task), readings) for name, readings in recent}
+        self._coefficients = b""
+        self.path = self._tail.file.path
+
+    def renew(self, arrays: Arrays) -> bytes | None:
+        """Return the current report as JSON, or None if the log must be read in full. `arrays` are those of the task's model."""
+        model = fit_from_arrays(self._task, arrays)
+        coefficients = b"" if model is None else model.coefficients.tobytes()
+        try:
+            self._read_new_lines()
+            for live in self._series.values():
+                if live.forecast is None or coefficients != self._coefficients:
+                    live.forecast = _forecast_series(live.task, live.recent.resample(live.task), model, live.outlooks.compute)
+            self._coefficients = coefficients
+            return _encode_report(self._task, [(series.name, live.forecast) for series, live in self._series.items()])
+        except (FullReadNeeded, DataError):
+            return None
+
+    def _read_new_lines(self) -> None:
+        before, after = self._tail.advance()
+        known = parse_series(self._task, before, self._mapping, is_excerpt=True)
+        for series, extended in parse_series(self._task, after, self._mapping, is_excerpt=True).items():
+            live = self._series.get(series)
+            if live is None:
+                raise FullReadNeeded("there is a new series")
+            earlier = known.get(series) or replace(extended, times_s=extended.times_s[:0], values=extended.values[:0])
+            live.recent.append(earlier, extended, is_pivoted="pivot" in after.layout)
+            if len(extended.values) > len(earlier.values):
+                live.forecast = None
+
+
+def _forecast_series(task: Task, readings: Readings, model: FleetModel | None, compute: OutlookFunction) -> EncodedSeries | None:
+    if not len(readings.series):
+        return None
+    report = build_report(task, readings, model, compute)
+    return msgspec.json.decode(msgspec.json.encode(report), type=EncodedSeries)
+
+
+def _encode_report(task: Task, forecasts: Iterable[tuple[str, EncodedSeries | None]]) -> bytes:
+    ready = []
+    notes = []
+    for name, forecast in forecasts:
+        if forecast is None:
+            notes.append(f"{name} has no forecast yet, because its readings do not cover a whole step.")
+        else:
+            ready.append(forecast)
+    if not ready:
+        raise DataError("The readings do not cover one whole step yet.", "wait for more readings")
+    return msgspec.json.encode(combine_series(task.name, ready, notes))

@@ -1,0 +1,105 @@
+"""Tasks that forecast several series of one log."""
+
+from datetime import datetime, timedelta
+
+import msgspec
+import numpy as np
+import pytest
+
+from peer.learning.errors import DataError
+from peer.learning.local_statistics import compute_statistics
+from peer.relay.home_assistant import format_series_level
+from peer.tabular.dataset_profile import profile_source
+from peer.tabular.forecast_proposal import ForecastChoices, propose_forecast
+from peer.tabular.series_selection import Selection, select_series
+from peer.worker import forecasts, series_forecasts
+from peer.worker.dataset_split import load_split
+from protocol.task_drafts import NO_TARGET, draft_task
+
+SENSORS = ("freezer.t", "hall.t", "plug.kwh")
+SELECTIONS = {"wide": "*.t | plug.kwh", "long": "state by entity_id"}
+HEADERS = {"wide": f"time,{','.join(SENSORS)}\n", "long": "time,entity_id,state,unit\n"}
+
+
+def format_lines(shape, steps, sensors=SENSORS):
+    lines = []
+    for step in steps:
+        for name in sensors:
+            number = SENSORS.index(name)
+            moment = datetime(2026, 2, 1) + timedelta(minutes=30 * step, seconds=number)
+            value = f"{(-18, 21, 3)[number] + np.sin(step / (3 + number)):.2f}"
+            cells = [name, value, ("°C", "°C", "kWh")[number]]
+            if shape == "wide":
+                cells = [value if each == name else "" for each in SENSORS]
+            lines.append(f"{moment},{','.join(cells)}\n")
+    return "".join(lines)
+
+
+def write_log(folder, shape, sensors=SENSORS):
+    path = folder / f"{shape}.csv"
+    path.write_text(HEADERS[shape] + format_lines(shape, range(200), sensors), "utf-8")
+    return path
+
+
+def propose(path, column):
+    fields, settings = propose_forecast(profile_source(str(path)), ForecastChoices(column, step_s=3600, horizon_s=10_800), {})
+    return draft_task(fields.columns, NO_TARGET, "forecast", forecast=settings)
+
+
+def compute_products(path, column):
+    task = propose(path, column)
+    return compute_statistics(task, load_split(task, {"source": str(path)}, None).train)["products"]
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("*.T", Selection(("a.t", "b.t"))),
+        ("b.t | absent | w [W]", Selection(("b.t", "w [W]"))),
+        ("a.t by room", Selection(("a.t",), "room")),
+        ("a.t by absent", None),
+        ("P*", None),
+    ],
+)
+def test_selection_finds_its_columns(text, expected):
+    assert select_series(text, ["a.t", "b.t", "w [W]", "room", "P*", "Pa"]) == expected
+
+
+def test_misspelt_column_among_several_is_refused(tmp_path):
+    with pytest.raises(DataError, match="did you mean"):
+        propose(write_log(tmp_path, "wide"), "hall.t | frezer.t")
+
+
+@pytest.mark.parametrize("shape", SELECTIONS)
+def test_device_contributes_the_sum_of_its_series(tmp_path, shape):
+    separate = sum(compute_products(write_log(tmp_path, "wide"), name) for name in SENSORS)
+    np.testing.assert_allclose(compute_products(write_log(tmp_path, shape), SELECTIONS[shape]), separate, atol=1e-9)
+
+
+@pytest.mark.parametrize("shape", SELECTIONS)
+def test_appended_lines_give_the_report_of_a_full_read_until_a_sensor_is_new(tmp_path, monkeypatch, shape):
+    path = write_log(tmp_path, shape, ["freezer.t", "plug.kwh"])
+    settings = {"card": propose(path, SELECTIONS[shape]), "source": str(path), "map": {}}
+    for module in (forecasts, series_forecasts):
+        monkeypatch.setattr(module, "open_built_in_task", lambda card: card)
+
+    def append(step, sensor):
+        with path.open("a", encoding="utf-8") as file:
+            file.write(format_lines(shape, [step], [sensor]))
+        return forecasts.run_job("forecasts.compute", b"", settings, {})
+
+    live = series_forecasts.LiveSeriesForecasts(settings, append(200, "freezer.t")[0]["series_tail"])
+    for step, sensor in [(200, "plug.kwh"), (201, "freezer.t"), (201, "plug.kwh")]:
+        _, facts = append(step, sensor)
+        assert live.renew({}) == facts["report"]
+    _, facts = append(202, "hall.t")
+    assert live.renew({}) is None
+    series = msgspec.json.decode(facts["report"])["series"]
+    assert [each["summary"]["column"] for each in series] == list(SENSORS)
+    assert [each["steps"][0]["forecast"] for each in series] == pytest.approx([-18, 21, 6], abs=2)
+
+
+def test_names_give_distinct_topic_levels_without_wildcards():
+    levels = {format_series_level(name) for name in ("a_b", "a/b", "a+b", "a#b")}
+    assert len(levels) == 4
+    assert not set("".join(levels)) & set("/+#")
