@@ -148,6 +148,8 @@ def build_task_form(task: Task, record: DisclosureRecord, withdrawal: str) -> Sh
 def _describe_unnamed_columns(task: Task) -> str:
     if task.forecast is None:
         return ""
+    if "*" in task.columns[1].name:
+        return "any column that matches, now or later, or holds the date or time"
     return "any separate date or time-of-day column"
 
 

@@ -40,6 +40,9 @@ MAX_FOLLOWING_FRACTION: Final = 0.01
 MAX_FOLLOWING_PAUSE_S: Final = 30.0
 """Fraction of time spent on following a fast log in the background, and the longest pause between renewals that this may cause."""
 
+MAX_SERIES_PAUSE_S: Final = 300.0
+"""The longest pause for a task with several series. Readings count as stale only after three times as long."""
+
 RETRY_S: Final = 600.0
 """Seconds after which a failure is retried although nothing has changed, because the file may have been locked."""
 
@@ -172,7 +175,8 @@ class ForecastCache:
             return False
         entry.follower = follower
         entry.report = msgspec.json.decode(report, type=EncodedReport)
-        entry.next_poll_at = time.monotonic() + min(follower.duration_s / MAX_FOLLOWING_FRACTION, MAX_FOLLOWING_PAUSE_S)
+        max_pause_s = MAX_SERIES_PAUSE_S if entry.report.series else MAX_FOLLOWING_PAUSE_S
+        entry.next_poll_at = time.monotonic() + min(follower.duration_s / MAX_FOLLOWING_FRACTION, max_pause_s)
         return True
 
     async def _read(self, entry: _Entry, inputs: ForecastInputs, state: LogState) -> None:
@@ -190,11 +194,14 @@ class ForecastCache:
         entry.error = None
         entry.retry_at = math.inf
         entry.next_read_at = time.monotonic() + result.facts["duration_s"] / MAX_BUSY_FRACTION
-        if "tail" in result.arrays:
+        if result.arrays:
             entry.follower = LogFollower(partial(_continue_forecast, inputs.settings, result.arrays), state)
 
 
 def _continue_forecast(settings: Mapping[str, Any], outputs: Arrays) -> Continuation:
     from ..worker.forecasts import LiveForecast
+    from ..worker.series_forecasts import LiveSeriesForecasts
 
+    if "series_tail" in outputs:
+        return LiveSeriesForecasts(settings, outputs["series_tail"])
     return LiveForecast(settings, outputs["tail"])

@@ -26,6 +26,7 @@ from .column_names import ABSENT, resolve_mapping
 from .column_request import ColumnRequest, RequestedColumn, request_task_columns
 from .io.table import Table
 from .io.tokenizer import Block
+from .series_selection import map_first_series
 from .unit_conversion import UnitQuestion, describe_unit_questions, find_stated_units, list_unconfirmed_units
 
 MIN_SIMILARITY: Final = 0.6
@@ -145,6 +146,7 @@ def locate_columns(task: Task, table: Table, mapping: Mapping[str, str], *, need
 
     Derived columns are left out. Raises ColumnMismatch if a column is missing, including one that the task's definitions read.
     """
+    mapping = map_first_series(task, table.names, mapping)
     mapping = resolve_task_mapping(task, table, mapping)
     task = adapt_to_encoded_table(task, table, mapping)
     request = request_task_columns(task, needs_target=needs_target)

@@ -32,6 +32,7 @@ from .mapped_table import DateFormats, MappedTable, map_table
 from .number_format_inference import split_progress
 from .private_reading import check_private_source
 from .sample_weights import add_sample_weights
+from .series_selection import map_first_series
 from .target_columns import find_target_tasks
 from .target_encoding import TargetBuilder
 
@@ -134,6 +135,7 @@ def prepare_table(
         # Nothing that is read for a local score or prediction reaches the shared model, so the owner need not confirm a letter.
         names = request_task_columns(task, needs_target=task.has_target).names
         mapping = {**mapping, **match_ignoring_case(names, table.names, mapping, includes_letters=True)}
+    mapping = map_first_series(task, table.names, mapping)
     mapping = resolve_task_mapping(task, table, mapping)
     task = adapt_to_encoded_table(task, table, mapping)
     is_prediction = purpose == "prediction"

@@ -31,6 +31,7 @@ from .io.source_spec import Source
 from .io.table import Table, read_table
 from .loader import prepare_table
 from .missing_codes import MissingCodeDetector
+from .series_selection import find_selection
 from .settled_source import SettledSource
 from .split_timestamps import find_date_column
 
@@ -160,7 +161,11 @@ def open_log(task: Task, source: Source, mapping: Mapping[str, str]) -> tuple[Se
     path, offset = end
     forms = dict(zip(table.names, table.forms, strict=True))
     categories = {column.name for column in mapped.request.select("category")}
-    evidence = _collect_evidence(table, [column for name, column in columns.items() if name not in categories])
+    watched = [column for name, column in columns.items() if name not in categories]
+    selection = find_selection(task, table.names, mapping)
+    if selection is not None:
+        watched += selection.columns
+    evidence = _collect_evidence(table, watched)
     file = replace(source, location=str(path))
     return settled, LogTail(file, offset, forms, date_formats, table.units, table.has_decimal_comma, evidence)
 
@@ -181,7 +186,7 @@ def _collect_evidence(table: Table, names: Iterable[str]) -> dict[str, ColumnEvi
     for block in table.blocks():
         for name, cells, form in zip(table.names, block.columns, table.forms, strict=True):
             if name in evidence:
-                evidence[name].add(cells, form)
+                evidence[name].add(list(filter(None, cells)), form)
     return evidence
 
 

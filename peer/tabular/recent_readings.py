@@ -79,6 +79,10 @@ class RecentReadings:
         """Add the readings by which two excerpts of the log differ. Raises FullReadNeeded."""
         known = self._parse(task, before, mapping)
         extended = self._parse(task, after, mapping)
+        self.append(known, extended, is_pivoted="pivot" in after.layout)
+
+    def append(self, known: RawLog, extended: RawLog, *, is_pivoted: bool) -> None:
+        """Add the readings by which two parsed excerpts differ. Raises FullReadNeeded."""
         n_known = len(known.times_s)
         has_same_times = np.array_equal(extended.times_s[:n_known], known.times_s)
         if not has_same_times or not np.array_equal(extended.values[:n_known], known.values):
@@ -90,7 +94,7 @@ class RecentReadings:
             return
         if np.abs(np.diff(new_times_s, prepend=self.log.times_s[-1])).max() > MAX_JUMP_S:
             raise FullReadNeeded("the times jump")
-        if "pivot" in after.layout and np.isin(new_times_s, self.log.times_s).any():
+        if is_pivoted and np.isin(new_times_s, self.log.times_s).any():
             raise FullReadNeeded("the pivot merges a new line into an earlier row")
         if self.first_open_period is not None and new_times_s.min() < self.first_open_period * self.full_read.series.step_s:
             raise FullReadNeeded("a new reading belongs to an old period")

@@ -36,6 +36,7 @@ from .column_names import UNIT_KEY_SUFFIX as UNIT_KEY_SUFFIX
 from .column_request import ColumnRequest, MapCommand, RequestedColumn
 from .io.table import Table
 from .number_format_inference import MIXED_UNITS
+from .series_selection import ANY_UNIT
 
 ColumnLocation = int | str
 
@@ -230,6 +231,8 @@ def _parse_declaration(request: ColumnRequest, name: str, text: str, wanted: str
 
     The conversion is None if the units agree. Raises DataError if no conversion is known.
     """
+    if text == ANY_UNIT:
+        return text, None
     declared = text
     scaled = WITH_FACTOR.fullmatch(text)
     if scaled:

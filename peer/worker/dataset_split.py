@@ -8,7 +8,7 @@ file, a new column or a changed export date keeps the split.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -24,13 +24,15 @@ from ..learning import holdout
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows
 from ..learning.errors import DataError
 from ..learning.forecasting.methods import count_training_periods
-from ..learning.models.forecast import to_rows
+from ..learning.models.forecast import to_keyed_rows, to_rows
 from ..learning.multi_model_tasks.multi_target import select_target
 from ..tabular.io.growing_file_reader import ProgressCallback
-from ..tabular.io.table import Table
+from ..tabular.io.table import Table, read_table
 from ..tabular.loader import read_rows, read_rows_and_table
 from ..tabular.rare_categories import describe_rare_categories
-from ..tabular.readings import read_readings
+from ..tabular.readings import Readings, read_readings
+from ..tabular.series_logs import read_all_series
+from ..tabular.series_selection import find_selection
 from ..tabular.train_test_split_keys import SplitColumns, choose_hashed_columns, format_split_advice, read_groups, read_split_columns
 from .free_memory import release_free_memory
 
@@ -48,6 +50,10 @@ class SplitPlan(msgspec.Struct):
     is_grouped: bool
     key: int
     cutoffs: dict[float, float]
+
+
+MAX_SERIES_NOTES = 6
+"""Most notes that are shown when several series are opened. `chinwag forecast` gives all."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -128,10 +134,32 @@ def load_split(task: Task, settings: Mapping[str, Any], on_progress: ProgressCal
 def _split_readings(task: Task, settings: Mapping[str, Any], on_progress: ProgressCallback | None) -> DatasetSplit:
     """Read the periods of a forecast task, and hold out the latest ones."""
     is_growing = bool(settings.get("is_growing"))
-    readings = read_readings(task, settings["source"], settings.get("map") or {}, is_growing=is_growing, on_progress=on_progress)
+    mapping = settings.get("map") or {}
+    if find_selection(task, read_table(settings["source"], is_growing=is_growing).names, mapping) is not None:
+        return _split_series(read_all_series(task, settings["source"], mapping, is_growing=is_growing))
+    readings = read_readings(task, settings["source"], mapping, is_growing=is_growing, on_progress=on_progress)
     rows = to_rows(readings.series)
     count = count_training_periods(readings.series)
     return DatasetSplit(rows, rows.take(np.arange(count)), rows.take(np.arange(count, len(rows))), readings.notes)
+
+
+def _split_series(all_series: Iterable[tuple[Task, Readings]]) -> DatasetSplit:
+    """Combine the periods of several series, and hold out the latest ones of each."""
+    training = []
+    held_out = []
+    notes: dict[str, None] = {}
+    for task, readings in all_series:
+        X = to_keyed_rows(task.columns[1].name, readings.series)
+        count = count_training_periods(readings.series)
+        training.append(X[:count])
+        held_out.append(X[count:])
+        notes |= dict.fromkeys(readings.notes)
+    # In the order of time, new periods come last, as they do for one series.
+    X = np.concatenate(training)
+    n_train = len(X)
+    X = np.concatenate([X[np.argsort(X[:, 0], kind="stable")], *held_out])
+    rows = Rows(X, np.zeros(len(X)), positions=np.arange(len(X)))
+    return DatasetSplit(rows, rows.take(slice(n_train)), rows.take(slice(n_train, None)), tuple(notes)[:MAX_SERIES_NOTES])
 
 
 def _split_independently(rows: Rows, table: Table, is_kept: NDArray[np.bool_], settings: Mapping[str, Any]) -> tuple[Rows, Rows]:

@@ -40,6 +40,7 @@ from ..tabular.io.source_spec import Source
 from ..tabular.log_tail import FullReadNeeded, LogTail
 from ..tabular.readings import Readings, order_log, parse_log, resample
 from ..tabular.recent_readings import RecentReadings
+from ..tabular.series_selection import find_selection
 from .live_logs import decode_state, encode_state, open_live_log
 from .remembered_headers import restore_header
 
@@ -62,9 +63,14 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
     began = time.process_time()
     card = open_built_in_task(settings["card"])
     settled, tail = open_live_log(card, settings.get("home"), settings["source"], settings["map"])
+    if find_selection(card, settled.table.names, settings["map"]) is not None:
+        from .series_forecasts import forecast_all_series  # That module builds on this one.
+
+        encoded, tails = forecast_all_series(card, settled, settings["map"], fit_from_arrays(card, arrays), tail)
+        return tails, {"report": encoded, "duration_s": time.process_time() - began}
     log = parse_log(card, settled, settings["map"])
     readings = resample(order_log(log), get_settings(card), card.columns[1].name)
-    report = build_report(card, _note_incomplete_line(readings, settled), _fit_from_arrays(card, arrays))
+    report = build_report(card, _note_incomplete_line(readings, settled), fit_from_arrays(card, arrays))
     outputs = {}
     if tail is not None:
         recent = RecentReadings.from_full_read(card, log, readings, count_needed_periods(get_settings(card)))
@@ -91,13 +97,14 @@ class LiveForecast:
             readings = self._recent.resample(self._task)
             if self._tail.has_incomplete_line:
                 readings = replace(readings, notes=(*readings.notes, INCOMPLETE.format(file=self._source.label)))
-            report = build_report(self._task, readings, _fit_from_arrays(self._task, arrays), self._outlooks.compute)
+            report = build_report(self._task, readings, fit_from_arrays(self._task, arrays), self._outlooks.compute)
         except (FullReadNeeded, DataError):
             return None
         return msgspec.json.encode(report)
 
 
-def _fit_from_arrays(task: Task, arrays: Arrays) -> FleetModel | None:
+def fit_from_arrays(task: Task, arrays: Arrays) -> FleetModel | None:
+    """Return the model in the arrays of the job `forecasts.compute`, if any."""
     return fit_fleet_model(task, {name.removeprefix("statistics/"): array for name, array in arrays.items()})
 
 

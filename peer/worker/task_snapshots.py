@@ -107,7 +107,10 @@ def _hash_periods(task: Task, split: DatasetSplit, mapping: Mapping[str, str]) -
     assert split.train.positions is not None
     assert split.test.positions is not None
     column = task.columns[1].origin
-    names = (f"period of {task.forecast.step} s", f"{mapping.get(column, column)} per {task.forecast.step} s")
+    names = [f"period of {task.forecast.step} s", f"{mapping.get(column, column)} per {task.forecast.step} s"]
+    if split.rows.X.shape[1] > len(names):
+        # Different selections can share series, so their rows are always compared.
+        names[1:] = [f"reading per {task.forecast.step} s", "series"]
     source_cells = Cells.from_columns({SOURCE_PREFIX + name: column for name, column in zip(names, split.rows.X.T, strict=True)})
     source = SourceRows(source_cells, source_cells.names, split.train.positions, split.test.positions)
     return replace(Cells.from_columns(dict(zip(names, split.train.X.T, strict=True))), source=source)

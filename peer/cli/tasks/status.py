@@ -44,7 +44,9 @@ def build_task_block(out: CommandOutput, task: Mapping[str, Any], served: Mappin
 def _describe_forecast(out: CommandOutput, summary: Mapping[str, Any]) -> tuple[str, list[str]]:
     """Return a forecast's errors as the headline, and the lines that qualify them."""
     details = [summary["explanation"]]
-    if summary["errors"]:
+    if summary.get("series"):
+        details = ["`chinwag forecast` gives the method and the errors of each series."]
+    elif summary["errors"]:
         details.append(f"errors are measured {describe_scoring(summary)}")
     return format_errors(summary), details + [f"{out.bad('warning')}: {warning}" for warning in list_warnings(summary)]
 

@@ -156,7 +156,13 @@ def _render_task_metrics(tasks: Sequence[Mapping[str, Any]], update_times: Mappi
         ratios = [(labels, size["size_bytes"] / size["limit_bytes"]) for labels, size in sizes]
         yield from _render_metric("task_source_size_ratio", "gauge", "Size of the data relative to the limit, from 0.8 on.", ratios)
 
-    forecasts = [(labels, task["forecast"]) for labels, task in active if task.get("forecast")]
+    forecasts: list[tuple[Mapping[str, str], Mapping[str, Any]]] = []
+    for labels, task in active:
+        forecast = task.get("forecast")
+        if forecast and forecast.get("series"):
+            forecasts += [({**labels, "series": each["column"]}, each) for each in forecast["series"]]
+        elif forecast:
+            forecasts.append((labels, forecast))
     if forecasts:
         yield from _render_forecast_metrics(forecasts)
 
