@@ -1,6 +1,6 @@
 """Tests of `load_model` on a stored home folder."""
 
-import pickle
+import copy
 
 import msgspec
 import numpy as np
@@ -52,7 +52,7 @@ def test_frame_with_the_devices_own_column_names_is_mapped(home):
     config = load_config(Home(home))
     save_config(Home(home), msgspec.structs.replace(config, tasks={"lda": TaskTable(map={"temp": "inside"})}))
     frame = pd.DataFrame({"rpm": [1460, 1400], "temp": [29, 21]})
-    model = pickle.loads(pickle.dumps(chinwag.load_model("lda", home=home)))  # noqa: S301
+    model = copy.deepcopy(chinwag.load_model("lda", home=home))
     np.testing.assert_allclose(model.predict_proba(frame.rename(columns={"temp": "inside"})), model.predict_proba(frame))
     with pytest.warns(UserWarning, match="mapping"):
         model.predict(frame.assign(inside=[5, 6]))
