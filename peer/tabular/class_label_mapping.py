@@ -38,10 +38,15 @@ NO: Final = frozenset({"0", "-1", "no", "n", "false", "negative"})
 
 
 class LabelMapper:
-    """Encoder from a file's labels to class indices. Call `index` for each label, then `check` to report unknown ones."""
+    """Encoder from a file's labels to class indices. Call `index` for each label, then `check` to report unknown ones.
 
-    def __init__(self, task: Task, table: Table, mapping: Mapping[str, str], missing_words: frozenset[str] = frozenset()) -> None:
-        self._task, self._table = task, table
+    With `is_noisy`, an unknown label counts as missing, and `notes` reports it instead.
+    """
+
+    def __init__(self, task: Task, table: Table, mapping: Mapping[str, str], missing_words: frozenset[str] = frozenset(), *, is_noisy: bool = False) -> None:
+        self._task = task
+        self._table = table
+        self._is_noisy = is_noisy
         self._exact = {c: i for i, c in enumerate(task.target.classes)}
         self._classes = {class_key(c): i for i, c in reversed(list(enumerate(task.target.classes)))}
         counts = Counter(map(fold_label, task.target.classes))
@@ -74,18 +79,30 @@ class LabelMapper:
             return NO_LABEL
         if (equal := find_equal_number(key, self._classes)) is not None:
             return self._renumbered.setdefault(key, (self._classes[equal], self._table.describe_line(line)))[0]
-        self._unknown.setdefault(cell, self._table.describe_line(line))
+        if len(self._unknown) <= MAX_CLASSES:
+            self._unknown.setdefault(cell, self._table.describe_line(line))
+        if self._is_noisy:
+            return NO_LABEL
         if len(self._unknown) > MAX_CLASSES:
             self.check()
         return NO_CLASS
 
     def notes(self) -> list[str]:
-        """Return a note for the user on labels that were matched to a class by numeric value, such as 007 to 7, or [] if there are none."""
+        """Return notes on the labels that were matched to a class by numeric value, such as 007 to 7, or that were left out."""
+        name = self._task.target.name
+        notes = []
         pairs = [f"{label} counts as {self._task.target.classes[index]}" for label, (index, _) in self._renumbered.items()]
-        return [f"{self._task.target.name}: {_format_list(pairs)}."] if pairs else []
+        if pairs:
+            notes.append(f"{name}: {_format_list(pairs)}.")
+        if self._is_noisy and self._unknown:
+            labels = _format_list([quote_cell(label) for label in self._unknown])
+            notes.append(f"{name}: the task has no class {labels}, so those rows are left out. Run: {self._suggest_fix()}")
+        return notes
 
     def check(self) -> None:
         """Raise DataError with a suggested fix if any unknown labels were seen."""
+        if self._is_noisy:
+            return
         spellings = Counter([*self._seen_classes, *(index for index, _ in self._renumbered.values())])
         self._unknown |= {label: where for label, (index, where) in self._renumbered.items() if spellings[index] > 1}
         if not self._unknown:

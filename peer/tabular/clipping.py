@@ -39,7 +39,8 @@ def describe_heavy_clipping(name: str, values: Floats, low: float | None, high: 
 def clip_to_range(task: Task, column: Column, values: Floats, *, has_unit: bool = True, is_model: bool = False) -> list[str]:
     """Clip a column's values in place to the range that the task declares, and return warnings about the clipped values.
 
-    Raises DataError if most values are out of range. For prediction inputs (`is_model`), it only warns, because the model clips them.
+    Raises DataError if most values are out of range, unless the task has noise: a filter could leave one row to decide that. For
+    prediction inputs (`is_model`), it only warns, because the model clips them.
     """
     low, high = column_bounds(task, column)
     if low is None or high is None:
@@ -55,7 +56,7 @@ def clip_to_range(task: Task, column: Column, values: Floats, *, has_unit: bool 
     usual = np.nanquantile(values, TYPICAL_QUANTILES)
     other = None if has_unit or (low <= usual[0] and usual[1] <= high) else guess_unit_from_range(column, usual)
     command = format_map_command(task.name, {column.name: other.name}) if other is not None else ""
-    if 2 * is_beyond.sum() > (~np.isnan(values)).sum():
+    if task.epsilon is None and 2 * is_beyond.sum() > (~np.isnan(values)).sum():
         example, range_text = (
             _format_value(column, float(values[is_beyond][0])),
             f"{_format_value(column, low)} to {_format_value(column, high)}",

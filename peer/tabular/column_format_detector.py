@@ -29,6 +29,9 @@ MIN_MEASUREMENTS: Final = 8
 MEANINGFUL_WORDS: Final = frozenset({"none", "nil", "*", "**", "***", "****", "*****"})
 """Words that stand for a missing number but remain ordinary categories in the other columns."""
 
+BOOLEANS: Final = {"true": 1.0, "false": 0.0}
+"""The cells of a data frame's boolean column, which is numeric."""
+
 LETTER_FLAG: Final = re.compile(r"[A-Za-z]{1,2}|[a-z](, ?[a-z])+")
 """Pattern for suffixes that may be quality flags or footnote letters."""
 
@@ -91,6 +94,8 @@ class FormatDetector:
     """True if the missing-value codes and flags are fixed, so that no row changes how another is read."""
     card_name: str = ""
     """The name under which the user maps the column's cells, if it is not `name`."""
+    is_declared_number: bool = False
+    """True if the column is read as numbers however many of its cells are invalid."""
     is_text: bool = False
     is_code: bool = False
     values: MissingCodeDetector = field(default_factory=MissingCodeDetector)
@@ -139,7 +144,8 @@ class FormatDetector:
             return
         for cell, count in Counter(cells).items():
             self._add(cell, count)
-        self.is_text = self.invalid.count > self.units.total() + self.durations.count and not self.has_letter_codes
+        if not self.is_declared_number:
+            self.is_text = self.invalid.count > self.units.total() + self.durations.count and not self.has_letter_codes
 
     def _add_plain(self, cells: Sequence[str]) -> bool:
         """Try the fast path of number format detection, which handles a batch of only plain numbers and empty cells.
@@ -158,6 +164,8 @@ class FormatDetector:
 
     def _add(self, cell: str, count: int) -> None:
         if cell in self.overrides:
+            return
+        if self.is_declared_number and cell.lower() in BOOLEANS:
             return
         written, cell = cell, unwrap_cell(cell)
         if cell.lower() in NUMERIC_MISSING:
@@ -277,6 +285,8 @@ class FormatDetector:
     @property
     def is_number(self) -> bool:
         """True if nearly all non-missing cells are numbers with the same unit."""
+        if self.is_declared_number:
+            return True
         if len(self.footnotes) > 1 and len(self.distinct_numbers) < MIN_MEASUREMENTS and self.annotated.count > MIN_MEASUREMENTS:
             return False  # The marks distinguish categories, such as 1 (a) and 1 (b).
         count, n_invalid = self.n_valid, self.n_invalid - (self.invalid.count if self.has_letter_codes else 0)

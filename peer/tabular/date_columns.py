@@ -9,6 +9,7 @@ import numpy as np
 
 from ..expressions.local_table import Floats
 from ..learning.errors import DataError
+from .column_format_detector import CellExamples
 from .date_coverage import (
     MAX_LISTED_DAYS,
     PLAUSIBLE_DAYS,
@@ -20,10 +21,11 @@ from .date_coverage import (
     list_confirmed_days,
     list_missing_days,
 )
-from .dates import DateFormatDetector, find_stated_order
+from .dates import find_stated_order
 from .encoders import resolve_day_order, select_overrides
 from .io.number_formats import NUMERIC_MISSING
 from .io.table import quote_cell
+from .private_reading import create_date_detector
 
 
 def parse_dates(
@@ -34,25 +36,32 @@ def parse_dates(
     Placeholders such as 2999-12-31 are missing. `counts` gives the number of rows that each cell stands for, by default one.
 
     `mapping` holds the user's corrections as {"column:cell": date}, and `command` is the CLI command suggested for adding one. Raises
-    DataError for an invalid date. Differential privacy needs `infers_order=False`, so that one row cannot change how the others are
-    read.
+    DataError for an invalid date. Differential privacy needs `infers_order=False`. Such a date is then missing, and no row changes how
+    the others are read.
     """
+    is_noisy = not infers_order
     overrides = select_overrides(mapping, name)
     cells = [overrides.get(cell, cell) for cell in cells]
-    detector = DateFormatDetector(allow_unix=True)
+    detector = create_date_detector(is_noisy=is_noisy)
     detector.add(cells)
     form = resolve_day_order(detector.date_form, overrides)
     dates = form.parse(cells).astype("datetime64[D]")
     is_missing = np.isnat(dates)
     notes = detector.describe_partial_dates(name)
-    for cell in (cells[k] for k in np.flatnonzero(is_missing).tolist()):
-        if cell.lower() not in NUMERIC_MISSING:
-            remedy = f"{command} {shlex.quote(f'{name}:{cell}=NA')}   if it is missing; otherwise give its date instead of NA"
-            raise DataError(f"{name} is {quote_cell(cell)} where a date is needed.", remedy)
+    invalid = CellExamples()
+    for row in np.flatnonzero(is_missing).tolist():
+        if cells[row].lower() not in NUMERIC_MISSING:
+            invalid.add(cells[row], 1 if counts is None else int(counts[row]))
+    if invalid.count and not is_noisy:
+        cell = invalid.texts[0]
+        remedy = f"{command} {shlex.quote(f'{name}:{cell}=NA')}   if it is missing; otherwise give its date instead of NA"
+        raise DataError(f"{name} is {quote_cell(cell)} where a date is needed.", remedy)
+    if invalid.count:
+        notes.append(f"{name}: {invalid} is not a date and counts as missing ({invalid.format_count()}).")
     swapped = form.alternative.parse(cells).astype("datetime64[D]")
     differs = (dates != swapped) & ~is_missing
     is_inferred = (form.is_unclear or not form.day_first) and find_stated_order(overrides) is None
-    if not infers_order and is_inferred and differs.any():
+    if is_noisy and is_inferred and differs.any():
         example = shlex.quote(f"{name}:{cells[differs.argmax()]}={dates[differs.argmax()]}")
         raise DataError(f"A private study must be told the order of day and month in {name}.", f"{command} {example}   if that is right")
     if form.is_unclear:

@@ -77,7 +77,7 @@ def derive_table(
     Return the new table and, if there is a condition, a mask of the original rows that it holds. `is_shared` has the same meaning as in
     `map_table`. Unless `keeps_all_columns`, the cells of unmapped columns may be blank. Raises DataError.
     """
-    sources, notes = read_typed_columns(mapped, definitions.columns, is_shared=is_shared)
+    sources, notes = read_typed_columns(mapped, definitions.columns)
     for column in definitions.columns:
         if is_shared and not column.is_numeric and not mapped.is_absent(column.name):
             notes += _check_spellings(mapped, column, sources.labels[column.name], list_compared_labels(definitions, column.name))
@@ -87,7 +87,7 @@ def derive_table(
         raise describe_invalid_definitions(mapped.request.name, error) from None
     table = mapped.table
     if is_member is not None:
-        notes.append(_describe_population(table, definitions, is_member))
+        notes.append(_describe_population(mapped, definitions, is_member))
 
     places = range(len(table.names)) if keeps_all_columns else {place for place in mapped.locations.values() if isinstance(place, int)}
     forms = table.forms or (ColumnFormat(table.has_decimal_comma),) * len(table.names)
@@ -123,18 +123,19 @@ def _format_cells(frame: Frame, name: str, rows: Ints) -> Sequence[str]:
     return [labels[code] for code in np.nan_to_num(values, nan=-1).astype(np.int64).tolist()]
 
 
-def _describe_population(table: Table, definitions: TaskDefinitions, is_member: Mask) -> str:
-    """Return a note on the size of the population. Raises DataError if it is empty."""
+def _describe_population(mapped: MappedTable, definitions: TaskDefinitions, is_member: Mask) -> str:
+    """Return a note on the size of the population. Raises DataError if it is empty, unless the table is noisy."""
     condition = format_population(definitions)
-    if not is_member.any():
-        raise DataError(f"No row of {table.source.label} meets the condition {condition}.", "check the file's units and spellings")
+    if not is_member.any() and not mapped.is_noisy:
+        raise DataError(f"No row of {mapped.table.source.label} meets the condition {condition}.", "check the file's units and spellings")
     return f"{is_member.sum():,} of {len(is_member):,} rows meet the condition {condition}."
 
 
 def _check_spellings(mapped: MappedTable, column: StudyColumn, labels: Sequence[str], compared: Sequence[str]) -> list[str]:
     """Return a note if the file has none of the categories with which the expressions compare a column.
 
-    Raises DataError if the file has other values than the author's instead. A comparison with 'yes' would be false for every "ja".
+    Raises DataError if the file has other values than the author's instead. A comparison with 'yes' would be false for every "ja". For a
+    noisy table, that error becomes a note.
     """
     present = set(map(category_key, labels))
     if not compared or present.intersection(map(category_key, compared)):
@@ -148,4 +149,7 @@ def _check_spellings(mapped: MappedTable, column: StudyColumn, labels: Sequence[
         return [problem]
     listed = ", ".join(map(quote_cell, unknown[:5]))
     advice = f"The file has {listed}. Replace VALUE by one of {', '.join(column.levels[:12])}, by NA, or by the value itself to keep it."
-    raise DataError(f"{problem} {advice}", mapped.request.command.format({f"{column.name}:{label}": "VALUE" for label in unknown[:5]}))
+    command = mapped.request.command.format({f"{column.name}:{label}": "VALUE" for label in unknown[:5]})
+    if mapped.is_noisy:
+        return [f"{problem} {advice} Run: {command}"]
+    raise DataError(f"{problem} {advice}", command)

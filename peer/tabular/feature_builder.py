@@ -48,10 +48,11 @@ class FeatureBuilder:
         self._mapped = mapped
         self._table = mapped.table
         self._allow_missing = allow_missing
+        self._is_strict = not (allow_missing or mapped.is_noisy)
         self._values: list[list[NDArray[Any]]] = [[np.empty(0)] for _ in task.columns]
         self._texts = [{text: k for k, text in enumerate(known)} for known in words] or [{} for _ in task.columns]
         self._is_list_closed = bool(words)
-        self._undated = [c for c in task.columns if c.part is not None and mapped.date_formats.get(c.origin) is None and not allow_missing]
+        self._undated = [c for c in task.columns if c.part is not None and mapped.date_formats.get(c.origin) is None and self._is_strict]
 
         entries = dict(mapped.mapping)
         self._recoders = {}
@@ -113,7 +114,10 @@ class FeatureBuilder:
 
     def _parse_numbers(self, block: Block, column: Column) -> Floats:
         values, invalid = self._mapped.parse_numbers(block, column.name)
-        if invalid and not self._allow_missing:
+        if self._mapped.is_noisy:
+            invalid += np.flatnonzero(np.abs(values) > MAX_VALUE).tolist()
+            values = np.where(np.abs(values) > MAX_VALUE, np.nan, values)
+        if invalid and self._is_strict:
             raise self._mapped.build_number_error(block, invalid[0], column.name)
         cells = self._mapped.get_cells(block, column.name)
         for k in invalid:
@@ -183,6 +187,8 @@ class FeatureBuilder:
     def _check_missing(self, block: Block, column: Column, values: NDArray[Any]) -> None:
         if column.is_gappy or self._allow_missing:
             return
+        if self._mapped.is_noisy:
+            return  # The loader leaves out such rows.
         missing = np.flatnonzero(np.isnan(values))
         if not missing.size:
             return

@@ -180,13 +180,25 @@ def _load_rows(
     if target is not None:
         y = target.y
         is_known = target.is_known
-        notes += target.labels.notes()
+        notes += target.notes()
         if not is_known.all():
             notes.append(target.describe_missing(is_known))
-            X = X[is_known]
-            y = y[is_known]
+    if mapped.is_noisy:
+        is_complete = _mark_complete_rows(task, X)
+        if not is_complete.all():
+            notes.append(f"The task does not allow missing values, so {np.count_nonzero(~is_complete):,} of the rows are left out.")
+        is_known &= is_complete
+    if not is_known.all():
+        X = X[is_known]
+        y = y[is_known]
     rows = Rows(X, y, tuple(notes), texts=features.texts(), conventions=features.conventions())
     return _apply_secagg_limits(task, mapped.table, rows, allow_missing=allow_missing), prepared.source, prepared.expand(is_known)
+
+
+def _mark_complete_rows(task: Task, X: NDArray[np.float64]) -> NDArray[np.bool_]:
+    """Return a mask of the rows that have a value in every column that requires one."""
+    required = [index for index, column in enumerate(task.columns) if not column.is_gappy]
+    return np.asarray(~np.isnan(X[:, required]).any(axis=1))
 
 
 def _load_several_targets(

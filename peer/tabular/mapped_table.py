@@ -19,20 +19,21 @@ from ..learning.errors import DataError
 from ..learning.measurement_units import convert_values
 from ..learning.stats.sufficient_statistics import Floats
 from .class_label_mapping import card_key
+from .column_format_detector import BOOLEANS
 from .column_mapping import ColumnLocation, get_column_cells, match_columns
 from .column_names import ABSENT, resolve_mapping
 from .column_request import ColumnRequest, RequestedColumn
-from .dates import DateFormat, DateFormatDetector
+from .dates import DateFormat
 from .encoders import select_overrides
 from .io.growing_file_reader import ProgressCallback
 from .io.table import Table, capitalize_first, quote_cell
 from .io.tokenizer import Block
 from .number_format_inference import infer_column_formats
-from .private_reading import check_private_table, fix_private_date_format
+from .private_reading import check_private_table, create_date_detector, fix_private_date_format
 from .settled_source import SettledSource
 from .unit_conversion import Conversion, detect_unit, plan_conversions, written_unit
 
-BOOLEAN_CELLS: Final = {"true": 1.0, "false": 0.0} | dict.fromkeys(MISSING, np.nan)
+BOOLEAN_CELLS: Final = BOOLEANS | dict.fromkeys(MISSING, np.nan)
 
 DateFormats = dict[str, DateFormat | None]
 
@@ -49,6 +50,8 @@ class MappedTable:
         The owner's mapping, completed by `resolve_mapping`.
     date_formats : mapping of str to DateFormat or None
         The format of each column that is read as timestamps, or None if it holds none.
+    is_noisy : bool
+        True if the rows enter noisy sums. No value may then cause an error (see `private_reading.py`).
     """
 
     request: ColumnRequest
@@ -57,6 +60,7 @@ class MappedTable:
     locations: Mapping[str, ColumnLocation]
     conversions: Mapping[str, Conversion]
     date_formats: DateFormats
+    is_noisy: bool = False
 
     def get_cells(self, block: Block, name: str) -> Sequence[str]:
         return get_column_cells(block, self.locations[name])
@@ -72,13 +76,21 @@ class MappedTable:
         """Return a column's values in the card's unit, with NaN where missing, and the indices of the cells that are not numbers."""
         cells = self.get_cells(block, name)
         values, invalid = self.table.parse_numbers(self.locations[name], cells)
-        # A data frame's boolean column is numeric.
+        if self.is_noisy:
+            self._read_booleans(name, cells, values)
         if invalid and all(cells[k].lower() in BOOLEAN_CELLS for k in invalid):
             values[invalid] = [BOOLEAN_CELLS[cells[k].lower()] for k in invalid]
             invalid = []
         if name in self.conversions:
             values = convert_values(values, *self.conversions[name])
         return values, invalid
+
+    def _read_booleans(self, name: str, cells: Sequence[str], values: Floats) -> None:
+        """Fill in the value of each "true" or "false" that the owner has not mapped, whatever the other cells hold."""
+        overrides = select_overrides(self.mapping, name)
+        for row in np.flatnonzero(np.isnan(values)).tolist():
+            if cells[row] not in overrides:
+                values[row] = BOOLEANS.get(cells[row].lower(), np.nan)
 
     def build_number_error(self, block: Block, row: int, name: str) -> DataError:
         """Return the error for a cell that is not a usable number, with the command that says what it means."""
@@ -144,25 +156,29 @@ def map_table(
     mapping = resolve_mapping(request.names, table.names, mapping)
     locations = match_columns(request, table, mapping)
     places = {name: place for name, place in locations.items() if isinstance(place, int)}
-    table, date_formats = _infer_formats(request, table, mapping, places, on_progress)
-    if request.is_private and is_shared:
+    is_noisy = request.is_private and is_shared
+    table, date_formats = _infer_formats(request, table, mapping, places, on_progress, is_noisy=is_noisy)
+    if is_noisy:
         command = request.command.prefix
         numeric = {column.name: places[column.name] for column in request.select("number") if column.name in places}
         check_private_table(table, numeric, command)
         for name, form in date_formats.items():
             date_formats[name] = fix_private_date_format(name, form, select_overrides(mapping, name), command)
     conversions = plan_conversions(request, table, mapping, locations)
-    return MappedTable(request, table, mapping, locations, conversions, date_formats)
+    return MappedTable(request, table, mapping, locations, conversions, date_formats, is_noisy)
 
 
 def _infer_formats(
-    request: ColumnRequest, table: Table, mapping: Mapping[str, str], places: Mapping[str, int], on_progress: ProgressCallback | None
+    request: ColumnRequest, table: Table, mapping: Mapping[str, str], places: Mapping[str, int], on_progress: ProgressCallback | None, *, is_noisy: bool
 ) -> tuple[Table, DateFormats]:
     """Return the table with its number formats, and the formats of the columns that are read as timestamps."""
     dated = [column.name for column in request.select("timestamp") if column.name in places]
     if isinstance(table.source, SettledSource):
         return table, {name: table.source.date_formats.get(table.names[places[name]]) for name in dated}
-    detectors = {name: DateFormatDetector(allow_unix=True) for name in dated}
+    detectors = {name: create_date_detector(is_noisy=is_noisy) for name in dated}
+    declared_numbers = []
+    if is_noisy:
+        declared_numbers = [table.names[places[column.name]] for column in request.select("number") if column.name in places]
     inferred = infer_column_formats(
         table,
         mapping,
@@ -171,9 +187,10 @@ def _infer_formats(
         command=request.command.prefix,
         is_private=request.is_private,
         used={table.names[place]: name for name, place in places.items()},
+        declared_numbers=declared_numbers,
     )
     if dated and inferred.dialect != table.dialect:  # A totals row was dropped after the detectors had seen it.
-        detectors = {name: DateFormatDetector(allow_unix=True) for name in dated}
+        detectors = {name: create_date_detector(is_noisy=is_noisy) for name in dated}
         for block in inferred.blocks():
             for name, detector in detectors.items():
                 detector.add(block.columns[places[name]])

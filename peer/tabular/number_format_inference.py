@@ -42,7 +42,7 @@ def infer_column_formats(
     table: Table, mapping: Mapping[str, str] | None = None, on_progress: ProgressCallback | None = None,
     observers: Mapping[int, CellObserver] | None = None,
     *, command: str = "chinwag data map TASK", on_block: BlockObserver | None = None, is_private: bool = False,
-    used: Mapping[str, str] | None = None,
+    used: Mapping[str, str] | None = None, declared_numbers: Collection[str] = (),
 ) -> Table:  # fmt: skip
     """Scan the table and return a copy with column formats and notes on ambiguous values.
 
@@ -52,7 +52,8 @@ def infer_column_formats(
 
     If `used` maps some of the file's columns to their names on a card, only those get notes, and their commands use the card's names.
 
-    Differential privacy needs `is_private`, because one row could otherwise decide whether a number is missing in all others.
+    Differential privacy needs `is_private`, because one row could otherwise decide whether a number is missing in all others. For
+    the same reason, the file's columns in `declared_numbers` are numeric whatever their cells hold.
     """
     overrides = _parse_overrides(table, mapping or {})
     detectors = []
@@ -62,6 +63,7 @@ def infer_column_formats(
         card_name = (used or {}).get(name, name)
         detectors.append(FormatDetector(name, table.has_decimal_comma, numbers, command, frozenset(meanings), is_private, card_name))
     for detector in detectors:
+        detector.is_declared_number = detector.name in declared_numbers
         detector.apply_overrides()
     irregular = IrregularLines()
     stated_units: dict[int, set[str]] = {k: set() for k, name in enumerate(table.names) if UNIT_COLUMN.fullmatch(name)}
@@ -84,7 +86,7 @@ def infer_column_formats(
     forms = _build_formats(detectors, notes, used)
     if blocks == 1 and table.dialect is not None and table.dialect.pattern and not table.dialect.until and _ends_in_total(block, forms):
         above = table.ending_before(block.lines[-1], TOTALS.format(line=block.lines[-1]))
-        return infer_column_formats(above, mapping, command=command, is_private=is_private, used=used)
+        return infer_column_formats(above, mapping, command=command, is_private=is_private, used=used, declared_numbers=declared_numbers)
     if len(notes) > MAX_NOTES:
         questions = [note for note in notes[MAX_NOTES:] if command in note][:MAX_QUESTIONS]
         n_omitted = len(notes) - MAX_NOTES - len(questions)

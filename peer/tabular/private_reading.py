@@ -1,18 +1,27 @@
-"""Checks that keep the rows of a table independent when it is read under differential privacy.
+"""Rules for reading a table under differential privacy.
 
-The noise covers the contribution of one row. If that row could change how others are read, removing it would move a sum by more than the
-noise assumes. Every such decision is therefore either fixed or stated by the owner, and a file that would need another one is refused.
+The noise covers the contribution of one row to a sum, and nothing else. Two rules follow:
+
+1. No row changes how another is read. Otherwise, removing it would move a sum by more than the noise assumes. Every such decision is either
+   fixed or stated by the owner, and a file whose format would need another one is refused.
+2. No value, and no number of selected rows, makes a file unreadable, because the other members see whether a device takes part. An unusable
+   cell counts as missing, and only the owner is told. The readers apply this rule wherever `MappedTable.is_noisy` is true.
+
+The format is settled on the whole table, before any formula or filter, so an author cannot direct a refusal at one person's row.
 """
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+import numpy as np
+
 from ..learning.errors import DataError
-from .dates import DateFormat, find_stated_order
-from .io.date_parsing import DAY_FIRST
+from .column_format_detector import MAX_INVALID_FRACTION
+from .dates import DateFormat, DateFormatDetector, find_stated_order
+from .io.date_parsing import DAY_FIRST, NAT, TIME_ONLY, parse_date_cells
 from .io.source_spec import Source
 from .io.table import Table
 
@@ -50,6 +59,44 @@ def check_private_table(table: Table, columns: Mapping[str, int], command: str) 
         if example:
             sentence = f"With --epsilon, you must state whether the numbers in {name} have a decimal or a thousands separator."
             raise DataError(sentence, f"{command} {shlex.quote(f'{name}:{example}')}   if that is right")
+
+
+class PrivateDateDetector(DateFormatDetector):
+    """A detector for a column that a card declares to hold dates. It always yields a format, and a stray cell does not decide the order."""
+
+    def __init__(self) -> None:
+        super().__init__(allow_unix=True)
+        self._n_dates = 0
+        self._n_order_dependent = 0
+        self._n_times = 0
+
+    def add(self, cells: Sequence[str]) -> None:
+        super().add(cells)
+        parsed = parse_date_cells(cells, allow_unix=True)
+        dates = parsed[:TIME_ONLY]
+        self._n_dates += int(np.count_nonzero((dates != NAT).any(axis=0)))
+        self._n_order_dependent += int(np.count_nonzero((dates != dates[DAY_FIRST]).any(axis=0)))
+        self._n_times += int(np.count_nonzero(parsed[TIME_ONLY] != NAT))
+
+    @property
+    def form(self) -> DateFormat:
+        if self._n_times > self._n_dates:
+            return DateFormat(has_date=False, has_time=True, has_clock=True)
+        return self.date_form
+
+    @property
+    def date_form(self) -> DateFormat:
+        form = super().date_form
+        if self._n_order_dependent <= max(1, MAX_INVALID_FRACTION * self._n_dates):
+            return form.with_order(DAY_FIRST)
+        return form
+
+
+def create_date_detector(*, is_noisy: bool) -> DateFormatDetector:
+    """Return the detector for a column that a card reads as dates or times."""
+    if is_noisy:
+        return PrivateDateDetector()
+    return DateFormatDetector(allow_unix=True)
 
 
 def fix_private_date_format(name: str, form: DateFormat | None, overrides: Mapping[str, str], command: str) -> DateFormat | None:

@@ -140,7 +140,6 @@ def read_groups(table: Table, is_kept: NDArray[np.bool_], by: str, row_hashes: H
     if len(cells) != len(is_kept):
         raise DataError(f"{table.source.label} changed while it was read.", "try again")
     groups = _hash_groups(cells)[is_kept]
-    _check_groups(by, groups)
     is_missing = _mark_missing(cells)[is_kept]
     groups[is_missing] = distinguish_duplicates(row_hashes[is_missing])
     return groups

@@ -18,24 +18,21 @@ from .io.table import quote_cell
 from .mapped_table import MappedTable, Recoder
 
 
-def read_typed_columns(mapped: MappedTable, columns: Sequence[StudyColumn], *, is_shared: bool = True) -> tuple[Frame, list[str]]:
-    """Read columns as numbers, days or category codes, and return them with notes for the owner. Raises DataError.
-
-    `is_shared` has the same meaning as in `map_table`.
-    """
+def read_typed_columns(mapped: MappedTable, columns: Sequence[StudyColumn]) -> tuple[Frame, list[str]]:
+    """Read columns as numbers, days or category codes, and return them with notes for the owner. Raises DataError."""
     values, distinct = _scan_table(mapped, columns)
     labels = {}
     notes = []
     for column in columns:
         name = column.name
         if name not in distinct:
+            notes += _discard_huge_numbers(name, values[name])
             continue
         indices = values[name].astype(np.int64)
         if column.is_date:
             counts = np.bincount(indices, minlength=len(distinct[name]))
-            infers_order = not (mapped.request.is_private and is_shared)
             command = mapped.request.command.prefix
-            codes, remarks = parse_dates(name, distinct[name], mapped.mapping, command, infers_order=infers_order, counts=counts)
+            codes, remarks = parse_dates(name, distinct[name], mapped.mapping, command, infers_order=not mapped.is_noisy, counts=counts)
         else:
             has_decimal_comma = mapped.table.has_decimal_comma
             recoder = Recoder(mapped.list_meanings(request_study_column(column)), has_decimal_comma)
@@ -61,11 +58,21 @@ def _scan_table(mapped: MappedTable, columns: Sequence[StudyColumn]) -> tuple[di
                 continue
             numbers, invalid = mapped.parse_numbers(block, name)
             invalid = invalid or np.flatnonzero(np.abs(numbers) > NUMBER.high).tolist()
-            if invalid:
+            if invalid and not mapped.is_noisy:
                 raise mapped.build_number_error(block, invalid[0], name)
             arrays.append(numbers)
     values = {name: np.concatenate(arrays) for name, arrays in parts.items()}
     return values, {name: list(indices) for name, indices in distinct.items()}
+
+
+def _discard_huge_numbers(name: str, values: Floats) -> list[str]:
+    """Replace the numbers that no expression can use with NaN, and return a note on them. Only a noisy table still has any."""
+    is_huge = np.abs(values) > NUMBER.high
+    if not is_huge.any():
+        return []
+    example = values[is_huge][0]
+    values[is_huge] = np.nan
+    return [f"{name}: numbers as large as {example:g} count as missing."]
 
 
 def _describe_unlisted(mapped: MappedTable, column: StudyColumn, labels: Sequence[str]) -> list[str]:

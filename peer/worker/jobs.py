@@ -256,7 +256,9 @@ class JobRunner:
             view_facts["file_problem"] = opened.problem.sentence
         notes += budget_notes
         dataset, test_rows = TaskDataset(task, train, test), len(test)
-        if len(train) < task.thresholds.min_rows:
+        if task.epsilon is not None and not len(train):
+            notes.append("This device has no training row, so it adds only noise. The other devices are not told.")
+        elif len(train) < task.thresholds.min_rows:
             notes.append(f"The task needs {task.thresholds.min_rows} training rows, so this device only predicts until it has that many.")
         if not test_rows and task.metric is not None:
             notes.append("No row is held out, so scores are computed on the training rows and are too optimistic.")

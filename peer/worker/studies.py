@@ -102,7 +102,8 @@ def _preview(card: StudyCard, settings: Mapping[str, Any]) -> dict[str, Any]:
         return {"units": [question.to_dict() for question in error.questions], "error": error.sentence, "next": error.next}
     counts = count_labels(frame)
     unmatched = list_unmatched(card.columns, counts, settings["spellings"])
-    is_doubtful = has_doubtful_labels(card.columns, counts, settings["spellings"], card.min_cell)
+    # Under noise, a label must not decide whether standing consent accepts, because the analyst would see the delay.
+    is_doubtful = card.epsilon is None and has_doubtful_labels(card.columns, counts, settings["spellings"], card.min_cell)
     units = [unit.to_dict() for unit in unconfirmed]
     return {"rows": len(frame), "notes": notes, "unmatched": unmatched, "has_doubtful_labels": is_doubtful, "unconfirmed_units": units}
 

@@ -28,13 +28,19 @@ def format_row_preview(
     from ...tabular.row_display import decode_row
 
     rows = read_rows(task, source, mapping, allow_missing=task.forecast is not None, on_progress=on_progress)
+    # Under noise, unusable values cause no error and the model is trained once, so the owner needs these notes before deciding.
+    notes = []
+    if task.epsilon is not None:
+        notes = list(rows.notes)
+    if not len(rows):
+        return [*notes, "The task can use none of your rows, so this device would add only noise."]
     indices = sorted({0, len(rows) // 2, len(rows) - 1})[:PREVIEW_ROWS]
     samples = [decode_row(task, rows, i) for i in indices]
     origins = list(dict.fromkeys(column.origin for column in task.columns))
     names = [*origins[:MAX_COLUMNS_SHOWN], *([task.target.name] if task.has_target else [])]
     lines = [[name, *(row[name] for row in samples)] for name in names]
     more = [f"  and {len(origins) - MAX_COLUMNS_SHOWN} more columns"] if len(origins) > MAX_COLUMNS_SHOWN else []
-    return [f"{len(indices)} of your rows, as the task sees them:", *(f"  {line}" for line in align_columns(lines)), *more]
+    return [f"{len(indices)} of your rows, as the task sees them:", *(f"  {line}" for line in align_columns(lines)), *more, *notes]
 
 
 def draft_from_card(card: Mapping[str, Any]) -> Task:
@@ -64,4 +70,4 @@ def _build_secagg_fields(card: Mapping[str, Any]) -> dict[str, Any]:
     from protocol.tasks import Thresholds
 
     fields = {"privacy": "sums", "thresholds": Thresholds(**card["thresholds"])} if card.get("privacy") == "sums" else {}
-    return fields | {name: card[name] for name in ("updates", "is_extensible") if card.get(name)}
+    return fields | {name: card[name] for name in ("updates", "is_extensible", "epsilon") if card.get(name)}
