@@ -193,6 +193,9 @@ class Participation:
 
     @property
     def has_rows(self) -> bool:
+        if self.task.epsilon is not None:
+            # A device without rows adds noise like any other. Staying out would show that no row meets the task's filter.
+            return "train_rows" in self.facts
         return int(self.facts.get("train_rows", 0)) >= self.task.thresholds.min_rows
 
     @property
