@@ -43,7 +43,9 @@ class LabelMapper:
     With `is_noisy`, an unknown label counts as missing, and `notes` reports it instead.
     """
 
-    def __init__(self, task: Task, table: Table, mapping: Mapping[str, str], missing_words: frozenset[str] = frozenset(), *, is_noisy: bool = False) -> None:
+    def __init__(
+        self, task: Task, table: Table, mapping: Mapping[str, str], missing_words: frozenset[str] = frozenset(), *, is_noisy: bool = False
+    ) -> None:
         self._task = task
         self._table = table
         self._is_noisy = is_noisy

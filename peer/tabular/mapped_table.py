@@ -169,7 +169,13 @@ def map_table(
 
 
 def _infer_formats(
-    request: ColumnRequest, table: Table, mapping: Mapping[str, str], places: Mapping[str, int], on_progress: ProgressCallback | None, *, is_noisy: bool
+    request: ColumnRequest,
+    table: Table,
+    mapping: Mapping[str, str],
+    places: Mapping[str, int],
+    on_progress: ProgressCallback | None,
+    *,
+    is_noisy: bool,
 ) -> tuple[Table, DateFormats]:
     """Return the table with its number formats, and the formats of the columns that are read as timestamps."""
     dated = [column.name for column in request.select("timestamp") if column.name in places]

@@ -227,6 +227,8 @@ class JobRunner:
                 settings, arrays, lambda: run_training_job(dataset.task, replace(select_rows(), max_bins=max_bins), settings, arrays)
             )
         dataset = self._datasets[task]
+        if job == "score" and dataset.task.epsilon is not None and not len(dataset.train):
+            return {}, {"now": None}
         outputs, facts = dataset.run(job, settings, arrays)
         if settings.get("is_evaluated") and (test := self._snapshots.released_test.get(task, dataset.test)) is not dataset.test:
             outputs = TaskDataset(dataset.task, dataset.train, test).run(job, {"is_evaluated": True}, arrays)[0] if len(test) else {}
@@ -260,7 +262,7 @@ class JobRunner:
             notes.append("This device has no training row, so it adds only noise. The other devices are not told.")
         elif len(train) < task.thresholds.min_rows:
             notes.append(f"The task needs {task.thresholds.min_rows} training rows, so this device only predicts until it has that many.")
-        if not test_rows and task.metric is not None:
+        if not test_rows and len(train) and task.metric is not None:
             notes.append("No row is held out, so scores are computed on the training rows and are too optimistic.")
         if not test_rows:
             dataset = TaskDataset(task, dataset.train, dataset.train)

@@ -85,7 +85,7 @@ def draft(source, model="ridge", define=(), where=(), **options):
     if define or where:
         definitions = infer_definitions(source, define, where)
     profile = profile_source(source, target, definitions=definitions)
-    fields = propose_card(derive_card_fields(profile, leave_out={"patient", "outcome"} - {target}))
+    fields = propose_card(derive_card_fields(profile, model, leave_out={"patient", "outcome"} - {target}))
     schema = msgspec.convert({**fields, "name": "noisy", "model": model, "definitions": msgspec.to_builtins(definitions)}, NewTask)
     options = {"ranges": RANGES, "categories": CATEGORIES, **options}
     if target == "outcome":
