@@ -8,7 +8,7 @@ from protocol.custom_models.reply_descriptions import MAX_OPEN_METRICS_BYTES
 from protocol.custom_models.task_definition import CustomTask
 
 from ..privacy.accounting import DELTA
-from ..privacy.device_level import compute_epsilon
+from ..privacy.device_level import compute_stated_epsilon
 from .disclosures import Disclosure, DisclosureRecord, Kind
 
 _SIDE_EFFECTS: Final = "This device runs the app's ServerApp too, so that code writes its files and contacts its services from here."
@@ -40,8 +40,7 @@ def derive_custom_record(task: CustomTask, earlier_rho: float = 0.0) -> Disclosu
     caveats = _list_masking_caveats(task)
     epsilon = None
     if task.training.is_private:
-        # Three significant digits are enough for a decision, and every text then shows the same figure.
-        epsilon = float(f"{compute_epsilon(task, earlier_rho=earlier_rho):.3g}")
+        epsilon = compute_stated_epsilon(task, earlier_rho)
         caveats.append(_describe_noise(task, epsilon, is_continued=earlier_rho > 0.0))
     if task.app is not None:
         caveats.append(_SIDE_EFFECTS)
@@ -91,6 +90,7 @@ def _describe_noise(task: CustomTask, epsilon: float, *, is_continued: bool) -> 
     if is_continued:
         rounds += " and this device's rounds in the tasks that it continues"
     return (
-        f"Updates are clipped and noised: epsilon {epsilon:g} at delta {DELTA:g} over {rounds}, and more if a round is repeated. This "
-        "protects a device's data as a whole, and needs many devices to leave a useful model. Metrics and numbers of examples get no noise."
+        f"Updates are clipped and noised: epsilon {epsilon:g} at delta {DELTA:g} over {rounds}. A repeated round counts as one of them. "
+        "This protects a device's data as a whole, and needs many devices to leave a useful model. Metrics and numbers of examples get no "
+        "noise."
     )

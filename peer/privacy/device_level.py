@@ -7,6 +7,7 @@ device's updates are replaced by zeros. Participation is public, so there is no 
 from __future__ import annotations
 
 import math
+from decimal import ROUND_CEILING, Context
 from typing import Final
 
 import numpy as np
@@ -38,6 +39,12 @@ def compute_epsilon(task: CustomTask, releases: int | None = None, *, earlier_rh
     if releases is None:
         releases = task.training.rounds
     return rho_to_epsilon(earlier_rho + compute_rho(task, releases))
+
+
+def compute_stated_epsilon(task: CustomTask, earlier_rho: float = 0.0) -> float:
+    """Return the total that owners are shown. It is rounded up to three significant digits, so that it is a true limit."""
+    rounding = Context(prec=3, rounding=ROUND_CEILING)
+    return float(rounding.create_decimal_from_float(compute_epsilon(task, earlier_rho=earlier_rho)))
 
 
 def compute_rho(task: CustomTask, releases: int) -> float:

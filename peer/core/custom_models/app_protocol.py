@@ -45,6 +45,7 @@ class AppProtocol(SynchronousProtocol):
         self.conflict: str | None = None
         """The reason why this device's script must stop, if its step cannot be combined with the other devices' steps."""
         self._spent_with: bytes | None = None
+        self._has_withheld_reply = False
         self._writes: list[Action] = []
         self._previous_attempt: Aggregation | None = None
 
@@ -71,6 +72,10 @@ class AppProtocol(SynchronousProtocol):
             self.script = "waiting"
         self._took_ms = round(1000 * (now - (self._turn_started_at or now)))
         self._turn += 1
+        if update.offer.values and self.run.is_budget_spent:
+            # The app goes on without this device's reply, so that it can still evaluate and save its model.
+            update = replace(update, offer=StepOffer(update.offer.request, 0, 0, 0, 0), reply=None)
+            self._has_withheld_reply = True
         self.update = replace(update, offer=replace(update.offer, spent_with=self._spent_with))
 
     def report(self, summaries: Sequence[RoundSummary], *, is_final: bool) -> None:
@@ -135,6 +140,10 @@ class AppProtocol(SynchronousProtocol):
     @property
     def _offer(self) -> StepOffer | None:
         return self.update.offer if isinstance(self.update, StepUpdate) else None
+
+    @property
+    def _may_train(self) -> bool:
+        return True  # A step without an update costs no privacy budget, and `submit` withholds the others.
 
     @property
     def _quorum(self) -> int:
@@ -240,6 +249,8 @@ class AppProtocol(SynchronousProtocol):
             self._missed.pop(member, None)
         self._attempt = None
         self.run.notice = None
+        if self._has_withheld_reply:
+            self.run.notice = "repeated rounds have used up the stated privacy loss, so this device's last updates were left out"
         record, parts = attempt.build_step()
         self._append_step(record, pack_step(record, parts))
         return actions

@@ -89,6 +89,10 @@ class RoundProtocol(ABC):
         return True
 
     @property
+    def _may_train(self) -> bool:
+        return not self.run.is_budget_spent
+
+    @property
     def _roster(self) -> Roster | None:
         return None
 
@@ -126,13 +130,14 @@ class RoundProtocol(ABC):
         self._took_ms = round(1000 * (now - (self._turn_started_at or now)))
         self._turn += 1
         self._too_few_examples_in = self._round if update.examples < self.task.thresholds.min_rows else None
-        if self._too_few_examples_in is None and not self._is_ready and not self._is_finished:
+        if self._too_few_examples_in is None and not (self._is_ready or self._is_finished or self.run.is_budget_spent):
             self.update = update
 
     def record_release(self, contributors: list[PeerId]) -> list[Action]:
         """Count an update that is about to be added to those of `contributors` towards the privacy loss. The count is stored first."""
         if not self.settings.is_private:
             return []
+        assert not self.run.is_budget_spent, "`submit` accepts no update beyond the stated epsilon"
         self.run.releases += 1
         return [Persist((StoreValue(CUSTOM, f"releases/{self.run.task_id.hex()}", str(self.run.releases).encode()),))]
 
@@ -179,7 +184,10 @@ class RoundProtocol(ABC):
     def _on_download(self, peer: PeerId, part: str, model: Checkpoint) -> bool:
         if model.progress.round == 0:
             digest = hashlib.sha256(model.state[0].data).digest()
-            if model.progress != Progress(0, digest, ()) or not (digest == self.task.initial or self.may_seed):
+            expected = [Progress(0, digest, ())]
+            if self.settings.is_private:  # Abandoned attempts can use up the privacy budget before the first round completes.
+                expected.append(Progress(0, digest, (), stopped="rounds"))
+            if model.progress not in expected or not (digest == self.task.initial or self.may_seed):
                 return False
         return self._on_model(peer, part, model)
 
@@ -234,7 +242,7 @@ class RoundProtocol(ABC):
 
     def _start_turn(self, now: Seconds) -> list[Action]:
         is_busy = self._is_ready or self._is_finished or self.transfers.downloads or self._too_few_examples_in == self._round
-        if self.script != "waiting" or self.run.checkpoint is None or is_busy:
+        if self.script != "waiting" or self.run.checkpoint is None or is_busy or not self._may_train:
             return []
         if not self._is_sampled:
             self._waiting_for = Wait(WaitCause.NOT_SAMPLED, detail=self._round_label)

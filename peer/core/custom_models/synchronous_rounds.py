@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import math
 from collections import deque
+from dataclasses import replace
 from typing import Final
 
 from protocol.custom_models.messages import MAX_ROSTER, Roster, RunStatus
@@ -63,11 +64,30 @@ class SynchronousProtocol(RoundProtocol):
             actions.append(self._notify("round.missed"))
         if sources:
             return actions + (self._catch_up(self.random.choice(sources), now) if self._take_slot(now) else [])
+        if not self._may_train:
+            self._finish_early()
+            return actions
         if (roster := self._find_invitation() or self._propose(now)) is None:
             return actions
         self._attempt = self._create_attempt(roster, now)
         self._complete_since = None
         return actions + self._attempt.open(now) + self._check_attempt(self._attempt, now)
+
+    def _finish_early(self) -> None:
+        """Make the current model final, because repeated rounds have used up this device's privacy budget.
+
+        The others adopt a final model in place of any unfinished one. This device therefore waits until a quorum shows that no later round
+        is complete or under way.
+        """
+        checkpoint = self.run.checkpoint
+        if checkpoint is None or self._is_finished:
+            return
+        statuses = self.channel.peers.values()
+        is_behind = any(status.round > self._round or status.roster is not None for status in statuses)
+        if is_behind or len(statuses) + 1 < self.task.quorum:
+            self._waiting_for = f"the stated privacy loss is used up; waiting for {self.task.quorum} devices to agree on the final model"
+            return
+        self._set_checkpoint(Checkpoint(replace(checkpoint.progress, stopped="rounds"), checkpoint.state))
 
     def _create_attempt(self, roster: Roster, now: Seconds) -> Aggregation:
         assert self.update is not None

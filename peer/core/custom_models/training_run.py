@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
+from protocol.custom_models.messages import Progress
 from protocol.custom_models.task_definition import MAX_PARAMETERS, MAX_ROBUST_PARTNERS, OPTIMIZER_SLOTS, AppSettings, CustomTask
 from protocol.tasks import UnsupportedTask
 
@@ -69,6 +70,12 @@ class CustomRun:
     def is_active(self) -> bool:
         """True if the device's owner has accepted this task, sharing is currently allowed, and the task is not closed."""
         return self.decision == "accepted" and self.denial is None and not self.is_closed
+
+    @property
+    def is_budget_spent(self) -> bool:
+        """True if this device has sent all the noisy updates that the task's stated epsilon covers."""
+        settings = self.definition.training
+        return settings.is_private and self.releases >= settings.rounds
 
     def compute_earlier_rho(self) -> float:
         """Return the privacy cost (zCDP) of this device's updates in the tasks that this one continues.
@@ -163,13 +170,20 @@ class CustomRun:
         if self.decision == "left":
             return TaskState("left", Wait(WaitCause.LEFT))
         if self.checkpoint is not None and self.checkpoint.progress.stopped:
-            reason = STOP_REASONS[self.checkpoint.progress.stopped]
+            reason = _describe_stop(self.definition, self.checkpoint.progress)
             return TaskState("ended", Wait(WaitCause.FINISHED, action=Remedy(RemedyKind.EXPORT), detail=reason))
         if self.denial is not None:
             return TaskState("paused", explain_denial(self.denial))
         if self.protocol is None or self.protocol.script == "absent":
             return TaskState("listening", Wait(WaitCause.NO_SCRIPT))
         return TaskState("running", self.protocol.find_wait())
+
+
+def _describe_stop(task: CustomTask, progress: Progress) -> str:
+    assert progress.stopped is not None
+    if task.app is None and progress.stopped == "rounds" and progress.round < task.training.rounds:
+        return "repeated rounds have used up the stated privacy loss"
+    return STOP_REASONS[progress.stopped]
 
 
 def estimate_memory(task: CustomTask) -> int:

@@ -24,12 +24,15 @@ def read_step(host, job, now):
 class AppSimulation(CustomSimulation):
     """A script with no examples takes part without a reply. `alter` may change a device's input, given its number."""
 
-    def __init__(self, scripts, *, is_masked, steps, seed=1, open_metrics=None, alter=lambda number, update: update, **conditions):
+    def __init__(
+        self, scripts, *, is_masked, steps, seed=1, open_metrics=None, alter=lambda number, update: update, settings=None, **conditions
+    ):
         self._open_metrics = open_metrics
         self._alter = alter
         self._is_masked = is_masked
         self._steps = steps
-        super().__init__(scripts, np.zeros(5, np.float32), {"protocol": "app", "deadline": 5, "min_devices": 3}, seed, **conditions)
+        settings = {"protocol": "app", "deadline": 5, "min_devices": 3, **(settings or {})}
+        super().__init__(scripts, np.zeros(5, np.float32), settings, seed, **conditions)
         for host in self.hosts:
             host.trainer.run = partial(read_step, host)
 
