@@ -20,6 +20,8 @@ from urllib.parse import quote, urlsplit
 
 from protocol.light_dataclasses import dataclass
 
+from .password_redaction import redact_passwords
+
 if TYPE_CHECKING:
     import http.client
 
@@ -70,9 +72,9 @@ class ControlError(Exception):
     """A command failure with a one-sentence message, a suggested next command (None if there is none) and an exit code."""
 
     def __init__(self, sentence: str, next: str | None, exit: int) -> None:
-        super().__init__(sentence)
-        self.sentence = sentence
-        self.next = next
+        self.sentence = redact_passwords(sentence)
+        self.next = next and redact_passwords(next)
+        super().__init__(self.sentence)
         self.exit = int(exit)
 
     def __reduce__(self) -> tuple[type[ControlError], tuple[str, str | None, int]]:

@@ -16,6 +16,7 @@ import click
 from .. import __version__
 from ..api_client import ControlError, Exit
 from ..formatting import escape_unprintable
+from ..password_redaction import redact_arguments
 from ..shell_quoting import adapt_commands
 from ..software_updates.command_forwarding import redirect_command
 from ..terminal.output import GlobalOptions
@@ -308,8 +309,8 @@ def run(arguments: Sequence[str] | None = None, more: Mapping[str, str] | None =
 
 
 def _report_error(failure: ControlError, settings: GlobalOptions) -> int:
-    sentence = adapt_commands(failure.sentence)
-    next = settings.add_home_option(failure.next) if failure.next else None
+    sentence = adapt_commands(redact_arguments(failure.sentence, settings.words))
+    next = settings.add_home_option(redact_arguments(failure.next, settings.words)) if failure.next else None
     try:
         if "--json" in settings.words:  # Check the raw arguments, because a parse error leaves the options unset.
             print(json.dumps({"error": sentence, "next": next, "exit": failure.exit}), flush=True)

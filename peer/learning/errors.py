@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import sys
 
+from ..password_redaction import redact_passwords
+
 MACOS_FOLDER_SETTINGS = "System Settings > Privacy & Security > Files and Folders"
 
 
@@ -12,9 +14,9 @@ class DataError(Exception):
     """The local data cannot be used. `sentence` states the problem, and `next` optionally suggests a command or step that fixes it."""
 
     def __init__(self, sentence: str, next: str | None = None) -> None:
-        super().__init__(sentence)
-        self.sentence = sentence
-        self.next = next
+        self.sentence = redact_passwords(sentence)
+        self.next = next and redact_passwords(next)
+        super().__init__(self.sentence)
 
 
 def describe_os_error(error: Exception) -> str:

@@ -47,7 +47,11 @@ def remember_proxy(settings: BrokerSettings) -> BrokerSettings:
 
 def describe_proxy(proxy: str) -> str:
     """Return a proxy's host and port without its credentials."""
-    return proxy.rpartition("@")[2].rpartition("://")[2].rstrip("/")
+    address = proxy.rpartition("@")[2].rpartition("://")[2]
+    # Some providers append the credentials, as in HOST:PORT:USER:PASSWORD.
+    host_and_port = re.match(r"(\[[^\]]*\]|[\w.-]*)(:\d+\b)?", address)
+    assert host_and_port is not None
+    return host_and_port[0]
 
 
 def open_tunnel(proxy: str, address: tuple[str, int], timeout_s: float) -> socket.socket:

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from ..formatting import escape_unprintable
+from ..password_redaction import redact_arguments
 from ..shell_quoting import adapt_commands, adapt_message_fields
 
 if TYPE_CHECKING:
@@ -115,6 +116,7 @@ class CommandOutput:
     @contextmanager
     def busy(self, message: str) -> Iterator[None]:
         """Show `message` with a spinner while the `with` block runs. Without a terminal, print the message once instead."""
+        message = redact_arguments(message, self.settings.words)
         if self.is_terminal and not self.settings.is_quiet:
             with self.console().status(escape_unprintable(adapt_commands(message))):
                 yield
@@ -125,6 +127,7 @@ class CommandOutput:
     @contextmanager
     def progress(self, message: str) -> Iterator[Callable[[float], None]]:
         """Yield a callback that displays the completed fraction: in place on a terminal, otherwise as one line per 10 %."""
+        message = redact_arguments(message, self.settings.words)
         if self.is_terminal and not self.settings.is_quiet:
             with self.console().status(escape_unprintable(message)) as status:
                 yield lambda share: status.update(f"{escape_unprintable(message)}: {100 * share:.0f} %")
