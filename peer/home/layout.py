@@ -70,6 +70,7 @@ ENTRIES: Final = (
     HomeEntry("rows.json", "a cached profile of the data file", is_moved=False),
     HomeEntry("control.json", "the address of the running daemon", is_moved=False),
     HomeEntry("token", "the bearer token of the REST API", is_moved=False),
+    HomeEntry("metrics-token", "the lasting bearer token that can only read `/metrics`", is_moved=False),
     HomeEntry("page.json", "the sessions of the web page", is_moved=False),
     HomeEntry("state.lock*", "the lock of the database", is_moved=False),
     HomeEntry("datasets.lock*", "the lock of `datasets.json`", is_moved=False),

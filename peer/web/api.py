@@ -59,8 +59,8 @@ class Api:
         self._streams = 0
         self.standing_acceptor = StandingAcceptor(daemon)
 
-    def app(self, token: str, sessions: Sessions) -> ASGIApp:
-        """Build the ASGI application, which accepts the given bearer token and browser sessions."""
+    def app(self, token: str, sessions: Sessions, metrics_token: bytes | None = None) -> ASGIApp:
+        """Build the ASGI application, which accepts the given bearer tokens and browser sessions."""
         self._sessions = sessions
         self._routes: list[Route | LazyRoutes] = [
             json_route("GET", "/status", self.status, Status, command="chinwag status"),
@@ -103,7 +103,7 @@ class Api:
             LazyRoutes(static.routes),
         ]
         handlers = {ControlError: _on_control_error, HTTPException: _on_http_error, Exception: _on_unexpected_error}
-        return AuthMiddleware(Starlette(routes=self._routes, exception_handlers=handlers), token, sessions)
+        return AuthMiddleware(Starlette(routes=self._routes, exception_handlers=handlers), token, sessions, metrics_token)
 
     @cached_property
     def document(self) -> Mapping[str, Any]:

@@ -27,6 +27,8 @@ MAX_BODY_BYTES = 256 * 1024
 LOGIN_PATH = f"{API}/session"
 """Path of the login endpoint, which exchanges a login token for a cookie."""
 
+METRICS_PATH = f"{API}/metrics"
+
 LOOPBACK_NAMES = frozenset({"127.0.0.1", "localhost", "[::1]"})
 
 
@@ -75,12 +77,16 @@ def build_error_response(error: ControlError) -> Response:
 
 
 class AuthMiddleware:
-    """ASGI middleware that checks the Host header and requires a bearer token or a browser session on API routes."""
+    """ASGI middleware that checks the Host header and requires a bearer token or a browser session on API routes.
 
-    def __init__(self, app: ASGIApp, token: str, sessions: Sessions) -> None:
+    `metrics_token` is a second bearer token, which can only read the metrics.
+    """
+
+    def __init__(self, app: ASGIApp, token: str, sessions: Sessions, metrics_token: bytes | None = None) -> None:
         self._app = app
         self._token = token.encode()
         self._sessions = sessions
+        self._metrics_token = metrics_token
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
@@ -103,7 +109,7 @@ class AuthMiddleware:
         if path == LOGIN_PATH and is_same_origin(headers) and CSRF_HEADER in headers:
             return  # A client that is logging in has no session yet.
         scheme, _, token = headers.get("authorization", "").partition(" ")
-        if scheme.lower() == "bearer" and hmac.compare_digest(token.strip().encode(), self._token):
+        if scheme.lower() == "bearer" and self._accepts_token(token.strip().encode(), method, path):
             return
         if not self._sessions.is_authenticated(headers, method, is_remote=is_remote, query_key=query_key):
             raise RequestRefused(
@@ -112,6 +118,13 @@ class AuthMiddleware:
                 "chinwag open, for the page; programs read it from control.json in this peer's home",
                 Exit.REFUSED,
             )
+
+    def _accepts_token(self, token: bytes, method: str, path: str) -> bool:
+        if hmac.compare_digest(token, self._token):
+            return True
+        if self._metrics_token is None or method not in ("GET", "HEAD") or path != METRICS_PATH:
+            return False
+        return hmac.compare_digest(token, self._metrics_token)
 
 
 async def read_bounded_body(request: Request) -> bytes:

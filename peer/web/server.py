@@ -1,7 +1,7 @@
 """The HTTP server, which runs in the daemon's event loop on loopback, and optionally over HTTPS (see `remote_access.py`).
 
 The CLI finds the server through `control.json`. That file holds the bearer token, so only the owner can read it, and it is written after
-the port is bound, so its address is always live. The file `token` holds just the token, for programs such as Prometheus.
+the port is bound, so its address is always live. The file `token` holds just the token, for scripts.
 """
 
 from __future__ import annotations
