@@ -82,6 +82,11 @@ def _describe_correction(approval: Mapping[str, Any]) -> _Wording:
     if len(cause.split()) > MAX_CAUSE_WORDS:
         cause = f"{approval['rows']:,} rows differ from those shared before"
     risk = "This exposes the changed rows' totals, and their values if they are few."
+    smallest = approval.get("smallest_group")
+    if smallest == 1:
+        risk = "This exposes the changed rows' totals, down to the values of 1 row."
+    elif smallest:
+        risk = f"This exposes totals of groups as small as {smallest:,} rows; small groups reveal values."
     return _Wording("approve a change to your rows", f"{cause}. The update cannot hide this.", risk)
 
 

@@ -31,6 +31,11 @@ def count_exposed_rows(change: Mapping[str, int]) -> int:
     return sum(change[cause] for cause in _CAUSES)
 
 
+def count_smallest_group(change: Mapping[str, int]) -> int:
+    """Return the size of the smallest group of rows whose totals a correction can expose, or 0 if that is unknown."""
+    return min(filter(None, change.values()), default=0)
+
+
 def describe_change(change: Mapping[str, int]) -> str:
     """Return a phrase such as "3 rows were removed and 1 row was added"."""
     phrases = []

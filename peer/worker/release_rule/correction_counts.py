@@ -11,6 +11,7 @@ class RowCounts:
 
     `changed`, `removed` and `added` count edits of the file. `reselected` rows are used by only one of two analyses, and `altered` rows
     are read differently. `left_alone` is the size of the smallest group of other rows that the correction would leave on its own.
+    `altered_in_column` is the smallest number of rows that differ in any one column, whose totals can be compared separately.
     """
 
     changed: int = 0
@@ -19,6 +20,7 @@ class RowCounts:
     reselected: int = 0
     altered: int = 0
     left_alone: int = 0
+    altered_in_column: int = 0
 
 
 def count_edits(removed: int, added: int) -> RowCounts:

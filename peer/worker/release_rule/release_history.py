@@ -141,14 +141,21 @@ class ReleaseHistory:
         return self.blocks.are_exposed(np.setxor1d(candidate.ids, release.ids, assume_unique=True))
 
     def find_closest(self, candidate: Candidate, releases: Sequence[Remembered]) -> Remembered | None:
-        """Return the release that differs from the candidate in the fewest rows, preferring the newest."""
+        """Return the release that differs from the candidate in the fewest rows, preferring the newest.
 
-        def count_differences(release: Remembered) -> tuple[int, int]:
-            shared = np.count_nonzero(np.isin(candidate.ids, release.ids))
-            altered = sum(map(len, find_altered_rows(candidate, release).values()))
-            return len(release.ids) - 2 * int(shared), -min(altered, 1)
+        Among equals, one that shows a new reading of a column comes first, because the owner must be told of that. A reading that any of
+        them has already released is not new.
+        """
+        distances = {release: len(release.ids) - 2 * np.count_nonzero(np.isin(candidate.ids, release.ids)) for release in releases}
+        shortest = min(distances.values(), default=0)
+        alterations = {release: find_altered_rows(candidate, release) for release in releases if distances[release] == shortest}
+        repeated = {column for altered in alterations.values() for column, rows in altered.items() if not len(rows)}
 
-        return min(reversed(releases), key=count_differences, default=None)
+        def rank(release: Remembered) -> tuple[bool, int]:
+            altered = alterations[release]
+            return altered.keys() <= repeated, sum(map(len, altered.values()))
+
+        return min(reversed(alterations), key=rank, default=None)
 
     def find_change(self, candidate: Candidate, base: Remembered | None, min_rows: int) -> Change:
         """Work out what releasing the candidate after `base` would expose.
@@ -160,7 +167,8 @@ class ReleaseHistory:
         is_removed = ~np.isin(base.ids, candidate.ids) & ~self._mark_exposed(base.ids)
         is_added = ~np.isin(candidate.ids, base.ids) & ~self._mark_exposed(candidate.ids)
         is_altered = np.zeros(len(candidate.ids), dtype=bool)
-        for rows in find_altered_rows(candidate, base).values():
+        alterations = [rows for rows in find_altered_rows(candidate, base).values() if len(rows)]
+        for rows in alterations:
             is_altered[rows] = True
         exposed = [base.ids[is_removed], candidate.ids[is_added | is_altered]]
         edits = find_file_edits(base.view, candidate.view, self._list_read_columns(candidate.view))
@@ -177,6 +185,7 @@ class ReleaseHistory:
             counts = replace(counts, reselected=int(reselected), altered=int(np.count_nonzero(is_altered & ~is_edited)))
         ids = np.setdiff1d(np.concatenate(exposed), [UNKNOWN])
         counts = replace(counts, left_alone=self.blocks.count_left_alone(ids, min_rows))
+        counts = replace(counts, altered_in_column=min(map(len, alterations), default=0))
         return Change(ids, edits, counts, bool(2 * (is_removed.sum() + is_altered.sum()) < len(base.ids)))
 
     def _mark_exposed(self, ids: Indices) -> Mask:
