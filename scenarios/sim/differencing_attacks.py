@@ -18,9 +18,11 @@ from peer.core.events import TaskId
 from peer.core.persisted_records import KeepShown
 from peer.core.release_rule.scope_state import ScopeState
 from peer.core.secagg.statistics import SecureStatistics
+from peer.core.secagg.training_run import TaskRun
 from peer.learning.encoded_dataset import Rows
 from peer.learning.secagg.row_fingerprints import fingerprint_rows
 from protocol.exchange import Epoch
+from protocol.identity import PeerId
 from protocol.release_rule.plans import Permit, Role
 from protocol.release_rule.policies import PER_SITE
 from protocol.release_rule.statements import get_owner
@@ -38,6 +40,8 @@ class ObservedSession:
     rows: dict[int, Rows] = field(default_factory=dict)
     sums_subsets: bool = False
     is_protected: bool = False
+    runs: dict[int, TaskRun] = field(default_factory=dict)
+    """The run in which each device contributed. It tells apart two attempts of the same cohort."""
 
 
 class ExposureChecker:
@@ -74,9 +78,31 @@ class ExposureChecker:
             # The class is recognized by its name, because the device may run an earlier release.
             if type(record).__name__ == KeepShown.__name__ and (run := node._exchanges.secagg.get_run(record.task)) is not None:
                 members = {self._numbers[peer] for peer in run.cohort.members}
-                session = self.sessions.setdefault((record.task, Epoch(*run.cohort[:2]), frozenset(members)), ObservedSession(members))
+                session = self._open_session(record.task, Epoch(*run.cohort[:2]), members)
+                session.runs[number] = run
                 if number not in session.inputs:
                     self._add_input(self._hosts[number], record.task, session)
+
+    def _open_session(self, task: TaskId, epoch: Epoch, members: set[int]) -> ObservedSession:
+        """Return the record of a cohort's current attempt.
+
+        A restored starter can reuse an epoch with the same members. The earlier attempt then moves to an unused epoch, so that its inputs
+        still count as disclosed.
+        """
+        key = task, epoch, frozenset(members)
+        if key in self.sessions and self._is_repeated(task, self.sessions[key]):
+            unused = Epoch(len(self.sessions), PeerId(bytes(32)))
+            self.sessions[task, unused, frozenset(members)] = self.sessions.pop(key)
+        return self.sessions.setdefault(key, ObservedSession(members))
+
+    def _is_repeated(self, task: TaskId, session: ObservedSession) -> bool:
+        """Return True if a contributor to a session has begun another run with the same cohort."""
+        for number, earlier in session.runs.items():
+            node = self._hosts[number].node
+            current = None if node is None else node._exchanges.secagg.get_run(task)
+            if current is not None and current is not earlier and current.cohort == earlier.cohort:
+                return True
+        return False
 
     def find_session(self, task: TaskId, epoch: Epoch) -> ObservedSession | None:
         """Return the record of a task's secure aggregation session, identified by `epoch`, or None unless all of its members

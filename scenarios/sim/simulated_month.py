@@ -256,7 +256,9 @@ class Month:
             if self._release_waiting_rows() or self._approve_site_changes() or self._supply_awaited_rows():
                 continue
             outdated = [(t, d) for t in self.world.tasks for d in self.world.online if d.has_accepted(t) and not self._is_current(t, d)]
-            blocks = [(task, device, self._check_cause(task, device)) for task, device in outdated]
+            blocks = [
+                (task, device, self._check_cause(task, device)) for task, device in outdated if not self._awaits_upgrade(task, device)
+            ]
             if not (blocks := [block for block in blocks if len(self._list_members(*block[:2])) >= QUORUM]):
                 return
             causes = {blocked["cause"] for _, _, blocked in blocks}
@@ -374,14 +376,33 @@ class Month:
                 return False
         return True
 
+    def _awaits_upgrade(self, task: TaskId, device: Device) -> bool:
+        """Return True if a task waits for an approval that a member with release 0.3.0 cannot see.
+
+        That release receives no request of a task that carries totals (docs/reference/older-releases.md), so only an upgrade ends the
+        wait. The status must still name that member, and every other named device must show its request.
+        """
+        blocked = device.get_status(task)["blocked"]
+        if blocked is None or blocked["cause"] != "approval" or self.world.tasks[task].wait_for_absent is None:
+            return False
+        named = self._list_named(device, blocked)
+        uninformed = [other for other in named if not (other.is_up and other.get_status(task).get("approval"))]
+        if not uninformed or not all(other.is_released for other in uninformed):
+            return False
+        self.counts["blocked by a 0.3.0 member"] += 1
+        return True
+
+    def _list_named(self, device: Device, blocked: dict[str, Any]) -> list[Device]:
+        assert device.node is not None
+        return [other for other in self.world.devices if device.node.ledger.context.view.name(other.peer) in blocked["devices"]]
+
     def _check_cause(self, task: TaskId, device: Device) -> dict[str, Any]:
         """Return the reason that a device reports for a blocked model update, after verifying it against the simulation's actual state.
 
         Raises InvariantViolation if the reason is missing or false.
         """
         blocked: dict[str, Any] = device.get_status(task)["blocked"] or {"cause": None, "devices": []}
-        assert device.node is not None
-        named = [other for other in self.world.devices if device.node.ledger.context.view.name(other.peer) in blocked["devices"]]
+        named = self._list_named(device, blocked)
         members = self._list_members(task, device)
         is_true = {
             "start": named and not set(named) & set(members),

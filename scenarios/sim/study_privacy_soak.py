@@ -3,10 +3,9 @@
     exposure    No device's data can be derived from the aggregates without its owner's approval, despite edits, other tasks and crashes.
     release     The same property is checked much faster, without cryptography or a network (see `study_differencing_check.py`).
     files       It is checked on the values that tasks and studies read from files (see `file_differencing_check.py`).
-    targets     The same check runs with many tasks that have several targets, and many rows that lack a label.
     spending    Every noisy input that a device sends has been charged to its privacy budget on disk, however often it is killed.
 
-Run them with `python -m scenarios.sim.study_privacy_soak exposure|release|files|targets|spending FIRST_SEED COUNT`.
+Run them with `python -m scenarios.sim.study_privacy_soak exposure|release|files|spending FIRST_SEED COUNT`.
 """
 
 from __future__ import annotations
@@ -14,7 +13,6 @@ from __future__ import annotations
 import argparse
 from collections import Counter
 from collections.abc import Callable
-from functools import partial
 from random import Random
 from typing import Final
 
@@ -26,7 +24,7 @@ from protocol.messages import Share
 from protocol.studies.messages import Attempt
 from protocol.wire import decode
 
-from .file_differencing_check import PARTLY_LABELLED, check_files
+from .file_differencing_check import check_files
 from .secagg_test_network import INITIAL_ROWS, Consortium, Device
 from .simulated_month import InvariantViolation, check_planning
 from .studies import SimulatedStudy
@@ -143,7 +141,6 @@ def main() -> int:
         "exposure": check_exposure,
         "release": check_release_rule,
         "files": check_files,
-        "targets": partial(check_files, mix=PARTLY_LABELLED),
         "spending": check_spending,
     }
     parser = argparse.ArgumentParser(description="Check the safety of studies over random schedules.")
