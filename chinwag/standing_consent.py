@@ -26,6 +26,7 @@ def allow(
     data: str | Path | None = None,
     *,
     columns: Sequence[str] | None = None,
+    topics: bool = False,
     updates: str | None = None,
     trees: bool = False,
     exact_answers: bool = False,
@@ -48,7 +49,9 @@ def allow(
     data : str or path, optional
         The name of a dataset, or a file. By default, the device's default dataset is used.
     columns : sequence of str, optional
-        The columns that requests may read. By default, they may read all.
+        The columns that requests may read. By default, they may read all present ones.
+    topics : bool
+        For an MQTT feed, whether to cover the sensors that first report on its topics later.
     updates : {"batched", "per-site", "immediate"}, optional
         The least protective update policy to accept. By default, it is the device's default policy.
     trees, exact_answers : bool
@@ -84,6 +87,8 @@ def allow(
     body: dict[str, Any] = {"device": device, "trees": trees, "exact_answers": exact_answers, "epsilon": epsilon, "dry_run": dry_run}
     if exact_times:
         body["exact_times"] = True
+    if topics:
+        body["topics"] = True
     if columns is not None:
         body["columns"] = [columns] if isinstance(columns, str) else list(columns)
     if updates is not None or noisy_only:

@@ -50,6 +50,10 @@ def allow_inviter(
         wait_for_name(control, inviter)
     body = {"device": inviter, "trees": trees, "exact_answers": exact_answers, "exact_times": exact_times, "until": None}
     draft = control.post("/standing-grants", body | {"dry_run": True}, READ_TIMEOUT_S)
+    if draft.get("feed_topics"):
+        # A new feed has only the columns of its first messages, and the consent is meant for the whole dataset.
+        body["topics"] = draft["feed_topics"]
+        draft = control.post("/standing-grants", body | {"dry_run": True}, READ_TIMEOUT_S)
     out.print_info(*format_request(out, draft, dataset=draft["terms"]["dataset_name"], details="afterwards, chinwag grants --details"), "")
     require_consent(out, is_sure, "Give this standing consent?")
     # Sending the displayed columns keeps a file that changes meanwhile from widening the grant.

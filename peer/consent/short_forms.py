@@ -36,6 +36,9 @@ RequestKind = Literal["task", "custom", "study", "question", "vertical", "scores
 
 PERMANENCE: Final = "This permanently weakens protection in your other tasks too."
 
+FORMAT_DISCLOSURE: Final = "whether your file's format fits"
+"""The one fact about a file that noise does not hide, because a device that cannot read it stays out (`tabular/private_reading.py`)."""
+
 _RISK_OF_NOISE: Final = "The noise hides one row at a time, so a person with several rows is less protected."
 
 _PURPOSES_WITHOUT_TARGET: Final = {
@@ -106,7 +109,7 @@ def _describe_audience(record: DisclosureRecord, results: str, quorum: int) -> s
     """Say how much of this device's own contribution the others see, besides the `results`."""
     kinds = record.kinds
     if record.epsilon is not None:
-        return f"The others see only {results} and noisy totals."
+        return f"The others see only {results}, noisy totals and {FORMAT_DISCLOSURE}."
     if Kind.STORED_SUMS in kinds:
         return "Your whole network can read your own sums, even while this device is off."
     if Kind.OWN_SUMS in kinds:
@@ -162,6 +165,8 @@ def _describe_task_purpose(task: Task, record: DisclosureRecord) -> str:
         return _PURPOSES_WITHOUT_TARGET[task.does]
     if len(targets) > 1:
         return f"To predict {len(targets)} targets."
+    if task.epsilon is not None and Kind.DEFINITIONS in record.kinds:
+        return f"To predict {targets[0]}, using formulas or filters (see Details)."
     if Kind.SITE_SCORES in record.kinds:
         return f"To predict {targets[0]}, using held-out rows too, and share named sites' accuracy."
     return f"To train a model that predicts {targets[0]}."
@@ -227,12 +232,15 @@ def build_study_form(card: StudyCard, analyst: str, record: DisclosureRecord, me
     if card.person:
         risk = f"The noise hides each {card.person} on this device, so a person with rows at several sites is less protected."
     precision = "exact" if record.epsilon is None else "noisy"
+    purpose = f"To get {precision} answers to up to {card.questions:,} questions."
+    if card.plan is not None:
+        purpose = f"Up to {card.questions:,} {precision} answers, even beyond its plan."
     return ShortForm(
         kind="study",
         name=card.name,
         requester=analyst,
         request=f"join the study {card.name}",
-        purpose=f"To get {precision} answers to up to {card.questions:,} questions.",
+        purpose=purpose,
         about=_shorten(card.about),
         who=describe_participants(members),
         columns=list(record.columns),

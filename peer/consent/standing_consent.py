@@ -11,7 +11,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from dataclasses import fields
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -65,6 +65,13 @@ _KNOWN_STUDY_FIELDS: Final = frozenset({
 })  # fmt: skip
 
 
+class Subscription(NamedTuple):
+    """The broker's URL and the topic filters from which an MQTT feed writes a dataset."""
+
+    broker: str
+    topics: tuple[str, ...]
+
+
 class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
     """The most that the requests of one device may disclose about one dataset.
 
@@ -73,6 +80,7 @@ class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
     `updates` is the least protective update policy allowed; null allows only requests with noise. `trees` allows boosted trees and
     k-means without noise. `exact_answers` allows studies without noise and tasks with definitions, and `exact_times` exact event times in
     such studies. `epsilon` is the largest privacy cost of one request; null allows no request with noise.
+    `topics` holds the topic filters of an MQTT feed at `broker`. While the dataset records nothing else, its later columns are covered too.
     """
 
     device: str
@@ -86,10 +94,18 @@ class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
     exact_answers: bool = False
     exact_times: bool = False
     epsilon: float | None = None
+    topics: list[str] = []
+    broker: str | None = None
 
     def has_ended(self, now: float) -> bool:
         """Return True if the end date has passed at the Unix time `now`."""
         return self.until is not None and not now < self.until
+
+    def covers_subscription(self, subscription: Subscription | None) -> bool:
+        """Return True if the owner has agreed to every topic that a dataset now records."""
+        if subscription is None or subscription.broker != self.broker:
+            return False
+        return set(subscription.topics) <= set(self.topics)
 
 
 class _CardRules(ABC):
@@ -165,17 +181,19 @@ def _build_rules(card: Task | StudyCard) -> _CardRules:
     return _RULES[type(card)](card)
 
 
-def find_excess(terms: StandingTerms, card: Task | StudyCard, mapping: Mapping[str, str], now: float) -> str | None:
+def find_excess(
+    terms: StandingTerms, card: Task | StudyCard, mapping: Mapping[str, str], now: float, subscription: Subscription | None = None
+) -> str | None:
     """Return the reason why a standing grant does not cover a task or study, or None if it does.
 
-    `mapping` maps the card's column names to the local ones, where they differ.
+    `mapping` maps the card's column names to the local ones, where they differ. `subscription` is that of the dataset's feed, if any.
     """
     if _build_rules(card).author.hex() != terms.device:
         return "it comes from another device"
     if terms.has_ended(now):
         return "the standing consent has ended"
     unlisted = [name for name in list_local_columns(card, mapping) if name not in terms.columns]
-    if unlisted:
+    if unlisted and not terms.covers_subscription(subscription):
         return f"it also reads {', '.join(unlisted)}"
     return find_excess_disclosure(terms, card)
 

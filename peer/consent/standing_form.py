@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from .disclosures import TRUST_WARNING, Kind
-from .short_forms import PERMANENCE, ShortForm, describe_participants
+from .short_forms import FORMAT_DISCLOSURE, PERMANENCE, ShortForm, describe_participants
 from .standing_consent import MIN_CELL, StandingTerms, list_covered_kinds
 
 _AUDIENCES: Final = {
-    None: "The others see only results with random noise.",
+    None: f"The others see only noisy results and {FORMAT_DISCLOSURE}.",
     "batched": "The others see results and totals over three or more devices.",
     "per-site": f"The others can work out your site's totals. {PERMANENCE}",
     "immediate": f"The others can work out each change to your rows. {PERMANENCE}",
@@ -22,8 +22,10 @@ def build_standing_form(terms: StandingTerms, last_day: str | None, total_epsilo
     `last_day` is its end as a local date, or None if it has none. `total_epsilon` is the cap of the dataset's privacy budget, which
     limits all requests together.
     """
+    content = "Encrypted sums and scores; frequent labels unencrypted."
     risk = TRUST_WARNING
     if terms.updates is None:
+        content = "Encrypted sums, but no labels."
         risk = "The noise hides one row at a time, and each request spends privacy budget without your review."
     requests = "; ".join(_list_requests(terms, total_epsilon))
     return ShortForm(
@@ -33,11 +35,18 @@ def build_standing_form(terms: StandingTerms, last_day: str | None, total_epsilo
         purpose=f"Until {last_day or 'revoked'}: {requests}. Anything else still asks.",
         who=describe_participants(),
         columns=list(terms.columns),
-        sends=f"Encrypted sums and test scores. {_AUDIENCES[terms.updates]}",
+        also_reads=_describe_topics(terms),
+        sends=f"{content} {_AUDIENCES[terms.updates]}",
         risk=risk,
         stop="Accepted tasks go on until you leave them.",
         details=_list_details(terms, last_day),
     )
+
+
+def _describe_topics(terms: StandingTerms) -> str:
+    if not terms.topics:
+        return ""
+    return f"future sensors on {', '.join(terms.topics)}"
 
 
 def _list_requests(terms: StandingTerms, total_epsilon: float | None) -> list[str]:
@@ -75,6 +84,15 @@ def _list_details(terms: StandingTerms, last_day: str | None) -> list[str]:
         details.append(f"The first request with {terms.updates} updates ends the protection of batched updates for this dataset, for good.")
     if terms.epsilon is not None:
         details.append("The limit on epsilon applies to each request. The dataset's privacy budget limits their total.")
+    if terms.topics:
+        details.append(
+            f"Requests may read every column that these topics at {terms.broker} yield, now or later. While the feed records any other "
+            "topic or broker, only the listed columns are covered."
+        )
     if terms.updates is not None:
+        details.append(
+            f"Joining a task can show every member of the network the class labels and categories that {MIN_CELL} or more of your rows "
+            "have. A task that needs a rarer label still asks."
+        )
         details.append(TRUST_WARNING)
     return details

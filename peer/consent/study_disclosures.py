@@ -57,6 +57,8 @@ def _list_caveats(card: StudyCard, analyst: str) -> list[str]:
         f"Only masked sums leave this device. They are added up over at least {card.quorum} devices.",
         "This device keeps a frozen copy of the rows. The file is read again when the analyst starts or refreshes the study.",
     ]
+    if card.plan is not None:
+        caveats.append("The analysis plan states an intention and does not limit the questions. To check each one, accept with --review.")
     if card.is_large:
         caveats.append(
             f"Up to {card.max_sites} sites take part. The masked sums travel encrypted, possibly through another member, to {analyst}, "

@@ -36,12 +36,14 @@ MIN_SIMILARITY: Final = 0.8
 class Proposal:
     """The local class labels and feature categories that this device proposes to add to a task's definition.
 
-    `doubtful` lists unknown labels that are not proposed, because they may be other spellings of existing classes.
+    `doubtful` lists unknown labels that are not proposed, because they may be other spellings of existing classes. `rare` lists the
+    proposed classes that so few rows have that the name could identify a person.
     """
 
     classes: list[str] = field(default_factory=list)
     categories: dict[str, list[str]] = field(default_factory=dict)
     doubtful: list[str] = field(default_factory=list)
+    rare: list[str] = field(default_factory=list, compare=False)
 
 
 def find_proposal(task: Task, source: str, mapping: Mapping[str, str], *, is_forced: bool = False) -> Proposal:
@@ -56,15 +58,17 @@ def find_proposal(task: Task, source: str, mapping: Mapping[str, str], *, is_for
     if accepts_classes(task):
         targets[target] = task.target.classes
     added = {}
+    rare = []
     for name, classes in targets.items():
         labels = _count_labels(task, source, mapping, name, classes)
         added[name] = _list_unknown(labels, classes, min_rows=1)
         if added[name] and not is_forced and _are_doubtful(added[name], labels, classes):
             return Proposal(doubtful=added[name])
+        rare += [label for label in added[name] if labels[label] < MIN_CATEGORY_ROWS]
     counts = _count_values(task, source, mapping, known) if known else {}
     added |= {name: _list_unknown(counts[name], known[name], MIN_CATEGORY_ROWS) for name in counts}
     # The classes of further targets are proposed like categories, under the target's name.
-    proposal = Proposal(added.pop(target, []), {name: values for name, values in added.items() if values})
+    proposal = Proposal(added.pop(target, []), {name: values for name, values in added.items() if values}, rare=rare)
     if proposal.classes or proposal.categories:
         try:
             read_rows(extend_task(task, proposal.classes, proposal.categories), source, mapping)

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from ..api_client import ControlError
-from ..consent.standing_consent import StandingTerms, find_excess
+from ..consent.standing_consent import StandingTerms, Subscription, find_excess
 from ..core.events import ExtensionCommand
 from ..core.studies.coordinator import Studies
 from ..home.standing_grants import AcceptedRequest, StandingGrant, load_standing_grants, save_standing_grants
@@ -178,7 +178,25 @@ class StandingAcceptor:
         if self.studies.context.gate.paused_since is not None:
             return "sharing is paused"
         mapping = request.get_mapping(self._get_source(terms))
-        return find_excess(terms, request.card, mapping, self._daemon.clock.now())
+        return self._find_excess(terms, request, mapping)
+
+    def _find_excess(self, terms: StandingTerms, request: OwnerRequest, mapping: dict[str, str]) -> str | None:
+        subscription = None
+        if terms.topics:
+            subscription = self.find_subscription(terms)
+        return find_excess(terms, request.card, mapping, self._daemon.clock.now(), subscription)
+
+    def find_subscription(self, terms: StandingTerms) -> Subscription | None:
+        """Return what the dataset of a grant now records, or None if no MQTT feed writes it. Raises ControlError."""
+        from ..feeds.storage import MqttSettings, find_feed
+
+        feed = find_feed(self._daemon.home.path, self._get_source(terms))
+        if feed is None:
+            return None
+        settings = feed.load_settings()
+        if not isinstance(settings, MqttSettings):
+            return None
+        return Subscription(settings.address, settings.topics)
 
     def _get_source(self, terms: StandingTerms) -> str:
         dataset = self._daemon.datasets.registry.get(terms.dataset)
@@ -192,7 +210,7 @@ class StandingAcceptor:
             raise refuse("the standing consent has ended")
         if request not in self.list_requests():
             raise refuse("it has changed")
-        excess = find_excess(grant.statement.terms, request.card, mapping, self._daemon.clock.now())
+        excess = self._find_excess(grant.statement.terms, request, mapping)
         if excess is not None:
             raise refuse(excess)
 

@@ -98,12 +98,14 @@ class TaskRequest(OwnerRequest):
         if table.test or table.sample_weight:
             raise refuse("this device has a test file or row weights for a task of this name")
 
-        proposal: Mapping[str, Any] = {"classes": [], "categories": {}, "doubtful": []}
+        proposal: Mapping[str, Any] = {"classes": [], "categories": {}, "doubtful": [], "rare": []}
         if self.card.is_extensible:
             settings = {"card": daemon.node.card(task_id), "source": table.source, "map": dict(table.map), "is_forced": False}
             proposal = await daemon.read_file(f"{NOTICES}.compare", settings | {"with_preview": False})
         if proposal["doubtful"]:
             raise refuse(f"the labels {', '.join(proposal['doubtful'])} may be other names for its classes")
+        if proposal["rare"]:
+            raise refuse(f"joining would show every member a label that few of your rows have: {', '.join(proposal['rare'])}")
         if proposal["classes"] or proposal["categories"]:
             from .routes.task_lifecycle import send_notice
 

@@ -26,7 +26,8 @@ if TYPE_CHECKING:
 @click.command(cls=Command, short_help="Accept a device's requests in advance.")
 @click.argument("device")
 @click.option("--data", "source", metavar="DATASET", help="The dataset or file that its requests may read (default: the default dataset).")
-@click.option("--columns", metavar="A,B,…", multiple=True, help="The columns that they may read (default: all).")
+@click.option("--columns", metavar="A,B,…", multiple=True, help="The columns that they may read (default: all present ones).")
+@click.option("--topics", is_flag=True, help="For an MQTT feed, also cover the sensors that first report on its topics later.")
 @click.option(
     "--updates",
     type=click.Choice(["batched", "per-site", "immediate"]),
@@ -45,6 +46,7 @@ def allow(
     device: str,
     source: str | None,
     columns: tuple[str, ...],
+    topics: bool,
     updates: str | None,
     trees: bool,
     exact_answers: bool,
@@ -71,6 +73,8 @@ def allow(
     body: dict[str, Any] = {"device": device, "trees": trees, "exact_answers": exact_answers, "epsilon": epsilon}
     if exact_times:
         body["exact_times"] = True
+    if topics:
+        body["topics"] = True
     if source is not None:
         body["source"] = resolve_storable_source(source)
     if columns:
@@ -91,6 +95,10 @@ def allow(
         out.print_result(draft, *form, "", *draft["form"]["details"], "Dry run: nothing was allowed.")
         return
     out.print_info(*format_request(out, draft, dataset=draft["terms"]["dataset_name"], details="add --dry-run"), "")
+    if topics:
+        body["topics"] = draft["terms"]["topics"]
+    elif draft.get("feed_topics") and not columns:
+        out.print_info("Sensors that first report later are not covered. To include them, add --topics.", "")
     require_consent(out, is_sure, "Give this standing consent?")
     # Sending the displayed columns keeps a file that changes meanwhile from widening the grant.
     grant = control.post("/standing-grants", body | {"columns": draft["terms"]["columns"]}, READ_TIMEOUT_S)

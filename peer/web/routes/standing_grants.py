@@ -43,6 +43,7 @@ class NewStandingGrant(RequestModel, frozen=True):
     `device` is a name or id, and `source` a dataset or file. By default, the grant covers all columns of the default dataset under the
     device's default update policy for 90 days. With `like`, the id of an accepted task or study, the defaults are the narrowest that
     cover it. If `until` is null, the grant has no end date. With `dry_run`, the consent text is returned and nothing is granted.
+    If `topics` is true, or lists the topics of the dataset's MQTT feed, the grant also covers sensors that first report there later.
     """
 
     device: str | None = None
@@ -55,6 +56,7 @@ class NewStandingGrant(RequestModel, frozen=True):
     exact_answers: bool | UnsetType = UNSET
     exact_times: bool | UnsetType = UNSET
     epsilon: Annotated[float, Meta(ge=0.1, le=100)] | UnsetType | None = UNSET
+    topics: bool | list[str] = False
     dry_run: bool = False
 
 
@@ -113,7 +115,8 @@ class StandingGrantApi:
         terms = await self._build_terms(params)
         grant = self._sign(terms)
         if params.dry_run:
-            return self._describe(grant) | {"id": ""}
+            subscription = self._acceptor.find_subscription(terms)
+            return self._describe(grant) | {"id": "", "feed_topics": subscription.topics if subscription else []}
 
         await self._daemon.datasets.keep(self._daemon.datasets.require(terms.dataset).source)
         return await self._add(grant, self._acceptor.load())
@@ -192,7 +195,22 @@ class StandingGrantApi:
         given = {name: getattr(params, name) for name in names if getattr(params, name) is not UNSET}
         terms = msgspec.structs.replace(terms, **given)
         self._check_terms(terms)
+        if params.topics:
+            terms = self._add_topics(terms, params.topics)
         return terms
+
+    def _add_topics(self, terms: StandingTerms, topics: bool | list[str]) -> StandingTerms:
+        """Extend the terms to the topics of the dataset's feed. A list holds the topics that the owner has already reviewed."""
+        subscription = self._acceptor.find_subscription(terms)
+        if subscription is None:
+            raise ControlError(f"{terms.dataset_name} is not an MQTT feed, so it has no topics.", "chinwag data list", Exit.USAGE)
+        if isinstance(topics, list):
+            if set(topics) != set(subscription.topics):
+                message = f"{terms.dataset_name} records other topics: {', '.join(subscription.topics)}."
+                raise ControlError(message, "chinwag allow DEVICE --topics", Exit.USAGE)
+        elif set(terms.columns) != set(self._daemon.datasets.require(terms.dataset).columns):
+            raise ControlError("Consent for a feed's topics covers all its columns, so it cannot be limited to some.", None, Exit.USAGE)
+        return msgspec.structs.replace(terms, topics=list(subscription.topics), broker=subscription.broker)
 
     async def _build_default_terms(self, device: str, source: str | None) -> StandingTerms:
         peer = resolve_peer(self._daemon, device).hex()

@@ -15,7 +15,13 @@ from peer.consent.study_disclosures import derive_study_record
 from peer.consent.task_disclosures import derive_task_record
 from peer.consent.vertical_disclosures import derive_vertical_record
 from peer.core.custom_models import training_run
-from peer.core.release_rule.exposure_text import PER_SITE_EXPOSURE, WAIVER_EXPOSURE, count_exposed_rows, describe_correction
+from peer.core.release_rule.exposure_text import (
+    PER_SITE_EXPOSURE,
+    WAIVER_EXPOSURE,
+    count_exposed_rows,
+    count_smallest_group,
+    describe_correction,
+)
 from peer.core.tasks import consent_text, summary
 from peer.core.vertical import task_summary
 from peer.core.vertical.stored_state import TableSettings, VerticalTask
@@ -81,7 +87,12 @@ def describe_vertical(position, about, key="form"):
 
 def describe_change(**counts):
     change = dict.fromkeys(("changed", "removed", "added", "reselected", "altered", "left_alone"), 0) | counts
-    return {"kind": "correction", "exposes": describe_correction(change), "rows": count_exposed_rows(change)}
+    return {
+        "kind": "correction",
+        "exposes": describe_correction(change),
+        "rows": count_exposed_rows(change),
+        "smallest_group": count_smallest_group(change),
+    }
 
 
 def list_approvals(about):
@@ -161,6 +172,7 @@ def list_requests(about):
     widest = StandingTerms(device="", device_name="north", dataset="", dataset_name="patients", columns=list(COLUMNS), until=0.0)
     limits = {
         "standing consent": {},
+        "standing consent for a feed": {"updates": "immediate", "trees": True, "topics": ["node/#"], "broker": "mqtt://hub:1883"},
         "widest standing consent": {"updates": "per-site", "trees": True, "exact_answers": True, "exact_times": True, "epsilon": 3},
         "private standing consent": {"updates": None, "epsilon": 3},
     }
@@ -296,3 +308,16 @@ def test_every_model_that_shows_values_names_them_as_its_risk():
         description, _ = describe_task(task)
         if description["leaving"]["shows"]:
             assert "in the task sees" in description["form"]["risk"]
+
+
+@pytest.mark.parametrize("counts", [{"changed": 2}, {"altered_in_column": 2}, {"left_alone": 2}])
+def test_approval_names_the_smallest_exposed_group(counts):
+    approval = describe_change(altered=78, **counts) | {"devices": []}
+    assert " 2 rows" in approval_forms.build_approval_form("trial", approval).risk
+
+
+@pytest.mark.parametrize("terms", [{}, {"epsilon": 2.0, "person": "patient"}, {"updates": "per-site", "has_exact_times": True}])
+def test_study_form_says_that_a_plan_is_no_limit(terms):
+    form, _ = make_study(LONG_ABOUT, plan=b"title = 'Cohort'", **terms)
+    assert "beyond its plan" in form.purpose
+    assert count_words({"form": form.to_dict()}) <= short_forms.MAX_WORDS

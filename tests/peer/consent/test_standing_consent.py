@@ -3,11 +3,12 @@
 from dataclasses import replace
 
 import msgspec
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from peer.consent import standing_consent
-from peer.consent.standing_consent import StandingTerms, derive_limits, find_excess
+from peer.consent.standing_consent import StandingTerms, Subscription, derive_limits, find_excess
 from peer.consent.standing_form import build_standing_form
 from peer.expressions.task_definitions import parse_definitions
 from peer.home.standing_grants import StandingGrant, Statement
@@ -161,3 +162,20 @@ def test_altered_foreign_or_expired_grant_is_not_active():
     assert grant.get_state(key_from_seed(b"o" * 32), NOW) == "damaged"
     grant.text = grant.text.replace('"trees":false', '"trees":true')
     assert grant.get_state(key, NOW) == "damaged"
+
+
+@pytest.mark.parametrize(
+    ("subscription", "is_covered"),
+    [
+        (Subscription("mqtt://hub:1883", ("air/#",)), True),
+        (Subscription("mqtt://hub:1883", ("air/#", "door/#")), False),
+        (Subscription("mqtt://other:1883", ("air/#",)), False),
+        (None, False),
+    ],
+)
+def test_later_column_is_covered_only_under_the_granted_topics(subscription, is_covered):
+    card = StudyCard(bytes(32), ANALYST, bytes(16), "air", "", (StudyColumn("ozone", True),), 5, 500, 1, False)
+    for_columns = msgspec.structs.replace(WIDE, exact_answers=True)
+    for_topics = msgspec.structs.replace(for_columns, topics=["air/#", "rain/#"], broker="mqtt://hub:1883")
+    assert (find_excess(for_topics, card, {}, NOW, subscription) is None) == is_covered
+    assert "ozone" in find_excess(for_columns, card, {}, NOW, subscription)

@@ -126,3 +126,27 @@ def test_forms_name_own_columns_and_leaving_offers_to_end_standing_consent(capsy
         monkeypatch.setattr("click.confirm", lambda text, **options: True)
         assert f"Requests from {name} ask again." in run(1, "study", "leave", "ages")
         assert owner.get("/standing-grants")["grants"][0]["state"] == "revoked"
+
+
+def test_rare_label_waits_for_the_owner_and_a_frequent_one_does_not():
+    with start_sites(2, 10) as (network, (author, owner), sources):
+
+        def write_labels(index, extra):
+            labels = ["flu", "cold"] * 30 + extra
+            sources[index].write_text("temp,diagnosis\n" + "".join(f"{36 + row / 17:.2f},{label}\n" for row, label in enumerate(labels)))
+
+        def give_consent():
+            return allow(author.get("/status")["name"], sources[1], updates="per-site", home=network.peers[1].home)
+
+        write_labels(0, [])
+        write_labels(1, ["measles"] * 4)
+        words = ["task", "new", "dx", "--data", str(sources[0]), "--target", "diagnosis", "--updates", "per-site", "--propose", "--yes"]
+        assert main(["--home", str(network.peers[0].home), *words]) == 0
+        _wait_until(lambda: owner.get("/tasks")["tasks"])
+        [waiting] = give_consent()["waiting"]
+        assert "measles" in waiting["why"]
+        assert "measles" not in json.dumps([author.get("/tasks"), owner.get("/tasks")])
+
+        write_labels(1, ["measles"] * 5)
+        give_consent()
+        _wait_until(lambda: "measles" in json.dumps(author.get("/tasks")))

@@ -89,6 +89,8 @@ function renderForm(peers) {
 	const device = createSelect("standing-device", peers.map((peer) => [peer.id, peer.name]));
 	const dataset = createSelect("standing-dataset", state.datasets.map(({ id, name }) => [id, name]), undefined, showColumns);
 	const columns = h("fieldset", { class: "ticks" });
+	const topics = createCheckbox();
+	const topicsField = h("div", {}, renderCheckbox(topics, "Also sensors that first report on this feed’s topics later"));
 	const policy = createSelect("standing-updates", POLICIES, state.defaultUpdates.updates ?? "batched");
 	const trees = createCheckbox();
 	const exactAnswers = createCheckbox();
@@ -99,7 +101,9 @@ function renderForm(peers) {
 	hasNoEnd.onchange = () => (until.disabled = hasNoEnd.checked);
 	const review = h("div");
 	function showColumns() {
-		const names = state.datasets.find(({ id }) => id === dataset.value).columns;
+		const { name: datasetName, columns: names } = state.datasets.find(({ id }) => id === dataset.value);
+		topics.checked = false;
+		topicsField.hidden = !state.status.feeds?.some((feed) => feed.kind === "mqtt" && feed.dataset === datasetName);
 		const ticks = names.map((name) => h("label", { class: "tick" }, h("input", { type: "checkbox", value: name, checked: true }), name));
 		columns.replaceChildren(h("legend", {}, "Columns that requests may read"), ...ticks);
 	}
@@ -108,6 +112,7 @@ function renderForm(peers) {
 			device: device.value,
 			source: dataset.value,
 			columns: [...columns.querySelectorAll(":checked")].map((box) => box.value),
+			topics: topics.checked,
 			updates: policy.value || null,
 			trees: trees.checked,
 			exact_answers: exactAnswers.checked,
@@ -117,8 +122,8 @@ function renderForm(peers) {
 		};
 		if (!body.columns.length) throw new Error("Tick at least one column.");
 		const close = () => (form = null);
-		const accept = () => post("/standing-grants", body).then(close);
 		const draft = await preview(body);
+		const accept = () => post("/standing-grants", { ...body, topics: draft.terms.topics }).then(close);
 		const title = h("h3", {}, `You are about to ${draft.form.request}.`);
 		review.replaceChildren(renderRequestCard(title, renderTerms(draft), renderAnswerButtons(accept, close)));
 	}
@@ -128,6 +133,7 @@ function renderForm(peers) {
 		renderField("Device", device),
 		renderField("Dataset that they may read", dataset),
 		columns,
+		topicsField,
 		renderField("The most that the others may work out", policy),
 		renderCheckbox(trees, TREES_LABEL),
 		renderCheckbox(exactAnswers, "Studies with exact answers, which can reveal single rows"),
