@@ -10,6 +10,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from .daemon.process_lifecycle import Daemon
 from .home.config import Config, Home
 from .web.api import Api
+from .web.metrics_token import load_metrics_token
 from .web.remote_access import RemoteAccessConfig
 from .web.server import WebServer
 
@@ -24,7 +25,7 @@ class RestServer:
     async def start(self, daemon: Daemon) -> str:
         """Start serving the daemon's API and return its loopback URL."""
         self._api = Api(daemon)
-        app = self._api.app(self._web.token, self._web.sessions)
+        app = self._api.app(self._web.token, self._web.sessions, load_metrics_token(daemon.home.path))
         await self._web.start(_hold_during_restarts(app, daemon))
         self._api.standing_acceptor.start()
         return self._web.url

@@ -14,7 +14,7 @@ from peer.api_client import Control, Exit
 from peer.home.atomic_files import make_private_folder, write_atomic
 from peer.home.model_checkpoints import locate_checkpoint
 from peer.privacy.accounting import DELTA
-from peer.privacy.device_level import compute_epsilon
+from peer.privacy.device_level import compute_stated_epsilon
 from protocol.custom_models.messages import MAX_ROSTER
 from protocol.custom_models.task_definition import APP, CustomTask, compute_min_quorum
 from protocol.tasks import DEFAULT_COLLUDERS
@@ -266,7 +266,7 @@ def _check_options(task: CustomTask, project: Project, options: AppOptions, repo
     if settings.is_private:
         reporter.warn(
             f"each device clips its update and adds a share of the noise, and devices are weighted equally; "
-            f"epsilon is {compute_epsilon(task):.3g} at delta {DELTA:g} for a device's data as a whole"
+            f"epsilon is {compute_stated_epsilon(task):g} at delta {DELTA:g} for a device's data as a whole"
         )
 
 

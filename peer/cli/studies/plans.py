@@ -131,6 +131,7 @@ def show_plan(name: str | None, from_log: bool, output: Path | None) -> None:
         raise ControlError("The analyst attached no plan to this study.", command, Exit.USAGE)
     if output is None:
         out.print_result({"plan": text}, *text.splitlines())
+        out.note("A plan does not limit the questions that the analyst may ask.")
         return
     try:
         with output.open("x", encoding="utf-8") as file:

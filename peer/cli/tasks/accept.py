@@ -70,8 +70,8 @@ def format_proposal(card: Mapping[str, Any], proposal: ProposedValues) -> list[s
     heading = "This device will add these values to the card, where every member sees them (task accept --no-propose declines):"
     if lines:
         lines = [heading, *lines, "  If one is another name for a value on the card, map it instead: --map COLUMN:YOURS=THEIRS"]
-    if proposal.get("rare"):
-        lines.append(f"  So few of your rows have {', '.join(proposal['rare'])} that the label could identify a person.")
+    if proposal.rare:
+        lines.append(f"  So few of your rows have {', '.join(proposal.rare)} that the label could identify a person.")
     if incomplete := ", ".join(column for column, texts in added.items() if "" in texts):
         lines.append(
             f"This device has missing values in {incomplete}. It will add a missing-value indicator to the card, where every member "

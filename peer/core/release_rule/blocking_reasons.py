@@ -12,7 +12,7 @@ from ...status.references import format_reference
 from ...status.waits import Remedy, RemedyKind, Wait
 from ...status.wording import Subject, describe_block, join_names
 from ..events import TaskId
-from .exposure_text import PER_SITE_EXPOSURE, WAIVER_EXPOSURE, count_exposed_rows, describe_correction
+from .exposure_text import PER_SITE_EXPOSURE, WAIVER_EXPOSURE, count_exposed_rows, count_smallest_group, describe_correction
 from .ledger import DatasetLedger
 from .ledger_state import LedgerState
 from .ledger_waits import WaitFinder
@@ -88,12 +88,15 @@ class LedgerReporter:
         if pending.kind == ApprovalKind.LOST_DEVICE:
             devices = {get_owner(lost) for _, lost in pending.lost}
         rows = None
+        smallest_group = None
         if pending.kind == ApprovalKind.CORRECTION and pending.change is not None:
             rows = count_exposed_rows(pending.change)
+            smallest_group = count_smallest_group(pending.change)
         return {
             "kind": pending.kind.value,
             "exposes": self.describe_exposure(pending),
             "rows": rows,
+            "smallest_group": smallest_group,
             "per_site": PER_SITE_EXPOSURE if pending.waivers else None,
             "devices": self._list_names(devices),
             "next": self._format_command(scope, "approve"),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from typing import TYPE_CHECKING
 
 from ...consent.short_forms import ShortForm
@@ -25,6 +27,7 @@ class StandingGrantSummary(ResponseModel, frozen=True):
     """A standing grant with the text that the owner saw at the Unix time `at`.
 
     `accepted` lists the requests that it has accepted, and `running` the names of those in which the device still takes part under it.
+    In a dry run, `feed_topics` lists the topics of the dataset's MQTT feed, which the grant could cover.
     """
 
     id: str
@@ -35,6 +38,7 @@ class StandingGrantSummary(ResponseModel, frozen=True):
     accepted: list[AcceptedRequest]
     running: list[str]
     waiting: list[UncoveredRequest]
+    feed_topics: list[str] | UnsetType = UNSET
 
 
 class StandingGrants(ResponseModel, frozen=True):

@@ -152,6 +152,8 @@ class PendingApproval(ResponseModel, frozen=True):
     kind: str
     exposes: str
     rows: int | None
+    smallest_group: int | None
+    """The size of the smallest group of rows that a correction exposes."""
     per_site: str | None
     devices: list[str]
     next: str

@@ -234,9 +234,11 @@ class Accepted(ResponseModel, frozen=True):
 class ProposedValues(ResponseModel, frozen=True):
     """The local classes and categories that this device could propose for a task.
 
-    `doubtful` lists labels that may be other names for existing classes. If there are any, nothing is proposed.
+    `doubtful` lists labels that may be other names for existing classes. If there are any, nothing is proposed. `rare` lists the
+    proposed classes with fewer than five rows.
     """
 
     classes: list[str]
     categories: dict[str, list[str]]
     doubtful: list[str]
+    rare: tuple[str, ...] = ()

@@ -48,6 +48,8 @@ class OpenApproval(ResponseModel, frozen=True):
     kind: Literal["correction", "waiver", "lost-device"]
     exposes: str
     rows: int | None
+    smallest_group: int | None
+    """The size of the smallest group of rows that a correction exposes."""
     per_site: str | None
     form: ShortForm
     per_site_form: ShortForm | None

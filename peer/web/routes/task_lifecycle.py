@@ -55,7 +55,7 @@ class ProposalQuery(RequestModel, frozen=True):
     with_preview: bool = False
 
 
-class FoundProposal(ProposedValues, frozen=True):
+class FoundProposal(ProposedValues, frozen=True, kw_only=True):
     """The values that this device could propose for a task, and a preview of its rows under the extended task."""
 
     preview: Preview | None
