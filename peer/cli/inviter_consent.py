@@ -45,6 +45,7 @@ def allow_inviter(
 ) -> dict[str, Any]:
     """Show the terms, give the device with the id `inviter` standing consent without an end date, and return the grant."""
     from ..api_client import READ_TIMEOUT_S
+    from .consent.standing_consent import select_reviewed_scope
 
     with out.busy("connecting …"):
         wait_for_name(control, inviter)
@@ -56,8 +57,7 @@ def allow_inviter(
         draft = control.post("/standing-grants", body | {"dry_run": True}, READ_TIMEOUT_S)
     out.print_info(*format_request(out, draft, dataset=draft["terms"]["dataset_name"], details="afterwards, chinwag grants --details"), "")
     require_consent(out, is_sure, "Give this standing consent?")
-    # Sending the displayed columns keeps a file that changes meanwhile from widening the grant.
-    return control.post("/standing-grants", body | {"columns": draft["terms"]["columns"]}, READ_TIMEOUT_S)
+    return control.post("/standing-grants", body | select_reviewed_scope(draft), READ_TIMEOUT_S)
 
 
 def format_grant(grant: dict[str, Any]) -> str:

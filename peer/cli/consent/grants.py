@@ -57,6 +57,8 @@ def _format_standing_grant(out: CommandOutput, grant: Mapping[str, Any], *, has_
     terms = grant["terms"]
     form = grant["form"]
     fields = {"for": form["purpose"], "reads": f"{terms['dataset_name']}: {format_columns(form)}", "leaves": form["sends"]}
+    if form.get("also_reads"):
+        fields["reads"] += f", and {form['also_reads']}"
     fields["risk"] = form["risk"]
     if grant["state"] == "damaged":
         fields["now"] = "nothing is accepted: this device did not sign the stored terms; give them again with chinwag allow"

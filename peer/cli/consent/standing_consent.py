@@ -95,15 +95,20 @@ def allow(
         out.print_result(draft, *form, "", *draft["form"]["details"], "Dry run: nothing was allowed.")
         return
     out.print_info(*format_request(out, draft, dataset=draft["terms"]["dataset_name"], details="add --dry-run"), "")
-    if topics:
-        body["topics"] = draft["terms"]["topics"]
-    elif draft.get("feed_topics") and not columns:
+    if draft.get("feed_topics") and not topics and not columns:
         out.print_info("Sensors that first report later are not covered. To include them, add --topics.", "")
     require_consent(out, is_sure, "Give this standing consent?")
-    # Sending the displayed columns keeps a file that changes meanwhile from widening the grant.
-    grant = control.post("/standing-grants", body | {"columns": draft["terms"]["columns"]}, READ_TIMEOUT_S)
+    grant = control.post("/standing-grants", body | select_reviewed_scope(draft), READ_TIMEOUT_S)
     out.print_result(grant, *_format_outcome(out, grant))
     out.next("chinwag grants", "to see what it accepts")
+
+
+def select_reviewed_scope(draft: Mapping[str, Any]) -> dict[str, list[str]]:
+    """Return the topics or columns that the owner saw. Sending them keeps a dataset that changes meanwhile from widening the grant."""
+    terms = draft["terms"]
+    if terms.get("topics"):
+        return {"topics": terms["topics"]}
+    return {"columns": terms["columns"]}
 
 
 @click.command(cls=Command, short_help="Revoke a device's standing consent.")

@@ -69,5 +69,8 @@ def draft_from_card(card: Mapping[str, Any]) -> Task:
 def _build_secagg_fields(card: Mapping[str, Any]) -> dict[str, Any]:
     from protocol.tasks import Thresholds
 
-    fields = {"privacy": "sums", "thresholds": Thresholds(**card["thresholds"])} if card.get("privacy") == "sums" else {}
+    limits = dict(card.get("thresholds", {}))
+    if card.get("epsilon"):
+        limits.pop("max_rows", None)  # The summary fills in a default, which a card with noise may not have.
+    fields = {"privacy": "sums", "thresholds": Thresholds(**limits)} if card.get("privacy") == "sums" else {}
     return fields | {name: card[name] for name in ("updates", "is_extensible", "epsilon") if card.get(name)}

@@ -204,11 +204,10 @@ class StandingGrantApi:
         subscription = self._acceptor.find_subscription(terms)
         if subscription is None:
             raise ControlError(f"{terms.dataset_name} is not an MQTT feed, so it has no topics.", "chinwag data list", Exit.USAGE)
-        if isinstance(topics, list):
-            if set(topics) != set(subscription.topics):
-                message = f"{terms.dataset_name} records other topics: {', '.join(subscription.topics)}."
-                raise ControlError(message, "chinwag allow DEVICE --topics", Exit.USAGE)
-        elif set(terms.columns) != set(self._daemon.datasets.require(terms.dataset).columns):
+        if isinstance(topics, list) and set(topics) != set(subscription.topics):
+            message = f"{terms.dataset_name} records other topics: {', '.join(subscription.topics)}."
+            raise ControlError(message, "chinwag allow DEVICE --topics", Exit.USAGE)
+        if set(terms.columns) != set(self._daemon.datasets.require(terms.dataset).columns):
             raise ControlError("Consent for a feed's topics covers all its columns, so it cannot be limited to some.", None, Exit.USAGE)
         return msgspec.structs.replace(terms, topics=list(subscription.topics), broker=subscription.broker)
 

@@ -8,6 +8,8 @@ import pytest
 
 from peer.analytics.query_execution import PRIVATE
 from peer.analytics.request_schemas import QuestionRequest, StudyOptions
+from peer.cli.datasets.row_preview import draft_from_card, format_row_preview
+from peer.core.tasks.summary import describe
 from peer.drafting.builder import build_task
 from peer.drafting.network_view import Member, NetworkView
 from peer.drafting.options import Clusters, TaskOptions
@@ -205,3 +207,10 @@ def test_owner_is_told_of_an_unusable_cell(tmp_path, others, model, name, cell):
     source = write_table(tmp_path / "site.csv", [*make_rows(16, 95), PATIENT | {name: cell}])
     notes = read_rows(draft(others, model), source, {}).notes
     assert any(name in note and cell in note for note in notes), notes
+
+
+@pytest.mark.parametrize("model", ["ridge", "pca", "boosted-classifier"])
+def test_preview_tells_the_owner_of_an_empty_selection(tmp_path, others, model):
+    card = msgspec.to_builtins(describe(bytes(32), draft(others, model, where=ONLY_PATIENT)))
+    source = write_table(tmp_path / "site.csv", make_rows(16, 95))
+    assert "only noise" in format_row_preview(draft_from_card(card), source, {})[-1]

@@ -1,0 +1,51 @@
+"""A correction is counted against the closest release, so that its request names the rows that it really exposes."""
+
+import numpy as np
+import pytest
+
+from peer.core.release_rule.exposure_text import count_exposed_rows, count_smallest_group
+from peer.worker.dataset_snapshots import get_store
+from peer.worker.release_rule.jobs import run_ledger_job
+from peer.worker.studies import run_job
+from protocol.studies.queries import StudyColumn
+from protocol.studies.study_definition import StudyCard
+
+STUDY = b"s" * 32
+COLUMNS = (StudyColumn("protein", True), StudyColumn("died", False))
+CARD = StudyCard(bytes(32), bytes(32), bytes(16), "trial", "", COLUMNS, 5, 500, 1, False)
+UNIT = {"protein: unit": "g/dL*10"}
+OUTCOMES = ["y", "y", *["yes", "no"] * 39]
+
+
+@pytest.fixture
+def release(tmp_path):
+    """A function that releases a table under the per-site policy, and returns the change that needed approval, if any."""
+    releases = []
+    proteins = np.random.default_rng(0).uniform(6, 8, len(OUTCOMES))
+
+    def release(outcomes, mapping):
+        path = tmp_path / "site.csv"
+        path.write_text("protein,died\n" + "".join(f"{protein:.5f},{died}\n" for protein, died in zip(proteins, outcomes, strict=True)))
+        _, facts = run_job("studies.read", STUDY, {"home": str(tmp_path), "card": CARD.encode(), "source": str(path), "map": mapping}, {})
+        settings = {"view": facts["view"], "scopes": [STUDY], "min_rows": 20, "releases": releases, "is_per_site": True}
+        store = get_store(str(tmp_path / "snapshots"))
+        report = run_ledger_job(store, "ledger.compare", settings | {"in_use": [], "idle": {}, "retired": []})
+        change = report["site"]["change"]
+        releases.append((facts["view"], b"", report["is_fresh"], change is not None, len(releases)))
+        return change
+
+    release(OUTCOMES, {})
+    return release
+
+
+def test_released_change_of_unit_is_not_counted_again(release):
+    assert release(OUTCOMES, UNIT) is None
+    corrected = ["no", "no", *OUTCOMES[2:]]
+    assert count_exposed_rows(release(corrected, UNIT)) == 2
+    assert count_exposed_rows(release([*corrected[:-1], "yes"], UNIT)) == 1
+
+
+def test_change_of_unit_does_not_hide_a_small_recoding(release):
+    change = release(OUTCOMES, UNIT | {"died:y": "yes"})
+    assert count_exposed_rows(change) == len(OUTCOMES)
+    assert count_smallest_group(change) == 2
