@@ -82,10 +82,10 @@ class SynchronousProtocol(RoundProtocol):
         checkpoint = self.run.checkpoint
         if checkpoint is None or self._is_finished:
             return
-        statuses = self.channel.peers.values()
-        is_behind = any(status.round > self._round or status.roster is not None for status in statuses)
-        if is_behind or len(statuses) + 1 < self.task.quorum:
-            self._waiting_for = f"the stated privacy loss is used up; waiting for {self.task.quorum} devices to agree on the final model"
+        peers = self.channel.peers
+        ahead = [peer for peer, status in peers.items() if status.round > self._round or status.roster is not None]
+        if ahead or len(peers) + 1 < self.task.quorum:
+            self._explain_wait(len(peers) + 1, ahead)
             return
         self._set_checkpoint(Checkpoint(replace(checkpoint.progress, stopped="rounds"), checkpoint.state))
 
