@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from msgspec import UNSET, UnsetType
-
 from typing import TYPE_CHECKING
+
+from msgspec import UNSET, UnsetType
 
 from ...consent.short_forms import ShortForm
 from ...consent.standing_consent import StandingTerms
