@@ -31,7 +31,7 @@ CALM_S: Final = 20.0
 GRAPHS: Final = ("ring", "torus", "regular", "full")
 DATASETS: Final = ("digits", "spambase", "pendigits")
 MODELS: Final = ("logistic", "mlp-classifier")
-SIZES: Final = (*(5, 6, 8, 5, 9, 6, 7) * 3, 12, 12, 16, 16, 10, 25, 20, 100, 36)
+SIZES: Final = (*(5, 6, 8, 5, 9, 6, 7) * 3, 12, 16, 10, 25, 5, 12, 6, 100, 5)
 """The numbers of peers, which the seeds take in turn. Most are small, because the cost of a world is proportional to its size."""
 
 KEEL_NAMES: Final = {"spambase": "spambase", "pendigits": "penbased"}

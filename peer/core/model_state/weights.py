@@ -112,6 +112,7 @@ class WeightsPart(Part):
         """True if a contributor to the run is known to have left."""
         self._exchanged_at = 0.0
         self._is_stale = False
+        self._was_stale = False
         self._start: Arrays | None = None
         """The weights from which the running local update started, or None if its result is no longer wanted."""
 
@@ -178,7 +179,8 @@ class WeightsPart(Part):
         """React to new statistics. Their scaling is adopted here only if no training run supplies one."""
         statistics = self._context.parts["statistics"]
         statistics.rounds.slow_down(self._choose_slowdown())
-        self._is_stale = now - self._exchanged_at > STALE_AFTER_S
+        # Long pauses in a row are this device's usual pace, for example under a rate limit.
+        self._is_stale = now - self._exchanged_at > STALE_AFTER_S and not self._was_stale and not self.run.follows_epochs
         settled = statistics.result
         if settled is None or not settled.facts["is_settled"]:
             return []
@@ -359,7 +361,8 @@ class WeightsPart(Part):
         if self.preparation is None or delta.get(TERMS_PREFIX + "run", self.run.number) != self.run.number:
             return []
         self._mix(delta)
-        if self._is_stale and not self.run.follows_epochs and self.age == 0:
+        is_catching_up = self._is_stale and self.age > 0
+        if self._is_stale:
             self.average = dict(self.weights)
         else:
             self.average = gossip_sgd.update_average(self.average, self.weights)
@@ -368,7 +371,10 @@ class WeightsPart(Part):
         self.is_trained = False
         self.has_new_model = True
         self._exchanged_at = now
+        self._was_stale = self._is_stale
         self.rounds.committed(took_s, self.has_plateaued, now)
+        if is_catching_up and self.publish() is not None:
+            return [self._make_state_record(), self.result]
         return [self._make_state_record()]
 
     # The model in use
