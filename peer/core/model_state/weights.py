@@ -23,6 +23,7 @@ from protocol.tensors import Arrays
 
 from ...learning.stats.sufficient_statistics import pooled_rows
 from ...learning.training import gossip_sgd
+from ...learning.training.shared_scaling import limit_amplification
 from ..events import Train
 from ..persisted_records import HoldState, KeepResult
 from .base import ModelInUse, Part, Snapshot, TaskContext
@@ -230,6 +231,9 @@ class WeightsPart(Part):
                 return self._add_new_classes(statistics, now)
             before = self.preparation.arrays
             after = statistics.arrays
+            if self.run.revision > 0 and not self.run.follows_epochs and self.age < HANDOVER_EXCHANGES:
+                self.weights = limit_amplification(self._task, self.weights, before, after)
+                self.average = limit_amplification(self._task, self.average, before, after)
             self.weights, self.average = (gossip_sgd.rescale_weights(self._task, w, before, after) for w in (self.weights, self.average))
             self.control = gossip_sgd.rescale_control(self._task, self.control, before, after)
             if _has_data_changed(before, after):

@@ -14,6 +14,7 @@ import numpy as np
 from protocol.tasks import Task
 from protocol.tensors import Arrays
 
+from ..learners.layers import input_change
 from ..learners.losses import target_scale
 from ..stats.pooled_moments import compute_scaling
 from ..stats.sufficient_statistics import Floats, estimate_peer_count, nullable_columns
@@ -26,6 +27,9 @@ REVISION_TOLERANCE: Final = 0.05
 
 MIN_DEVICE_SHARE: Final = 0.75
 """Share of a converged scaling's devices that other statistics must cover to replace it. Fewer indicate that the rest are absent."""
+
+MAX_AMPLIFICATION: Final = 1.5
+"""Factor by which a revision may enlarge the coefficients of a young model. Estimates from a few devices often differ by this much."""
 
 
 def is_usable(statistics: Arrays) -> bool:
@@ -76,6 +80,17 @@ def is_outdated(task: Task, current: Arrays, converged: Arrays, tolerance: float
     ratios = np.array([*spread, target_spread, device_share, row_share])
     changes = np.array([*shift, target_shift, *(ratios - 1.0)])
     return bool(np.abs(changes).max() > tolerance)
+
+
+def limit_amplification(task: Task, weights: Arrays, old: Arrays, new: Arrays) -> dict[str, Floats]:
+    """Shrink the coefficients of columns that prove to be much wider than the `old` scaling says, before their conversion to `new`.
+
+    They were initialized and fitted on a small part of the column's range. An exact conversion can multiply them a hundredfold, and
+    training takes hundreds of exchanges to undo that.
+    """
+    ratio, _ = input_change(compute_scaling(task, old), compute_scaling(task, new))
+    excess = np.maximum(ratio / MAX_AMPLIFICATION, 1.0)
+    return {**weights, "coef": weights["coef"] / excess[:, None]}
 
 
 def _is_too_narrow(task: Task, current: Arrays, estimate: Arrays) -> bool:

@@ -73,7 +73,7 @@ def malformed_state(t: Trial) -> None:
 def higher_revision(t: Trial) -> None:
     trainer = ScriptedTrainer(t)
     weights = trainer.make_exchange(0, trainer.first).peek_state()
-    revised = make_scaling(6, FAR_AWAY)
+    revised = make_scaling(6, [(a / 2, b / 3, label) for a, b, label in NEARBY])
     trainer.announce(0, revised)
     before = Scale.from_statistics(decode(STATISTICS, trainer.first.values, "f64"))
     after = Scale.from_statistics(decode(STATISTICS, revised.values, "f64"))
