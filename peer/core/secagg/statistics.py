@@ -7,6 +7,7 @@ them.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Mapping
 from random import Random
 from typing import Any, Final
@@ -23,7 +24,8 @@ from protocol.tasks import DEFAULT_MAX_ROWS
 from protocol.tensors import Arrays
 
 from ...learning import evaluation
-from ...learning.local_statistics import secagg_layout, validate
+from ...learning.local_statistics import StateRefused, secagg_layout, validate
+from ...learning.secagg.total_checks import check_total
 from ...learning.secagg.wide_range_sums import decode_wide, encode_wide
 from ...learning.stats.sufficient_statistics import MOMENTS, uses_moments
 from ..model_state.base import Snapshot, TaskContext
@@ -40,6 +42,9 @@ WAIVER_PART: Final = "let in"
 
 GROUP_TOTAL_PREFIX: Final = "total of "
 """Prefix of the storage name of a group's aggregate. The group name follows it."""
+
+REMEMBERED_SESSIONS: Final = 4
+"""Number of its own sessions that a device recognizes in a fetched aggregate. A retry can begin before the answer arrives."""
 
 
 class SecureStatistics(StatisticsPart):
@@ -74,6 +79,7 @@ class SecureStatistics(StatisticsPart):
         """Groups with new aggregates to announce to neighbours."""
         self.carried_through = 0
         """The number of the last aggregate known to hold this device's rows after it has left. It may have slept through that one."""
+        self._entered_epochs = deque([self.contributions.epoch], maxlen=REMEMBERED_SESSIONS)
         self.attendance = AttendanceRecord(context.task_id, context.states)
         self.transcript = RunTranscript(context.task_id, context.states)
 
@@ -99,6 +105,7 @@ class SecureStatistics(StatisticsPart):
     def begin_contribution(self, cohort: Cohort, basis: ReleaseBasis) -> tuple[Any, ...]:
         """Mark this device as contributing to a secure aggregation, and return the records to persist before its masked input is sent."""
         self.is_aggregating = True
+        self._entered_epochs.append(Epoch(cohort.number, cohort.starter))
         return (*self.contributions.record_contribution(cohort, basis), *self.set_waiver(at_once=False))
 
     # Aggregation
@@ -134,11 +141,13 @@ class SecureStatistics(StatisticsPart):
         """Store a cohort's aggregate, given as a per-peer mean, and return the records to persist. `facts` lists its contributors."""
         epoch = Epoch(cohort.number, cohort.starter)
         if self.has_groups:
-            return self.store_group_total(cohort.group, epoch, mean)
+            return self._put_group_total(cohort.group, epoch, mean)
         self.group_totals.put(ROOT_GROUP, epoch, mean)
         return [self._publish_aggregate(epoch, mean, len(facts["contributors"]), facts)]
 
     def on_fetched(self, epoch: Epoch, arrays: Arrays, now: float, *, is_listening: bool) -> list[Any]:
+        if not self._is_possible(epoch, arrays):
+            return []
         known = self.group_totals.epochs
         if self.is_unfinished and self.result is not None and self.result.epoch == epoch:
             self._shared = None  # The others completed the run after all.
@@ -148,6 +157,17 @@ class SecureStatistics(StatisticsPart):
         if records:
             self.group_totals.put(ROOT_GROUP, epoch, arrays)
         return [*records, *self.contributions.mark_aggregated()] if records and epoch == self.contributions.epoch else records
+
+    def _is_possible(self, epoch: Epoch, arrays: Arrays) -> bool:
+        """Return False for a fetched aggregate that cannot be right. A member that does not check totals serves even those."""
+        # The squares of an honest total lose their precision if it is converted from a distant scaling. They therefore count only
+        # against a total that this device has summed itself, and will sum again.
+        checks_squares = not self._task.carries_totals or epoch in self._entered_epochs
+        try:
+            check_total(self._task, arrays, checks_squares=checks_squares)
+        except StateRefused:
+            return False
+        return True
 
     @property
     def published(self) -> KeepResult | None:
@@ -164,6 +184,12 @@ class SecureStatistics(StatisticsPart):
         return self.group != ROOT_GROUP or any(self.group_totals.epochs)
 
     def store_group_total(self, group: str, epoch: Epoch, mean: Arrays) -> list[Any]:
+        """Store a group's aggregate that a neighbour has sent, unless it cannot be right. Return the records to persist."""
+        if not self._is_possible(epoch, mean):
+            return []
+        return self._put_group_total(group, epoch, mean)
+
+    def _put_group_total(self, group: str, epoch: Epoch, mean: Arrays) -> list[Any]:
         """Store one aggregation group's mean statistics, recombine the results of all groups, and return the records to persist."""
         before = self.group_totals.in_use
         if not self.group_totals.wants(group, epoch):

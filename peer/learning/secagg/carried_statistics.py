@@ -27,6 +27,7 @@ from ..local_statistics import StateRefused, compute_statistics, secagg_layout, 
 from ..stats.standardization import convert_units, decode_column_sums, encode_column_sums
 from ..stats.sufficient_statistics import MOMENTS, Floats
 from .multi_step_algorithm import Algorithm, JobOutput, Step, StepFailed
+from .total_checks import check_total
 
 TOTAL: Final = "carried/total"
 """The name of a carried total among a job's arrays. The bits of its scaling precede the sum of the snapshots."""
@@ -85,10 +86,12 @@ def update_carried_total(task: Task, rows: Rows, settings: Mapping[str, Any], ar
         **{spec.name: mean[start:end].reshape(spec.shape) for spec, start, end in manifest.pieces},
         "starter": np.array(1.0 / settings["devices"]),
     }
-    if task.may_have_groups and not settings["is_from_zero"]:
-        # The models that can have groups are those whose statistics can change units. The others are defined by their scaling.
-        statistics = convert_units(task, statistics, moments)
     try:
+        # The check comes first, because a change of units can magnify rounding errors.
+        check_total(task, statistics, moments)
+        if task.may_have_groups and not settings["is_from_zero"]:
+            # The models that can have groups are those whose statistics can change units. The others are defined by their scaling.
+            statistics = convert_units(task, statistics, moments)
         validate(task, "statistics", statistics)
     except StateRefused as error:
         raise StepFailed(str(error)) from None

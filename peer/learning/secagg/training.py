@@ -34,6 +34,7 @@ from .lbfgs import FederatedLBFGS, initial_iterate, prepare_objective
 from .leave_one_site_out import train_and_validate
 from .multi_step_algorithm import Algorithm, Interrupted, JobOutput, Step, StepFailed, tolerate_dropouts
 from .resumption import finish_early, resume
+from .total_checks import check_total
 
 
 def run_training_job(task: Task, rows: Rows, settings: Mapping[str, Any], arrays: Arrays) -> Algorithm[JobOutput]:
@@ -136,4 +137,5 @@ class FixedPointSums:
         mean = yield from self.add("statistics", local, point, self.devices)
         statistics = {**local, **mean, "starter": np.array(1.0 / self.devices)}
         validate(self.task, "statistics", statistics)
+        check_total(self.task, statistics)
         return statistics
