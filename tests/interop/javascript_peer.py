@@ -13,13 +13,15 @@ from protocol.conformance.transports import write_accept_args
 
 SOURCE = Path(__file__).parent / "js"
 
+COMMAND = ("node", f"--openssl-config={SOURCE / 'tickets.cnf'}", str(SOURCE / "main.js"))
+
 READY_S = 60.0
 """Timeout for startup and commands. Node starts in 0.3 s when idle, but may share two cores with seven other processes."""
 
 
 def build_command(folder: Path, *arguments: str) -> list[str]:
     """Return the command line that starts the peer. If Node is not installed, the tests fail rather than skip."""
-    return ["node", f"--openssl-config={SOURCE / 'tickets.cnf'}", str(SOURCE / "main.js"), str(folder), *arguments]
+    return [*COMMAND, str(folder), *arguments]
 
 
 class JavaScriptPeer:
@@ -69,7 +71,7 @@ class JavaScriptPeer:
     def invite(self, may_invite: bool = False) -> str:
         """Create an invite link for the conformance suite."""
         self._send_command("inviter" if may_invite else "invite")
-        return str(self.events("invite")[-1]["link"])
+        return str(self.events("done")[-1]["link"])
 
     def owner(self, action: str, *arguments: str) -> str | None:
         """Perform an owner action for the conformance suite and return its error message, or None on success."""

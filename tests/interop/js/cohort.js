@@ -1,5 +1,6 @@
 // Secure aggregation cohorts (SPEC 5.9.1) and the release rule, which prevents differencing attacks (5.9.5).
 
+import { encodeUint64 } from "./encoding.js";
 import { sha256 } from "./identity.js";
 
 const hex = (bytes) => bytes.toString("hex");
@@ -10,10 +11,8 @@ const MAX_WAIVERS = 8;
 
 /** Create a cohort. `members` holds hexadecimal ids, `rank` orders cohorts, and `entries` maps peers to their key advertisements. */
 export function createCohort(task, { number, starter, members }) {
-  const numberBytes = Buffer.alloc(8);
-  numberBytes.writeBigUInt64BE(BigInt(number));
   const names = members.map(hex);
-  const digest = sha256("chinwag roster\0", task, numberBytes, starter, ...members);
+  const digest = sha256("chinwag roster\0", task, encodeUint64(number), starter, ...members);
   return {
     number,
     starter: hex(starter),
@@ -58,7 +57,6 @@ function countRetriedInputs(advertisements, memberSet, hasOtherInputIn) {
  */
 export function mayContribute(cohort, colluders, isRetry, hasOtherInputIn) {
   const advertisements = cohort.members.map((peer) => cohort.entries.get(peer));
-  if (advertisements.includes(undefined) || new Set(advertisements.map(({ key }) => hex(key))).size < advertisements.length) return false;
   const lasts = advertisements.map(({ last }) => last).filter(Boolean);
   if (advertisements.length - lasts.length + countRetriedInputs(advertisements, cohort.company, hasOtherInputIn) >= colluders + 2)
     return true;

@@ -116,6 +116,25 @@ export const bytes = (low, high = low) => ({
   write: (value) => (checkRange(value.length, low, high, "bytes"), Buffer.concat([encodeHeader(BINARY, value.length), value])),
 });
 
+/** Bytes that the program handles as a hexadecimal string, which can be compared and used as a key. */
+export const hexBytes = (size) => ({
+  read: (reader) => bytes(size).read(reader).toString("hex"),
+  write: (value) => bytes(size).write(Buffer.from(value, "hex")),
+});
+
+/** Bytes that the program handles as a list of small numbers. */
+export const byteList = (low, high) => ({
+  read: (reader) => [...bytes(low, high).read(reader)],
+  write: (value) => bytes(low, high).write(Buffer.from(value)),
+});
+
+/** Return a number as 8 bytes, big-endian, as it enters digests. */
+export function encodeUint64(number) {
+  const encoded = Buffer.alloc(8);
+  encoded.writeBigUInt64BE(BigInt(number));
+  return encoded;
+}
+
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const FORBIDDEN = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/u;
 

@@ -12,8 +12,7 @@ const TOLERANCE = 1e-12;
 const SCALING_TOLERANCE = 1e-7;
 
 export class GossipStatistics extends ExchangePart {
-  /** The most recent converged result, as {epoch, state} (5.7). */
-  published = null;
+  #converged = null;
   stableExchanges = 0;
   partners = new Set();
   /** The partners in the current run of exchanges that left the state unchanged (5.7.2). */
@@ -26,6 +25,15 @@ export class GossipStatistics extends ExchangePart {
     this.enteredAt = saved.enteredAt;
     const before = stateFromHex(saved.moments);
     this.state = this.state.map((value, k) => value + moments[k] - before[k]);
+  }
+
+  /** The result as {epoch, state}: the mean of the stored statistics (19.1.4), or else the latest converged average (5.7). */
+  get published() {
+    return this.participation.stored?.result ?? this.#converged;
+  }
+
+  set published(result) {
+    this.#converged = result;
   }
 
   serialize() {

@@ -13,10 +13,10 @@
 //   --accept TASK             Also accept the task with this name (repeatable).
 //   --name NAME               Set the device name.
 //   --period SECONDS          Set the interval between proposals.
-//   --at-once                 Waive the release rule in secure aggregation.
+//   --at-once                 Waive the release rule in secure tasks without an update policy.
 //
 // Owner commands are read from standard input, one per line: "invite" and "inviter" (which create a link), "accept TASK FILE.csv HOLDOUT",
-// "leave TASK" and "erase TASK".
+// "leave TASK" and "erase TASK". This is the interface that `chinwag conformance check --peer` expects.
 
 import { mkdirSync } from "node:fs";
 import { createInterface } from "node:readline";
@@ -38,7 +38,7 @@ const { values, positionals } = parseArgs({
     once: { type: "boolean" },
     accept: { type: "string", multiple: true, default: [] },
     name: { type: "string", default: "second" },
-    period: { type: "string", default: "0.5" },
+    period: { type: "string", default: "0.2" },
     "at-once": { type: "boolean" },
   },
 });
@@ -65,8 +65,8 @@ report({ event: "listening", port: await peer.start(host, +port, addresses), pee
 if (values.relay) peer.connectRelay(values.relay);
 
 const owner = {
-  invite: () => report({ event: "invite", link: peer.invite(false) }),
-  inviter: () => report({ event: "invite", link: peer.invite(true) }),
+  invite: () => ({ link: peer.invite(false) }),
+  inviter: () => ({ link: peer.invite(true) }),
   accept: (...args) => peer.accept(...args),
   leave: (task) => peer.leave(task),
   erase: (task) => peer.erase(task),
@@ -74,8 +74,7 @@ const owner = {
 createInterface({ input: process.stdin }).on("line", (line) => {
   const [command, ...args] = line.split(" ");
   try {
-    owner[command](...args);
-    report({ event: "done" });
+    report({ event: "done", ...owner[command](...args) });
   } catch (error) {
     report({ event: "done", but: error.message });
   }

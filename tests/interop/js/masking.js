@@ -3,24 +3,32 @@
 
 import { createCipheriv, createPublicKey, diffieHellman, hkdfSync } from "node:crypto";
 
+import { encodeUint64 } from "./encoding.js";
 import { sha256 } from "./identity.js";
 
 const WORD_BYTES = 8;
 const CHECK_WORDS = 4;
 /** One row adds at most 2² to any value of `statistics` (7.3.11). */
 const ROW_BITS = 2;
-/** The index of `starter`, the only value of a state that is not aggregated (7.3.2). */
-const STARTER_INDEX = 1;
 
 export const EMPTY_ITERATE_DIGEST = sha256("chinwag point\0");
-/** Derive the id of the only aggregation that this peer runs per cohort: `statistics`, step 0. */
-const deriveAggregationId = (digest) => sha256("chinwag sum\0", digest, "statistics\0", Buffer.alloc(WORD_BYTES), EMPTY_ITERATE_DIGEST);
 
-/** Return the size in bytes of the masked input for a state with `valueCount` values. */
-export const maskedInputSize = (valueCount) => WORD_BYTES * (valueCount - 1 + CHECK_WORDS);
+/** Derive the id of one aggregation of `statistics`, the only part that this peer sums. */
+export const deriveAggregationId = (digest, step, point) => sha256("chinwag sum\0", digest, "statistics\0", encodeUint64(step), point);
 
-/** Return the fixed-point scale factor that leaves headroom for `peers` inputs of `maxRows` rows each. */
-const fixedPointScale = (peers, maxRows) => 2 ** (62 - ROW_BITS - BigInt(peers * maxRows - 1).toString(2).length);
+/** Return the number of fractional bits that leaves headroom for a sum over this many rows. */
+export const countFractionalBits = (rows) => 62 - ROW_BITS - (rows > 1 ? BigInt(rows - 1).toString(2).length : 0);
+
+/** Encode BigInts modulo 2^64. */
+export function packWords(words) {
+  const payload = Buffer.alloc(WORD_BYTES * words.length);
+  words.forEach((word, k) => payload.writeBigUInt64LE(BigInt.asUintN(64, word), WORD_BYTES * k));
+  return payload;
+}
+
+export function unpackWords(payload) {
+  return Array.from({ length: payload.length / WORD_BYTES }, (_, k) => payload.readBigInt64LE(WORD_BYTES * k));
+}
 
 const SPKI = Buffer.from("302a300506032b656e032100", "hex");
 
@@ -32,29 +40,29 @@ function deriveMask(aggregationId, privateKey, key, ids, size) {
   return createCipheriv("chacha20", Buffer.from(secret), Buffer.alloc(16)).update(Buffer.alloc(size));
 }
 
-/** Quantize and mask a state. `others` lists the other members as [{id, key}]. Throw if one of their keys is invalid. */
-export function maskInput(digest, state, maxRows, { id, privateKey }, others) {
-  const scale = fixedPointScale(others.length + 1, maxRows);
-  const words = [...state.filter((_, k) => k !== STARTER_INDEX)].map((value) => BigInt(Math.round(value * scale)));
-  words.push(...Array(CHECK_WORDS).fill(0n));
-  const size = maskedInputSize(state.length);
+/** Mask an input. `others` lists the other members as [{id, key}]. Throw if one of their keys is invalid. */
+export function maskInput(aggregationId, input, { id, privateKey }, others) {
+  let words = [...input, ...Array(CHECK_WORDS).fill(0n)];
   for (const other of others) {
-    const mask = deriveMask(deriveAggregationId(digest), privateKey, other.key, [id, other.id], size);
+    const mask = unpackWords(deriveMask(aggregationId, privateKey, other.key, [id, other.id], WORD_BYTES * words.length));
     const sign = Buffer.compare(id, other.id) < 0 ? 1n : -1n;
-    words.forEach((word, k) => (words[k] = word + sign * mask.readBigUInt64LE(WORD_BYTES * k)));
+    words = words.map((word, k) => word + sign * mask[k]);
   }
-  const payload = Buffer.alloc(size);
-  words.forEach((word, k) => payload.writeBigUInt64LE(BigInt.asUintN(64, word), WORD_BYTES * k));
-  return payload;
+  return packWords(words);
 }
 
-/** Sum the masked inputs and return the mean per peer, or null if the masks did not cancel. */
-export function unmaskMean(payloads, maxRows) {
-  const words = Array.from({ length: payloads[0].length / WORD_BYTES }, (_, k) =>
-    BigInt.asIntN(64, payloads.reduce((sum, payload) => sum + payload.readBigUInt64LE(WORD_BYTES * k), 0n)));
-  if (words.splice(-CHECK_WORDS).some((word) => word !== 0n)) return null;
-  const scale = fixedPointScale(payloads.length, maxRows) * payloads.length;
-  const mean = words.map((word) => Number(word) / scale);
-  mean.splice(STARTER_INDEX, 0, 1 / payloads.length);
-  return Float64Array.from(mean);
+/** Return the sum of all masked inputs, or null if the masks did not cancel. */
+export function unmaskTotal(payloads) {
+  const words = payloads.map(unpackWords).reduce((sum, input) => sum.map((word, k) => BigInt.asIntN(64, word + input[k])));
+  return words.splice(-CHECK_WORDS).every((word) => word === 0n) ? words : null;
+}
+
+/** Return true if a member's key gives a secret mask. */
+export function isUsableKey(privateKey, key) {
+  try {
+    deriveMask(Buffer.alloc(0), privateKey, key, [], 0);
+    return true;
+  } catch {
+    return false;
+  }
 }

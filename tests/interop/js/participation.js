@@ -5,7 +5,8 @@ import { DriftCorrection } from "./drift.js";
 import { isHigher } from "./exchange.js";
 import { ResultTransfer } from "./results.js";
 import { encodeRows, computeMoments } from "./statistics.js";
-import { SecureAggregation } from "./secagg.js";
+import { LegacyAggregation } from "./legacy_secagg.js";
+import { PlannedAggregation } from "./planned_secagg.js";
 import { resolveThresholds } from "./tasks.js";
 import { GossipWeights } from "./weights.js";
 
@@ -15,16 +16,14 @@ const EPOCH_SLACK_S = 86_400;
 const TRAINED_MODELS = new Set(["logistic"]);
 
 export class TaskParticipation {
-  /**
-   * Create the parts for the decoded task card `opened`. `peer` provides me, save(), report(event), knownPartners(id),
-   * connectedPartners(id), findSecaggConnection(peer), lastSeen(peer) and waivesReleaseRule.
-   */
+  /** Create the parts for the decoded task card `opened`. */
   constructor(opened, rows, peer, saved) {
-    Object.assign(this, { task: opened.value, id: opened.id, peer });
+    Object.assign(this, { task: opened.value, id: opened.id, original: opened.original ?? opened, stored: opened.stored, peer });
     const samples = encodeRows(this.task, rows);
     this.rows = samples.length;
     this.hasLeft = saved?.hasLeft ?? false;
-    this.secagg = this.task.privacy === "sums" ? new SecureAggregation(this, samples, saved?.statistics) : null;
+    const Aggregation = this.task.updates ? PlannedAggregation : LegacyAggregation;
+    this.secagg = this.task.privacy === "sums" ? new Aggregation(this, samples, saved?.statistics) : null;
     this.statistics = this.secagg ?? new GossipStatistics(this, computeMoments(this.task, samples), saved?.statistics);
     this.results = new ResultTransfer(this);
     this.parts = [this.statistics];
@@ -70,9 +69,15 @@ export class TaskParticipation {
     return [this.results, ...(this.secagg?.inputRequests ?? [])];
   }
 
+  /** Return true if the task has expired, was closed by its author, or was superseded by an amended card (12.1.3, 12.3.1). */
+  hasEnded(now) {
+    const isSuperseded = !this.original.current.id.equals(this.id);
+    return now > (this.task.ends ?? Infinity) || isSuperseded || this.peer.notices.hasAuthorSet(this.original, "is_closed");
+  }
+
   /** Return the REFUSE reason if this peer cannot contribute, or null if it can (7.2). */
   findRefusalReason(now, cohortPeers = 0) {
-    if (now > (this.task.ends ?? Infinity)) return "ended";
+    if (this.hasEnded(now)) return "ended";
     if (this.hasLeft) return "not-taking-part";
     const { min_peers } = this.task.thresholds;
     return !this.hasRows || 1 + Math.max(this.peer.knownPartners(this.id).length, cohortPeers) < min_peers ? "not-taking-part" : null;

@@ -5,12 +5,16 @@ import { RevocationSet, isNewer, decodeCheckpoint, decodeRecord, parseAddress, s
 import { Connection, CloseError } from "./connection.js";
 import { issueLeaf, readChain, sha256 } from "./identity.js";
 import { InviteRegistry } from "./joining.js";
+import { Ledger } from "./ledger.js";
+import { NoticeBoard, amendTask } from "./notices.js";
 import { TaskParticipation } from "./participation.js";
 import { Relay } from "./relay.js";
 import { dial, listen } from "./sockets.js";
+import { StatementBoard } from "./statements.js";
 import { readCsv } from "./statistics.js";
+import { StoredStatistics, openStatistics, storesStatistics } from "./stored_statistics.js";
 import { PeerRecord } from "./structures.js";
-import { SUPPORTED_MODELS, decodeTask } from "./tasks.js";
+import { decodeTask, findObstacle } from "./tasks.js";
 
 const TICK_MS = 50;
 const MAX_LINKS = 64;
@@ -24,6 +28,7 @@ const RECORD_S = 7 * 86_400;
 const RECORD_REFRESH_S = 6 * 3600;
 const INVITE_S = 600;
 const AGENT = "second-peer/1";
+const CAPABILITIES = ["later-cards", "witness", "task-notices", "stored-statistics", "sums", "ledger", "absent-devices"];
 
 /** A relay address is this prefix followed by the peer id. */
 const RELAY_PREFIX = "relay://";
@@ -35,6 +40,7 @@ export class Peer {
   connections = new Set();
   joiners = new Set();
   records = new Map();
+  /** The tasks by id. An author's card names the task that is run as `current`. An amended one has an `original`, and no `card`. */
   tasks = new Map();
   lastSeenAt = new Map();
   addresses = new Map();
@@ -53,10 +59,13 @@ export class Peer {
     this.me = hex(this.chain.peer);
     this.network = this.chain.root.holder;
     this.revocations = new RevocationSet(this.chain.root, identity.root);
-    this.saved = store.load() ?? { sequence: 0, tasks: [], learned: {}, invites: [], accepted: {} };
+    this.saved = store.readJson("state.json") ?? { sequence: 0, tasks: [], learned: {}, invites: [], accepted: {} };
     this.inviteRegistry = new InviteRegistry(identity, this.chain.peer, this.saved.invites);
     for (const card of store.loadRevocations()) this.revocations.add(card);
     store.replaceRevocations(this.revocations.entries.map((r) => r.card));
+    this.notices = new NoticeBoard(this);
+    this.statements = new StatementBoard(this);
+    this.ledger = new Ledger(this);
     this.isLoading = true;
     for (const card of this.saved.tasks) this.addTask(Buffer.from(card, "hex"));
     this.isLoading = false;
@@ -96,12 +105,12 @@ export class Peer {
     const learned = Object.fromEntries(active.map(([id, task]) => [id, task.participation.serialize()]));
     this.saved = {
       sequence: this.saved.sequence,
-      tasks: [...this.tasks.values()].map((t) => hex(t.card)),
+      tasks: this.#signedTasks.map((t) => hex(t.card)),
       learned: { ...this.saved.learned, ...learned },
       invites: [...this.inviteRegistry.invites],
       accepted: this.saved.accepted,
     };
-    this.store.save(this.saved);
+    this.store.writeJson("state.json", this.saved);
   }
 
   /** Create a single-use invite link (6.3.1). */
@@ -124,7 +133,20 @@ export class Peer {
 
   /** Return the open connection to a peer if it supports secure aggregation (4.23.1). */
   findSecaggConnection(peer) {
-    return [...this.connections].find((c) => c.peer === peer && c.isOpen && !c.isDuplicate && c.supportsSecagg);
+    return [...this.connections].find((c) => c.peer === peer && c.isOpen && !c.isDuplicate && c.capabilities.has("sums"));
+  }
+
+  isConnected(peer) {
+    return [...this.connections].some((c) => c.peer === peer && c.isOpen);
+  }
+
+  /** Return the open connections whose other side advertises a capability. */
+  listCapable(capability) {
+    return [...this.connections].filter((c) => c.isOpen && c.capabilities.has(capability));
+  }
+
+  get #signedTasks() {
+    return [...this.tasks.values()].filter(({ card }) => card);
   }
 
   lastSeen(peer) {
@@ -134,8 +156,8 @@ export class Peer {
   // Handler callbacks for connection.js.
 
   hello() {
-    const tasks = [...this.tasks.keys()].sort().map((id) => Buffer.from(id, "hex"));
-    const capabilities = ["later-cards", "witness", "sums", ...(this.identity.own ? ["inviter"] : [])];
+    const tasks = this.#signedTasks.map(({ id }) => id).sort(Buffer.compare);
+    const capabilities = [...CAPABILITIES, ...(this.identity.own ? ["inviter"] : [])];
     return { versions: [1], agent: AGENT, capabilities, revocations: this.revocations.digest(), tasks: sha256(...tasks) };
   }
 
@@ -148,12 +170,13 @@ export class Peer {
     }
     if (!connection.isOpen) return;
     const own = this.hello();
-    connection.supportsExtensions = hello.capabilities.includes("later-cards");
-    connection.supportsSecagg = hello.capabilities.includes("sums");
+    connection.capabilities = new Set(hello.capabilities);
     if (!hello.revocations.equals(own.revocations)) this.#sendCards(connection, "Revocation", this.revocations.entries);
-    if (!hello.tasks.equals(own.tasks)) this.#sendCards(connection, "TaskCard", [...this.tasks.values()]);
+    if (!hello.tasks.equals(own.tasks)) this.#sendCards(connection, "TaskCard", this.#signedTasks);
     this.#sendCards(connection, "Records", [this.own, ...[...this.records.values()].filter((r) => r.value.expires > now)]);
     for (const { participation } of this.tasks.values()) participation?.resolve(connection);
+    this.notices.greet(connection);
+    this.statements.greet(connection);
     const checkpoint = this.checkpoints.get(connection.peer);
     if (checkpoint && hello.capabilities.includes("witness")) connection.send("Witness", { card: checkpoint.card });
   }
@@ -163,7 +186,7 @@ export class Peer {
     this.lastSeenAt.set(connection.peer, now);
     const { exchange } = connection;
     const isActive = exchange && m.xid?.equals(exchange.xid);
-    const participation = m.task && this.tasks.get(hex(m.task))?.participation;
+    const { participation, stored } = (m.task && this.tasks.get(hex(m.task))) ?? {};
     const request = this.#findRequest(connection, m.xid);
     switch (name) {
       case "Revocation":
@@ -172,6 +195,18 @@ export class Peer {
         return this.#rejectInvalid(() => this.addTask(m.card, connection));
       case "Records":
         return this.#rejectInvalid(() => this.#handleRecords(m.cards, connection, now));
+      case "Notices":
+        return m.cards.forEach((card) => this.#handleNotice(connection, card));
+      case "Statements":
+        return this.#rejectInvalid(() => m.cards.forEach((card) => this.statements.receive(card, connection)));
+      case "StatisticsIndex":
+        return stored?.onIndex(connection, m);
+      case "StatisticsRequest":
+        return stored?.onRequest(connection, m);
+      case "StatisticsCard": {
+        const content = openStatistics(m.card);
+        return content && this.tasks.get(hex(content.task))?.stored?.onCard(connection, content, now);
+      }
       case "Renew":
         return this.#handleRenew(connection, now);
       case "Renewed":
@@ -239,6 +274,7 @@ export class Peer {
     this.connections.delete(connection);
     this.lastSeenAt.set(connection.peer, nowSeconds());
     connection.exchange?.part.onDisconnect();
+    if (!this.isConnected(connection.peer)) this.statements.onPeerLost(connection.peer);
     this.report({ event: "closed", peer: connection.peer, says: reason });
   }
 
@@ -253,7 +289,7 @@ export class Peer {
       (reason) => connection.onDisconnect(reason),
     );
     connection = new Connection(role, link, this, nowSeconds());
-    Object.assign(connection, { peer, chain, exchange: null, address, chunkAllowance: MAX_STRAY_BYTES });
+    Object.assign(connection, { peer, chain, exchange: null, address, capabilities: new Set(), chunkAllowance: MAX_STRAY_BYTES });
     this.connections.add(connection);
     const isSelf = peer === this.me;
     const revokedBy = this.revocations.findForChain(chain);
@@ -333,7 +369,10 @@ export class Peer {
     for (const joiner of [...this.joiners]) joiner.tick(now);
     const dialled = new Set([...this.connections].flatMap((c) => [c.address, ...(this.records.get(c.peer)?.value.addresses ?? [])]));
     for (const [address, entry] of this.addresses) if (now >= entry.at && !dialled.has(address)) this.#dial(address, entry, now);
-    for (const { participation } of this.tasks.values()) participation?.tick(now);
+    for (const { participation, stored } of this.tasks.values()) {
+      participation?.tick(now);
+      stored?.tick(now);
+    }
     if (now > this.signedAt + RECORD_REFRESH_S) this.#publishRecord(now);
     this.#propose(now);
   }
@@ -367,7 +406,7 @@ export class Peer {
   }
 
   #handleCollect(connection, m, participation) {
-    if (participation?.secagg && connection.supportsSecagg) participation.secagg.onCollect(connection, m);
+    if (participation?.secagg && connection.capabilities.has("sums")) participation.secagg.onCollect(connection, m);
     else connection.send("Refuse", { xid: m.xid, reason: this.tasks.has(hex(m.task)) ? "not-taking-part" : "unknown-task", retry_ms: 0 });
   }
 
@@ -384,7 +423,7 @@ export class Peer {
 
   /** Send cards, omitting extended ones that a legacy peer would reject (6.4.5). */
   #sendCards(connection, name, opened) {
-    const cards = opened.filter((o) => o.isLegacyEncoding || connection.supportsExtensions).map((o) => o.card);
+    const cards = opened.filter((o) => o.isLegacyEncoding || connection.capabilities.has("later-cards")).map((o) => o.card);
     if (name === "Records") while (cards.length) connection.send(name, { cards: cards.splice(0, 16) });
     else for (const card of cards) connection.send(name, { card });
   }
@@ -401,7 +440,7 @@ export class Peer {
     const isParticipating = ({ participation }) => participation && !participation.hasLeft && participation.hasRows;
     const tasks = [...this.tasks.values()].filter(isParticipating);
     const ids = tasks
-      .filter((t) => !(t.value.ends < now))
+      .filter((t) => !t.participation.hasEnded(now))
       .map((t) => t.id)
       .sort(Buffer.compare)
       .slice(0, 32);
@@ -413,62 +452,89 @@ export class Peer {
   /** Store and forward a task card. Participate if the owner has accepted the task and has data for it. */
   addTask(card, from = null) {
     const opened = decodeTask(card);
-    if (!opened) return;
+    if (!opened || opened.value.amends) return;
     const id = hex(opened.id);
     if (this.tasks.has(id) || !opened.value.network.equals(this.network) || !opened.value.author.equals(opened.signer)) return;
     this.tasks.set(id, opened);
-    const path = this.saved.accepted[id];
-    const rows = path ? readCsv(this.store.read(path).toString()) : this.accepts(opened) && this.rows;
-    if (rows && SUPPORTED_MODELS.has(opened.value.model) && !opened.unknownValues.length) this.#participate(opened, rows);
-    this.save();
-    if (this.listenAddress) this.#publishRecord(nowSeconds());
     this.#broadcastCards("TaskCard", [opened], from);
+    // The others would otherwise wait a day for a peer that can never contribute.
+    if (findObstacle(opened) && opened.value.expected?.includes(this.me)) this.notices.setExcused(opened, true);
+    this.#followAmendments(opened);
+  }
+
+  #handleNotice(connection, card) {
+    const original = this.#rejectInvalid(() => this.notices.receive(card, connection));
+    if (original) this.#followAmendments(original);
+  }
+
+  /** Move to the task that a card's notices define. The owner's decision carries over (12.3.2). */
+  #followAmendments(original) {
+    const before = original.current;
+    const amended = findObstacle(original) ? original : amendTask(original, this.notices.list(hex(original.id)));
+    if (!before?.id.equals(amended.id)) {
+      original.current = amended;
+      this.tasks.set(hex(amended.id), amended);
+      const path = this.saved.accepted[hex(original.id)];
+      const rows = path ? readCsv(this.store.read(path).toString()) : this.accepts(original) && this.rows;
+      if (rows && !findObstacle(original)) this.#participate(amended, rows);
+      if (before?.participation?.hasLeft) amended.participation?.leave();
+    }
+    if (this.listenAddress) this.#publishRecord(nowSeconds());
+    else this.save();
   }
 
   #participate(opened, rows) {
+    if (storesStatistics(opened.value)) opened.stored ??= new StoredStatistics(opened, this);
     const participation = new TaskParticipation(opened, rows, this, this.saved.learned[hex(opened.id)]);
     if (participation.rows) opened.participation = participation;
   }
 
   // Owner commands.
 
+  /** Return the newest author's card with this name. */
   #findTask(name) {
-    const result = [...this.tasks.values()].find(({ value }) => value.name === name);
-    if (!result) throw new Error(`there is no task ${name}`);
-    return result;
+    const named = this.#signedTasks.filter(({ value }) => value.name === name);
+    if (!named.length) throw new Error(`there is no task ${name}`);
+    return named.sort((a, b) => a.value.created - b.value.created).at(-1);
   }
 
   /** Participate in a task with the rows of a CSV file, replacing any previous dataset. */
   accept(name, path, holdout) {
-    const opened = this.#findTask(name);
-    const { model, is_evaluated } = opened.value;
-    if (opened.unknownValues.length)
-      throw new Error(`this peer must be updated to take part: it does not know ${opened.unknownValues.join(", ")}`);
-    if (!SUPPORTED_MODELS.has(model)) throw new Error(`this peer does not support the model ${model}`);
-    if (is_evaluated || +holdout) throw new Error("this peer does not support held-out evaluation");
+    const original = this.#findTask(name);
+    const obstacle = findObstacle(original);
+    if (obstacle) throw new Error(obstacle);
+    if (+holdout) throw new Error("this peer does not support held-out evaluation");
+    const opened = original.current;
     const before = opened.participation;
     before?.onDisconnect();
     this.save();
-    this.saved.accepted[hex(opened.id)] = path;
     this.#participate(opened, readCsv(this.store.read(path).toString()));
+    if (opened.participation === before) throw new Error(`${path} has no usable row`);
+    this.saved.accepted[hex(original.id)] = path;
     if (before?.secagg) opened.participation.secagg.inheritSessions(before.secagg);
     opened.participation.rejoin(nowSeconds());
+    this.notices.setExcused(original, false);
     this.#publishRecord(nowSeconds());
   }
 
+  /** Leave or decline a task. */
   leave(name) {
-    this.#findTask(name).participation.leave();
+    const original = this.#findTask(name);
+    original.current.participation?.leave();
+    if (original.value.expected) this.notices.setExcused(original, true);
     this.#publishRecord(nowSeconds());
   }
 
   /** Erase a task's state and exchange history (5.5.5). Only the history of secure aggregation contributions remains. */
   erase(name) {
-    const opened = this.#findTask(name);
+    const original = this.#findTask(name);
+    const opened = original.current;
     this.leave(name);
     const { secagg } = opened.participation;
+    if (secagg) this.saved.learned[hex(opened.id)] = { statistics: secagg.erase(nowSeconds()) };
+    else delete this.saved.learned[hex(opened.id)];
     delete opened.participation;
-    for (const table of [this.saved.learned, this.saved.accepted]) delete table[hex(opened.id)];
-    if (secagg) this.saved.learned[hex(opened.id)] = { statistics: secagg.retainedHistory };
+    delete this.saved.accepted[hex(original.id)];
     this.save();
   }
 

@@ -2,16 +2,19 @@
 // that cancel in the sum.
 //
 // The protocol is driven by tick(), which sends ENTRY and COLLECT to each member that has not received them on its current connection.
+// Subclasses decide who may aggregate what. They provide minMembers, stepCount, entryFields, listCandidates(), isDue(now),
+// hasContributedTo(cohort), mayContribute(cohort, isDue) and the generator runSession(cohort), which persists the contribution (5.9.9),
+// yields each input as {words, point}, receives its total and returns the resulting state.
 
 import { generateKeyPairSync } from "node:crypto";
+import { isDeepStrictEqual } from "node:util";
 
 import { ExchangePart, isHigher } from "./exchange.js";
 import { encodeChunkFrames } from "./frames.js";
 import { exportPublicKey, sha256 } from "./identity.js";
-import { EMPTY_ITERATE_DIGEST, maskInput, unmaskMean, maskedInputSize } from "./masking.js";
-import { isValidCohort, mayContribute, createCohort } from "./cohort.js";
+import { deriveAggregationId, isUsableKey, maskInput, unmaskTotal } from "./masking.js";
+import { isValidCohort, createCohort } from "./cohort.js";
 import { MaskedInputRequest } from "./masked_input.js";
-import { ContributionHistory } from "./contributions.js";
 import { isPlausibleState, statisticsManifest } from "./statistics.js";
 import { resolveThresholds } from "./tasks.js";
 
@@ -19,8 +22,8 @@ const START_DELAY_S = 0.25;
 const MAX_START_DELAY_S = 300;
 const UNREACHABLE_S = 5;
 const COLLECT_TIMEOUT_S = 120;
-const MAX_MEMBERS = 64;
-const MIN_MEMBERS = 3;
+/** A cohort in which nobody has contributed after this time is replaced (5.9.3). */
+const FORMATION_TIMEOUT_S = 60;
 /** The maximum number of higher-ranked cohorts queued during an aggregation. */
 const MAX_WAITING = 4;
 
@@ -28,7 +31,7 @@ const bytes = (id) => Buffer.from(id, "hex");
 
 export class SecureAggregation extends ExchangePart {
   #published = null;
-  /** The cohort that this peer has joined. Aggregation runs from when `payload`, the masked input, is set until `isOver`. */
+  /** The cohort that this peer has joined. Aggregation runs from the first of its `steps` until `isOver`. */
   cohort = null;
   /** Higher-ranked cohorts that this peer has yet to join. */
   waiting = [];
@@ -36,25 +39,15 @@ export class SecureAggregation extends ExchangePart {
   contributed = null;
   /** The connected participants, the start of the current wait, and the number of sessions attempted without success. */
   candidates = { members: "", since: 0, tries: 0 };
-  /** The connections on which the aggregate has been requested since their last ENTRY. */
-  queried = new WeakSet();
   /** This part is never proposed for a pairwise exchange. */
   nextAt = Infinity;
 
-  constructor(participation, samples, saved) {
+  /** The highest cohort number known. */
+  highest = 0;
+
+  constructor(participation) {
     super(participation, "statistics", statisticsManifest(participation.task), { encoding: "f64", weight: 1 });
-    this.history = new ContributionHistory(participation.task, samples, saved);
     this.bounds = resolveThresholds(participation.task);
-    this.highest = Math.max(0, ...this.history.sums.map(({ number }) => number));
-  }
-
-  serialize() {
-    return this.history.serialize();
-  }
-
-  /** The history that survives erasing the task, so that contributed rows never count as fresh again (5.9.4). */
-  get retainedHistory() {
-    return { sums: this.history.sums };
   }
 
   /** The latest aggregate as {epoch, state}, divided by the number of members (5.9.11). */
@@ -73,7 +66,7 @@ export class SecureAggregation extends ExchangePart {
   }
 
   get isAggregating() {
-    return Boolean(this.cohort?.payload) && !this.cohort.isOver;
+    return Boolean(this.cohort?.steps.length) && !this.cohort.isOver;
   }
 
   /** The requests for masked inputs in the running aggregation. */
@@ -82,11 +75,11 @@ export class SecureAggregation extends ExchangePart {
   }
 
   onPropose(connection, { xid }) {
-    this.#refuse({ connection, xid });
+    this.#refuse({ connection, xid }, "policy");
   }
 
-  #refuse({ connection, xid }) {
-    connection.send("Refuse", { xid, reason: "policy", retry_ms: 0 });
+  #refuse({ connection, xid }, reason = "epoch") {
+    connection.send("Refuse", { xid, reason, retry_ms: 0 });
   }
 
   /** Return the REFUSE reason or null, counting cohort members as participants (5.9.3). */
@@ -96,13 +89,13 @@ export class SecureAggregation extends ExchangePart {
   }
 
   /** Abort a cohort's session and refuse its pending COLLECT requests. */
-  #abort(cohort) {
+  abortSession(cohort) {
     cohort.isOver = true;
     for (const request of cohort.collects.splice(0)) this.#refuse(request);
   }
 
   #abortAll() {
-    for (const cohort of [this.cohort, ...this.waiting.splice(0)]) if (cohort) this.#abort(cohort);
+    for (const cohort of [this.cohort, ...this.waiting.splice(0)]) if (cohort) this.abortSession(cohort);
   }
 
   leave() {
@@ -118,43 +111,28 @@ export class SecureAggregation extends ExchangePart {
     if (this.isAggregating) return this.#collect(now);
     const members = this.#updateCandidates(now);
     this.#joinCohort(now);
-    const isMissing = !this.history.isIncludedIn(this.published?.epoch) && !this.#fetch(now);
+    const isDue = this.isDue(now);
     if (this.cohort && !this.cohort.isOver) {
+      this.#updateEntry();
       this.#sendEntries();
-      if (this.#isReady(isMissing)) return this.#contribute(now);
+      if (this.#hasAllKeys() && this.mayContribute(this.cohort, isDue)) return this.#contribute(now);
     }
-    if (isMissing) this.#startCohort(members, now);
-  }
-
-  /** Ask each connected participant in turn for the aggregate. Return true if one with our input may still arrive (5.9.12). */
-  #fetch(now) {
-    const { results } = this.participation;
-    const next = this.#partners()
-      .map((peer) => this.peer.findSecaggConnection(peer))
-      .find((connection) => !this.queried.has(connection));
-    if (next && !results.request && now >= results.retryAt) {
-      this.queried.add(next);
-      results.fetch(next, now);
-    }
-    return this.history.sums.length > 0 && Boolean(next || results.request);
-  }
-
-  /** Return the connected participants that support secure aggregation. */
-  #partners() {
-    return this.peer.connectedPartners(this.id).filter((peer) => this.peer.findSecaggConnection(peer));
+    if (isDue) this.#startCohort(members, now);
   }
 
   // Cohort formation.
 
   /** Handle ENTRY. A changed key means that the member restarted, so the masks of a running aggregation will not cancel. */
-  onEntry(connection, { number, starter, members, key, last, at_once, is_again, group }, now) {
+  onEntry(connection, { number, starter, members, key, last, at_once, is_again, group, permit }, now) {
     if (group || !isValidCohort({ starter, members }) || !this.participation.isPlausibleEpoch({ number }, now)) return;
     this.highest = Math.max(this.highest, number);
     const cohort = this.#registerCohort(createCohort(this.id, { number, starter, members }));
     const before = cohort.entries.get(connection.peer);
-    if (!cohort.payload) cohort.entries.set(connection.peer, { key, last, at_once, is_again });
-    else if (before && !before.key.equals(key)) cohort.isOver = true;
-    this.queried.delete(connection);
+    if (!cohort.steps?.length) cohort.entries.set(connection.peer, { key, last, at_once, is_again, permit });
+    else if (before && !before.key.equals(key)) this.abortSession(cohort);
+    // A member that is behind, or that has joined anew, has not seen this peer's ENTRY.
+    const isBehind = this.cohort && isHigher(this.cohort.rank, cohort.rank);
+    if (isBehind || before?.key.equals(key) === false) this.cohort?.advertisedOn.delete(connection.peer);
   }
 
   /** Return the known cohort with this digest, or queue this one if eligible. One contributed to before a restart is ineligible. */
@@ -163,12 +141,12 @@ export class SecureAggregation extends ExchangePart {
     if (known) return known;
     const isEligible =
       cohort.members.includes(this.peer.me) &&
-      cohort.members.length >= this.bounds.min_peers &&
-      !this.history.hasContributedTo(cohort.digest);
+      cohort.members.length >= this.minMembers &&
+      !this.hasContributedTo(cohort);
     if (!isEligible || (this.cohort && !isHigher(cohort.rank, this.cohort.rank))) return cohort;
-    Object.assign(cohort, { collects: [], advertisedOn: new Map(), inputRequests: new Map(), payload: null, isOver: false });
+    Object.assign(cohort, { collects: [], advertisedOn: new Map(), inputRequests: new Map(), steps: [], isOver: false });
     this.waiting = [...this.waiting, cohort].sort((a, b) => (isHigher(a.rank, b.rank) ? -1 : 1));
-    for (const lowest of this.waiting.splice(MAX_WAITING)) this.#abort(lowest);
+    for (const lowest of this.waiting.splice(MAX_WAITING)) this.abortSession(lowest);
     return cohort;
   }
 
@@ -176,32 +154,20 @@ export class SecureAggregation extends ExchangePart {
   #joinCohort(now) {
     if (!this.waiting.length) return;
     const [highest, ...lower] = this.waiting.splice(0);
-    for (const cohort of [this.cohort, ...lower]) if (cohort) this.#abort(cohort);
+    for (const cohort of [this.cohort, ...lower]) if (cohort) this.abortSession(cohort);
     this.cohort = Object.assign(highest, generateKeyPairSync("x25519"));
+    this.cohort.key = exportPublicKey(this.cohort.privateKey);
     this.#updateEntry();
     Object.assign(this.candidates, { since: now, tries: this.candidates.tries + 1 });
     this.#reportSession("entered");
   }
 
-  /** Update this peer's ENTRY and schedule it to be sent to every member. */
+  /** Update this peer's ENTRY. If it has changed, schedule it to be sent to every member. */
   #updateEntry() {
-    const atOnce = this.peer.waivesReleaseRule ? { at_once: true } : {};
-    this.cohort.entries.set(this.peer.me, { key: exportPublicKey(this.cohort.privateKey), last: this.history.lastContribution, ...atOnce });
-    this.cohort.advertisedOn.clear();
-  }
-
-  /**
-   * Take over the cohorts and aggregate of the previous instance after the dataset changes.
-   *
-   * If this peer advertised a fresh input and the new dataset is not fresh, abort the session, because other members may rely on that
-   * claim.
-   */
-  inheritSessions({ cohort, waiting, contributed, highest, published }) {
-    Object.assign(this, { cohort, waiting, contributed, highest });
-    if (published) this.published = published;
-    if (!cohort || cohort.payload) return;
-    if (this.history.lastContribution && !cohort.entries.get(this.peer.me).last) this.#abort(cohort);
-    else this.#updateEntry();
+    const { entries, advertisedOn, key } = this.cohort;
+    const entry = { key, ...this.entryFields };
+    if (!isDeepStrictEqual(entry, entries.get(this.peer.me))) advertisedOn.clear();
+    entries.set(this.peer.me, entry);
   }
 
   #reportSession(event) {
@@ -224,73 +190,89 @@ export class SecureAggregation extends ExchangePart {
     }
   }
 
-  /** Update and return the candidates for a new cohort: this peer and the connected participants. */
+  /** Update and return the candidates for a new cohort. */
   #updateCandidates(now) {
-    const members = [this.peer.me, ...this.#partners().slice(0, MAX_MEMBERS - 1)].sort();
+    const members = this.listCandidates();
     const names = members.join();
-    if (names !== this.candidates.members) this.candidates = { members: names, since: now, tries: 0 };
+    if (!names) this.candidates.since = now;
+    else if (names !== this.candidates.members) this.candidates = { members: names, since: now, tries: 0 };
     return members;
   }
 
   /** Start a cohort once the candidates have been stable for long enough, unless they already form the open cohort (5.9.2). */
   #startCohort(members, now) {
-    if (this.cohort && !this.cohort.isOver && this.cohort.members.join() === this.candidates.members) return;
+    const isForming = this.cohort && !this.cohort.isOver && this.cohort.members.join() === this.candidates.members;
+    if (isForming && now < this.candidates.since + FORMATION_TIMEOUT_S) return;
     const wait = Math.min(MAX_START_DELAY_S, START_DELAY_S * (1 + members.indexOf(this.peer.me)) * 2 ** this.candidates.tries);
-    if (now < this.candidates.since + wait || members.length < Math.max(MIN_MEMBERS, this.bounds.min_peers)) return;
+    if (now < this.candidates.since + wait || members.length < this.minMembers) return;
     this.highest += 1;
     this.#registerCohort(createCohort(this.id, { number: this.highest, starter: bytes(this.peer.me), members: members.map(bytes) }));
   }
 
   // Aggregation.
 
-  #isReady(isMissing) {
-    const isRetry = isMissing && !this.history.hasOtherInputFor(this.cohort.company);
-    return mayContribute(this.cohort, this.bounds.colluders, isRetry, (digest) => this.history.hasOtherInputIn(digest));
+  #hasAllKeys() {
+    const { members, entries } = this.cohort;
+    const keys = members.filter((peer) => entries.has(peer)).map((peer) => entries.get(peer).key.toString("hex"));
+    return new Set(keys).size === members.length;
   }
 
-  /** Mask and release the local input. The contribution is persisted before anything is sent (5.9.9). */
   #contribute(now) {
     const { cohort } = this;
-    const own = { id: bytes(this.peer.me), privateKey: cohort.privateKey };
-    const others = this.#others.map((peer) => ({ id: bytes(peer), key: cohort.entries.get(peer).key }));
-    let payload;
-    try {
-      payload = maskInput(cohort.digest, this.history.state, this.bounds.max_rows, own, others);
-    } catch {
-      return this.#abort(cohort);
-    }
-    this.history.add(cohort);
-    this.peer.save();
-    Object.assign(cohort, { payload, since: now });
+    if (!this.#others.every((peer) => isUsableKey(cohort.privateKey, cohort.entries.get(peer).key))) return this.abortSession(cohort);
+    cohort.session = this.runSession(cohort);
     this.contributed = cohort;
+    this.#advance(undefined, now);
     this.#reportSession("showed");
-    for (const request of cohort.collects.splice(0)) this.#sendMaskedInput(request);
   }
 
-  #sendMaskedInput({ connection, xid }) {
-    const { payload } = this.contributed;
+  /** Pass a total to the session, and release its next masked input or publish its result. */
+  #advance(total, now) {
+    const { cohort } = this;
+    let output;
+    try {
+      output = cohort.session.next(total);
+    } catch (error) {
+      if (!(error instanceof RangeError)) throw error;
+      return this.abortSession(cohort);
+    }
+    if (output.done) return this.#finish(output.value);
+    const { words, point } = output.value;
+    const own = { id: bytes(this.peer.me), privateKey: cohort.privateKey };
+    const others = this.#others.map((peer) => ({ id: bytes(peer), key: cohort.entries.get(peer).key }));
+    const payload = maskInput(deriveAggregationId(cohort.digest, cohort.steps.length, point), words, own, others);
+    cohort.steps.push({ point, payload });
+    cohort.since = now;
+    cohort.inputRequests.clear();
+    for (const request of cohort.collects.splice(0)) this.onCollect(request.connection, request);
+  }
+
+  #sendMaskedInput({ connection, xid }, payload) {
     connection.send("Share", { xid, size: payload.length, digest: sha256(payload) });
     for (const frame of encodeChunkFrames(xid, payload)) connection.link.write(frame);
   }
 
-  /** Answer COLLECT, or queue it until this peer has contributed to the cohort. */
-  onCollect(connection, { xid, roster, part, step, point }) {
-    const request = { connection, xid };
-    const cohort = [this.contributed, this.cohort, ...this.waiting].find((known) => known?.digest.equals(roster));
-    const isValid = cohort?.members.includes(connection.peer) && part === this.part && step === 0 && point.equals(EMPTY_ITERATE_DIGEST);
-    if (isValid && cohort === this.contributed) this.#sendMaskedInput(request);
-    else if (isValid && !cohort.isOver) cohort.collects.push(request);
+  /** Answer COLLECT, or queue it until this peer has reached that step. */
+  onCollect(connection, message) {
+    const request = { ...message, connection };
+    const cohort = [this.contributed, this.cohort, ...this.waiting].find((known) => known?.digest.equals(message.roster));
+    if (!cohort || message.part !== this.part) return this.#refuse(request);
+    if (!cohort.members.includes(connection.peer)) return this.#refuse(request, "policy");
+    const step = cohort.steps[message.step];
+    if (step?.point.equals(message.point)) this.#sendMaskedInput(request, step.payload);
+    else if (!step && !cohort.isOver && message.step < this.stepCount) cohort.collects.push(request);
     else this.#refuse(request);
   }
 
   /** Request each member's masked input, retrying after reconnects, and aggregate once all have arrived. */
   #collect(now) {
     const { cohort } = this;
+    const own = cohort.steps.at(-1);
     for (const peer of this.#others) {
       const input = cohort.inputRequests.get(peer);
       const connection = this.peer.findSecaggConnection(peer);
       if (input?.payload || input?.connection.isOpen || !connection) continue;
-      const size = maskedInputSize(this.size / 8);
+      const size = own.payload.length;
       const request = new MaskedInputRequest(connection, size, now);
       cohort.inputRequests.set(peer, request);
       connection.chunkAllowance += size;
@@ -299,22 +281,25 @@ export class SecureAggregation extends ExchangePart {
         task: this.id,
         roster: cohort.digest,
         part: this.part,
-        step: 0,
-        point: EMPTY_ITERATE_DIGEST,
+        step: cohort.steps.length - 1,
+        point: own.point,
       });
     }
     const inputs = this.#others.map((peer) => cohort.inputRequests.get(peer));
-    if (inputs.every((input) => input?.payload)) return this.#finish([cohort.payload, ...inputs.map(({ payload }) => payload)]);
+    if (inputs.every((input) => input?.payload)) {
+      const total = unmaskTotal([own, ...inputs].map(({ payload }) => payload));
+      return total ? this.#advance(total, now) : this.abortSession(cohort);
+    }
     const isUnreachable = (peer) => !cohort.inputRequests.get(peer)?.payload && now > this.peer.lastSeen(peer) + UNREACHABLE_S;
     const receivedAt = Math.max(cohort.since, ...this.inputRequests.map((input) => input.receivedAt));
-    cohort.isOver = inputs.some((input) => input?.isRefused) || this.#others.some(isUnreachable) || now > receivedAt + COLLECT_TIMEOUT_S;
+    const isOverdue = now > receivedAt + COLLECT_TIMEOUT_S;
+    if (inputs.some((input) => input?.isRefused) || this.#others.some(isUnreachable) || isOverdue) this.abortSession(cohort);
   }
 
-  /** Unmask and publish the aggregate. If it is implausible, keep the previous one (5.9.11). */
-  #finish(payloads) {
+  /** End the session and publish its result. If that is missing or implausible, keep the previous one (5.9.11). */
+  #finish(state) {
     const { cohort } = this;
-    const state = unmaskMean(payloads, this.bounds.max_rows);
-    cohort.isOver = true;
+    this.abortSession(cohort);
     if (!state || !this.isPlausibleState(state)) return;
     this.published = { epoch: { number: cohort.number, starter: cohort.starter }, state };
     this.candidates.tries = 0;

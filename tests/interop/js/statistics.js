@@ -4,7 +4,7 @@ import { createEncoder } from "./encoders.js";
 import { splitState, emptyState } from "./state_vector.js";
 
 /** Return the ordered manifest, [{name, shape}], of a task's statistics (7.3.2). */
-export function statisticsManifest({ model, columns, target }) {
+export function statisticsManifest({ model, columns, target, updates }) {
   const d = columns.length;
   const e = d + columns.filter((c) => c.is_gappy).length;
   const k = target.classes.length;
@@ -15,8 +15,12 @@ export function statisticsManifest({ model, columns, target }) {
     "gaussian-nb": { counts: [k], sums: [k, e], squares: [k, d] },
     logistic: { counts: [k], sums: [e], squares: [d] },
   }[model];
-  return Object.entries({ rows: [], starter: [], ...arrays }).map(([name, shape]) => ({ name, shape }));
+  const scaling = updates ? { moments: [3, d + 1] } : {};
+  return Object.entries({ rows: [], starter: [], ...scaling, ...arrays }).map(([name, shape]) => ({ name, shape }));
 }
+
+/** Return the place of the entry (i, j), with i ≤ j, in the triangle of a matrix with n rows. */
+export const triangleIndex = (n, i, j) => i * n - (i * (i - 1)) / 2 + j - i;
 
 /** Parse CSV text into rows of the form {column: text}. */
 export function readCsv(text) {
@@ -36,31 +40,31 @@ const normalize = (value, { low, high }) =>
 const YEARS = { low: -64, high: 64 };
 
 /** Clip a value to its declared range, which bounds each row's contribution to secure aggregation (7.3.11). */
-function clipToRange(value, column) {
-  const { low, high } = column.part === "years" ? YEARS : column;
+function clipToRange(value, { low, high }) {
   return low === undefined ? value : Math.min(Math.max(value, low), high);
 }
 
 /** Encode a row as features z and target y, or return null if it must be excluded (7.3.5). `values` holds its column values. */
-function encodeRow({ columns, target, privacy }, row, values) {
+function encodeRow({ columns, target, privacy, updates }, row, values) {
   const usesSecagg = privacy === "sums";
   const indicators = [];
   const z = [];
   for (const [k, column] of columns.entries()) {
     const { is_gappy, low, high } = column;
+    const range = usesSecagg && !updates && column.part === "years" ? YEARS : column;
     const isPresent = values[k] !== null;
-    const value = isPresent && usesSecagg ? clipToRange(values[k], column) : (values[k] ?? 0);
+    const value = isPresent && usesSecagg ? clipToRange(values[k], range) : (values[k] ?? 0);
     if ((!isPresent && !is_gappy) || !(Math.abs(value) <= MAX_VALUE) || (isPresent && (value < low || value > high))) return null;
-    z.push(isPresent ? normalize(value, usesSecagg && column.part === "years" ? YEARS : column) : 0);
+    z.push(isPresent ? normalize(value, range) : 0);
     if (is_gappy) indicators.push(isPresent ? 1 : 0);
   }
   const label = row[target.name] ?? "";
   const isPresent = label !== "" && (!target.classes.length || target.classes.includes(label));
   const y = target.classes.length ? target.classes.indexOf(label) : normalize(clipToRange(Number(label), target), target);
-  return isPresent && Math.abs(y) <= MAX_VALUE ? { z: [...z, ...indicators], y } : null;
+  return isPresent && Math.abs(y) <= MAX_VALUE ? { z: [...z, ...indicators], y, row } : null;
 }
 
-/** Encode the usable rows as [{z, y}], where y is the target value or class index. */
+/** Encode the usable rows as [{z, y, row}], where y is the target value or class index. */
 export function encodeRows(task, rows) {
   const reads = task.columns.map((column) => (column.source ? createEncoder(column, rows) : createColumnReader(column)));
   return rows.map((row) => encodeRow(task, row, reads.map((read) => read(row)))).filter(Boolean);
@@ -110,13 +114,14 @@ export function isPlausibleState(task, state) {
   const e = columns.length + columns.filter((c) => c.is_gappy).length;
   const n = model === "ridge" ? e + 1 : e;
   const total = (i) => (model === "lda" ? counts.reduce((sum, _, k) => sum + sums[k * n + i], 0) : sums[i]);
-  const triangleIndex = (i, j) => i * n - (i * (i - 1)) / 2 + j - i;
+  // Standardized sums are zero, so they are compared on the scale of the row count.
+  const offset = task.updates ? rows[0] : 0;
   const diagonal = [];
   const offDiagonal = [];
   columns.filter((c) => c.is_gappy).forEach((column, k) => {
     const [value, indicator] = [columns.indexOf(column), columns.length + k];
-    diagonal.push([second[triangleIndex(indicator, indicator)], total(indicator)]);
-    offDiagonal.push([second[triangleIndex(value, indicator)], total(value)]);
+    diagonal.push([second[triangleIndex(n, indicator, indicator)], total(indicator)]);
+    offDiagonal.push([second[triangleIndex(n, value, indicator)] + offset, total(value) + offset]);
   });
   return areEqual(diagonal) && areEqual(offDiagonal);
 }

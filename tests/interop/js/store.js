@@ -1,7 +1,9 @@
-// Persistent storage for a peer: its identity as PEM files, its revocations as a log, and other state as one atomically replaced JSON file.
+// Persistent storage for a peer: its identity as PEM files, its revocations as a log, and other state as atomically replaced files.
 
 import { createPrivateKey, X509Certificate } from "node:crypto";
-import { appendFileSync, closeSync, existsSync, fsyncSync, openSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import {
+  appendFileSync, closeSync, existsSync, fsyncSync, openSync, readFileSync, readdirSync, renameSync, rmSync, writeFileSync,
+} from "node:fs";
 import { resolve } from "node:path";
 
 const PEM = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
@@ -30,13 +32,18 @@ export class Store {
     closeSync(folder);
   }
 
-  load() {
-    const content = this.read("state.json");
+  readJson(name) {
+    const content = this.read(name);
     return content && JSON.parse(content);
   }
 
-  save(state) {
-    this.write("state.json", JSON.stringify(state));
+  writeJson(name, value) {
+    this.write(name, JSON.stringify(value));
+  }
+
+  /** Delete the files whose names begin with `prefix`. */
+  removeAll(prefix) {
+    for (const name of readdirSync(this.folder)) if (name.startsWith(prefix)) rmSync(resolve(this.folder, name));
   }
 
   /** Return the logged revocation cards, without a last line that a crash cut off. */

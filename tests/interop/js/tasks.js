@@ -2,7 +2,7 @@
 
 import { decodeCard } from "./signed_cards.js";
 import { EncodingError } from "./encoding.js";
-import { LegacyTask, Task } from "./structures.js";
+import { LATER_TASK_FIELDS, LegacyTask, Task } from "./structures.js";
 
 const CLASSES = "classes";
 const NUMBER = "a number";
@@ -39,17 +39,26 @@ const MAX_CELLS = { categories: 16_384, imputation: 131_072, "k-means": 1_048_57
 const MAX_FEATURES = 2048;
 
 /** The models that statistics.js implements. Cards for other models are only validated and forwarded. */
-export const SUPPORTED_MODELS = new Set(["lda", "ridge", "gaussian-nb", "logistic"]);
+const SUPPORTED_MODELS = new Set(["lda", "ridge", "gaussian-nb", "logistic"]);
+
+/** Return the reason why this peer cannot take part in a task, or null if it can. */
+export function findObstacle({ value: { model, privacy, updates, is_evaluated }, unknownValues }) {
+  if (unknownValues.length) return `this peer must be updated to take part: it does not know ${unknownValues.join(", ")}`;
+  if (!SUPPORTED_MODELS.has(model)) return `this peer does not support the model ${model}`;
+  if (privacy === "sums" && (model === "logistic" || (updates && model === "gaussian-nb"))) return `this peer cannot sum ${model} securely`;
+  return is_evaluated ? "this peer does not support held-out evaluation" : null;
+}
 
 const areDistinct = (values) => new Set(values).size === values.length;
 const isRanged = ({ low, high }) => low !== undefined && high !== undefined;
 
 /** Return true if the target suits the model and all column and class names are distinct (7.1.2, 7.1.5, 7.6.1). */
-function hasValidTarget({ columns, target, model, is_evaluated }) {
+function hasValidTarget({ columns, target, model, is_evaluated, is_extensible }) {
   const { name, classes } = target;
   const [expected] = MODELS[model];
   const count = classes.length;
-  const matchesType = { [CLASSES]: name !== "" && count >= 2, [NUMBER]: name !== "" && count === 0, [NONE]: name === "" && count === 0 };
+  const hasClasses = count >= (is_extensible ? 1 : 2);
+  const matchesType = { [CLASSES]: name !== "" && hasClasses, [NUMBER]: name !== "" && count === 0, [NONE]: name === "" && count === 0 };
   return (
     matchesType[expected] &&
     areDistinct([...columns.map((c) => c.name), name]) &&
@@ -59,12 +68,12 @@ function hasValidTarget({ columns, target, model, is_evaluated }) {
 }
 
 /** Return true if the columns and size settings are valid for the model (7.1.2, 7.1.6). */
-function hasValidColumns({ columns, model, alpha, settings = {} }) {
+function hasValidColumns({ columns, model, alpha, updates, settings = {} }) {
   const { size, strategy } = { ...MODELS[model][1], ...settings };
   if (columns.some((c) => isRanged(c) && !(c.high / 2 - c.low / 2 > 0))) return false;
   const isCategorical = ({ is_category, low, high }) => is_category && low === undefined && high === undefined;
   if (!columns.every((c) => (model === "categories" ? isCategorical(c) : !c.is_category))) return false;
-  if (model === "imputation" && strategy !== "mean" && !columns.every(isRanged)) return false;
+  if (model === "imputation" && strategy !== "mean" && !updates && !columns.every(isRanged)) return false;
   if (["k-means", "rff-ridge", "rff-ridge-classifier"].includes(model) && columns.some((c) => c.is_gappy)) return false;
   if (model.startsWith("rff-") && size > MAX_FEATURES) return false;
   if ((model === "pca" || model === "truncated-svd") && size > columns.length) return false;
@@ -85,33 +94,32 @@ function hasValidEncodedFeatures({ columns, target, needs = [] }) {
   return columns.every(isValidFeature) && listed <= MAX_CATEGORIES && (needs.includes("made-columns") || !columns.some((c) => c.source));
 }
 
-/** The models that allow secure aggregation here: all their arrays are averaged, and they need no training or iteration. */
-const SECAGG_MODELS = new Set([
-  "lda",
-  "ridge",
-  "gaussian-nb",
-  "imputation",
-  "ridge-classifier",
-  "qda",
-  "multinomial-nb",
-  "bernoulli-nb",
-  "rff-ridge",
-  "rff-ridge-classifier",
-  "pca",
-  "truncated-svd",
-  "standard-scaling",
-]);
+/** The models with arrays that are not averaged, which rules out secure aggregation. */
+const UNSUMMED_MODELS = new Set(["min-max-scaling", "categories"]);
 /** Return a task's thresholds with the secure aggregation defaults filled in (7.1.1). */
-export const resolveThresholds = ({ thresholds }) => ({ max_rows: 131_072, colluders: 1, ...thresholds });
+export const resolveThresholds = ({ thresholds, updates }) => ({ max_rows: updates ? Infinity : 131_072, colluders: 1, ...thresholds });
 
 /** Return true if the model, ranges and thresholds are valid for the privacy mode (7.1.12). */
 function hasValidPrivacy(task) {
   const { privacy, model, columns, target, thresholds } = task;
   const { low, high } = target;
   if (privacy === "open") return [low, high, thresholds.max_rows, thresholds.colluders].every((value) => value === undefined);
-  const hasRange = MODELS[model][0] === NUMBER ? isRanged(target) && high / 2 - low / 2 > 0 : low === undefined && high === undefined;
+  const isUnbounded = (value) => value.low === undefined && value.high === undefined;
+  const isScaled = (value) => value.high / 2 - value.low / 2 > 0 || (task.updates && isUnbounded(value));
+  const hasRange = MODELS[model][0] === NUMBER ? isScaled(target) : isUnbounded(target);
   const { colluders, min_peers } = resolveThresholds(task);
-  return SECAGG_MODELS.has(model) && hasRange && columns.every((c) => c.source || isRanged(c)) && min_peers >= colluders + 2;
+  return !UNSUMMED_MODELS.has(model) && hasRange && columns.every((c) => c.source || isScaled(c)) && min_peers >= colluders + 2;
+}
+
+/** Return true if the fields of later versions come with their requirements (7.1.13, 19.1.1, 20). */
+function hasValidPolicy({ privacy, updates, expected, wait_for_absent, stores_statistics, needs = [] }) {
+  if (Boolean(updates) !== needs.includes("ledger") || (updates && privacy !== "sums") || (expected && !updates)) return false;
+  if (wait_for_absent !== undefined && !(updates && needs.includes("absent-devices"))) return false;
+  return !stores_statistics || (privacy === "open" && needs.includes("stored-statistics"));
+}
+
+export function isValidTask(task) {
+  return [hasValidTarget, hasValidColumns, hasValidEncodedFeatures, hasValidPrivacy, hasValidPolicy].every((check) => check(task));
 }
 
 /**
@@ -134,7 +142,7 @@ function readTask(structure, card) {
   const { model, settings = {} } = opened.value;
   const allowed = Object.keys(MODELS[model][1] ?? {});
   if (!Object.keys(settings).every((name) => allowed.includes(name))) throw new EncodingError("OutOfBounds", "unsupported model setting");
-  if (![hasValidTarget, hasValidColumns, hasValidEncodedFeatures, hasValidPrivacy].every((check) => check(opened.value)))
-    throw new EncodingError("OutOfBounds", "invalid task");
-  return { ...opened, card, isLegacyEncoding: opened.isLegacyEncoding && !opened.value.needs && opened.value.privacy === "open" };
+  if (!isValidTask(opened.value)) throw new EncodingError("OutOfBounds", "invalid task");
+  const hasLaterFields = ["needs", ...Object.keys(LATER_TASK_FIELDS)].some((name) => name in opened.value);
+  return { ...opened, card, isLegacyEncoding: opened.isLegacyEncoding && !hasLaterFields && opened.value.privacy === "open" };
 }
