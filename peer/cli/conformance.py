@@ -5,25 +5,24 @@ from __future__ import annotations
 import json
 import secrets
 import shlex
-import shutil
 import subprocess
 import time
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ..terminal.output import CommandOutput, get_output, plural
+from ..terminal.output import get_output, plural
+from .conformance_check import check
+from .conformance_options import add_shared_options, check_report_paths, find_exit_code, parse_command, print_outcome, write_reports
 from .root_command import Command, Group
 
 if TYPE_CHECKING:
     from protocol.conformance.case import Role
     from protocol.conformance.fixtures import Kit
     from protocol.conformance.runner import CaseOutcome
-
-DIAL_TIMEOUT_S: Final = 60.0
-"""Time to wait for a target to connect. It equals the target's maximum backoff after failed attempts."""
 
 INVITE_TIMEOUT_S: Final = 30.0
 """Timeout for the command that prints an invite."""
@@ -39,11 +38,15 @@ def conformance() -> None:
     """Test an implementation in any language against each clause of the protocol specification.
 
     \b
+    chinwag conformance check --peer COMMAND   start an implementation and test a level
     chinwag conformance prepare DIR            key, certificates, task and rows for the target
     chinwag conformance run DIR --target HOST:PORT --out ours.json
     chinwag conformance matrix ours.json theirs.json --html matrix.html
     chinwag conformance vectors export DIR     test vectors for offline use
     """
+
+
+conformance.add_command(check)
 
 
 @conformance.command(cls=Command)
@@ -81,9 +84,6 @@ def prepare(folder: Path) -> None:
     multiple=True,
     help="Profile to run (default: all).",
 )
-@click.option("--only", multiple=True, metavar="ID", help="Run only this case, clause or section, e.g. 3.2.3/1, 3.2.3 or 3.2.")
-@click.option("--strict", "is_strict", is_flag=True, help="Treat a violated SHOULD requirement as a failure.")
-@click.option("--dry-run", "is_dry", is_flag=True, help="List the cases; no target is needed.")
 @click.option(
     "--invite", "links", metavar="LINK", multiple=True, help="An invite issued by the target, used for one case of the join profile."
 )
@@ -91,13 +91,10 @@ def prepare(folder: Path) -> None:
 @click.option(
     "--owner", metavar="COMMAND", help="Command that acts as the target's owner in the owner profile. See docs/development/conformance.md."
 )
-@click.option("--out", type=click.Path(dir_okay=False, path_type=Path), help="Write the results as JSON for the matrix command.")
 @click.option(
     "--timeout", "timeout_s", type=click.FloatRange(0.05), default=2.0, show_default=True, help="Seconds to wait for each response."
 )
-@click.option("--name", help="Name of the target in reports (default: its address or command).")
-@click.option("--junit", type=click.Path(dir_okay=False, path_type=Path), help="Write the results as JUnit XML.")
-@click.option("--html", "page", type=click.Path(dir_okay=False, path_type=Path), help="Write the results as an HTML page.")
+@add_shared_options
 def run(folder: Path | None, profiles: tuple[str, ...], only: tuple[str, ...], is_dry: bool, **options: Any) -> int:
     """Run the test cases against a target configured from DIR.
 
@@ -105,14 +102,12 @@ def run(folder: Path | None, profiles: tuple[str, ...], only: tuple[str, ...], i
     """
     from protocol.conformance.case import PROFILES, Behaviour
     from protocol.conformance.cases import cases
-    from protocol.conformance.report import case_to_dict, dump_run, format_junit
+    from protocol.conformance.report import case_to_dict
     from protocol.conformance.runner import run as run_cases
     from protocol.conformance.runner import select_cases
     from protocol.conformance.transports import OwnerCommand
 
     from ..api_client import ControlError, Exit
-    from ..home.atomic_files import write_atomic
-    from .conformance_html import render_conformance_page
 
     out = get_output()
     roles = _select_roles(options)
@@ -125,13 +120,11 @@ def run(folder: Path | None, profiles: tuple[str, ...], only: tuple[str, ...], i
         return 0
     if folder is None:
         raise ControlError("Specify the folder that the target was prepared with.", "chinwag conformance prepare DIR", Exit.USAGE)
-    for path in (options["out"], options["junit"], options["page"]):
-        if path and not path.absolute().parent.is_dir():
-            raise ControlError(f"There is no folder {path.parent} to write {path.name} into.", None, Exit.USAGE)
+    check_report_paths(options)
     kit = _build_kit(_load_secret(folder))
     kit.invites = _make_invite_source(options["links"], options["invite_command"])
     if options["owner"]:
-        kit.owner = OwnerCommand(_parse_command(options["owner"]), str(folder.absolute()))
+        kit.owner = OwnerCommand(parse_command(options["owner"]), str(folder.absolute()))
     if options["relay"]:
         from protocol.conformance.broker import BrokerConnector
 
@@ -142,17 +135,23 @@ def run(folder: Path | None, profiles: tuple[str, ...], only: tuple[str, ...], i
     if options["listen"]:
         out.note("Tell the target to dial: " + " ".join(connector.addresses))
     outcomes: list[CaseOutcome] = []
-    for outcome in run_cases(picked, kit, connector, timeout_s=options["timeout_s"], is_strict=options["is_strict"]):
+    settings = {name: options[name] for name in ("timeout_s", "is_strict", "is_traced")}
+    for outcome in run_cases(picked, kit, connector, **settings):
         outcomes.append(outcome)
-        _print_outcome(out, outcome)
-    files = {"junit": format_junit(outcomes, name), "page": render_conformance_page({name: outcomes}), "out": dump_run(outcomes, name)}
-    for option, content in files.items():
-        if options[option]:
-            write_atomic(options[option], content.encode())
-    failed, unimplemented = (sum(o.behaviour is b for o in outcomes) for b in (Behaviour.FAILED, Behaviour.UNIMPLEMENTED))
-    rest = f", {unimplemented} not implemented" if unimplemented else ""
-    out.print_info(f"{plural(len(outcomes), 'case')}, {f'{failed} failed' if failed else 'none failed'}{rest}")
-    return 1 if failed else 0
+        print_outcome(out, outcome)
+    write_reports(outcomes, name, options)
+    counts = Counter(outcome.behaviour for outcome in outcomes)
+    summary = [plural(len(outcomes), "case"), f"{counts[Behaviour.FAILED] or 'none'} failed"]
+    if counts[Behaviour.ERROR]:
+        summary.append(plural(counts[Behaviour.ERROR], "error"))
+    if counts[Behaviour.UNIMPLEMENTED]:
+        summary.append(f"{counts[Behaviour.UNIMPLEMENTED]} not implemented")
+    out.print_info(", ".join(summary))
+    if options["is_strict"] and counts[Behaviour.UNIMPLEMENTED] == len(outcomes):
+        raise ControlError("None of the selected cases could run.", None, Exit.USAGE)
+    if counts[Behaviour.UNIMPLEMENTED]:
+        out.next("chinwag conformance check --peer COMMAND", "to learn which tasks the target can join")
+    return find_exit_code(outcomes)
 
 
 @conformance.command(cls=Command)
@@ -165,7 +164,6 @@ def matrix(runs: tuple[Path, ...], page: Path) -> int:
 
     The page has a row per case and a column per target. Runs with the same name share a column. The exit code is 1 if any case failed.
     """
-    from protocol.conformance.case import Behaviour
     from protocol.conformance.report import load_run
 
     from ..api_client import ControlError, Exit
@@ -181,7 +179,7 @@ def matrix(runs: tuple[Path, ...], page: Path) -> int:
             raise ControlError(f"{path} cannot be read: {error}.", "chinwag conformance run DIR … --out FILE.json", Exit.USAGE) from None
         columns.setdefault(name, []).extend(outcomes)
     write_atomic(page, render_page(columns).encode())
-    counts = {name: sum(o.behaviour is Behaviour.FAILED for o in outcomes) for name, outcomes in columns.items()}
+    counts = {name: sum(o.is_failed for o in outcomes) for name, outcomes in columns.items()}
     lines = [
         f"{name}: {plural(len(columns[name]), 'case')}, {f'{count} failed' if count else 'none failed'}" for name, count in counts.items()
     ]
@@ -199,8 +197,8 @@ def vectors() -> None:
 def export(folder: Path) -> None:
     """Write the test vectors to DIR as JSON.
 
-    The vectors cover structures, frames, payloads, signed envelopes, exchanges and invalid input. They are deterministic for a given
-    version of Chinwag. index.json describes each file.
+    The vectors cover structures, frames, payloads, signed envelopes, exchanges, statistics, secure sessions and invalid input. They are
+    deterministic for a given version of Chinwag. index.json describes each file.
     """
     from protocol.conformance.vectors import generate_vectors
 
@@ -214,15 +212,6 @@ def export(folder: Path) -> None:
     out.print_result(
         {"folder": str(folder.absolute()), "files": sorted(files)}, f"{folder}: {plural(len(files), 'file')}, begin with index.json"
     )
-
-
-def _print_outcome(out: CommandOutput, outcome: CaseOutcome) -> None:
-    from protocol.conformance.case import Behaviour
-    from protocol.conformance.report import outcome_to_dict
-
-    verdict = out.bad(outcome.behaviour.value) if outcome.behaviour is Behaviour.FAILED else out.good(outcome.behaviour.value)
-    line = f"{outcome.case.id:9} {verdict:14} {outcome.ending.value:10} {outcome.case.name}"
-    out.print_result(outcome_to_dict(outcome), line + (f"\n          {outcome.says}" if outcome.says else ""))
 
 
 def _load_secret(folder: Path) -> dict[str, Any]:
@@ -258,6 +247,7 @@ def _select_roles(options: dict[str, Any]) -> list[Role]:
 def _make_connector(options: dict[str, Any], count: int) -> tuple[Any, str]:
     """Return a connector to the implementation under test, and its display name. `count` is the number of test cases to run."""
     from protocol.conformance.case import Unclean
+    from protocol.conformance.managed_runs import DIAL_TIMEOUT_S
     from protocol.conformance.transports import JoinerLauncher, ListeningConnector, StdioConnector, TcpConnector
 
     from ..api_client import ControlError, Exit
@@ -267,7 +257,7 @@ def _make_connector(options: dict[str, Any], count: int) -> tuple[Any, str]:
         raise ControlError("Specify the target with exactly one of --target, --listen, --stdio, --join and --relay.", None, Exit.USAGE)
     location = options[given[0]]
     if given[0] in ("stdio", "join"):
-        argv = _parse_command(location)
+        argv = parse_command(location)
         return (StdioConnector if given[0] == "stdio" else JoinerLauncher)(argv), options["name"] or location
     host, _, port = location.rpartition(":")
     if not port.isdecimal() or int(port) > 65535:
@@ -283,36 +273,26 @@ def _make_connector(options: dict[str, Any], count: int) -> tuple[Any, str]:
     return connector, name
 
 
-def _parse_command(command: str) -> list[str]:
-    """Split a shell command into arguments. Raise ControlError if it is malformed or its program does not exist."""
-    from ..api_client import ControlError, Exit
-
-    try:
-        argv = shlex.split(command)
-    except ValueError as error:
-        raise ControlError(f"{command!r} is not a valid command: {error}.", None, Exit.USAGE) from None
-    if not argv or shutil.which(argv[0]) is None:
-        raise ControlError(f"There is no program {command!r}.", None, Exit.USAGE)
-    return argv
-
-
 def _make_invite_source(links: tuple[str, ...], command: str | None) -> Callable[[bool], str | None]:
     """Return a function that supplies a fresh invite link for joining the network of the implementation under test.
 
     The function runs `command` to obtain a link. If there is no command, it uses each of `links` once and then returns None.
     """
-    from ..api_client import ControlError, Exit
+    from protocol.conformance.case import SetupFailed
 
     unused = list(links)
-    program = _parse_command(command) if command is not None else []
+    program = parse_command(command) if command is not None else []
 
     def next_invite(may_invite: bool) -> str | None:
         if command is None:
             return unused.pop(0) if unused and not may_invite else None
         argv = [*program, *(["--may-invite"] if may_invite else [])]
-        done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=INVITE_TIMEOUT_S)
+        try:
+            done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=INVITE_TIMEOUT_S)
+        except subprocess.TimeoutExpired:
+            raise SetupFailed(f"{shlex.join(argv)} did not finish within {INVITE_TIMEOUT_S:g} s") from None
         if link := next((word for word in done.stdout.split() if word.startswith("chinwag:")), None):
             return link
-        raise ControlError(f"{shlex.join(argv)} printed no invite: {(done.stderr or done.stdout).strip() or 'nothing'}", None, Exit.USAGE)
+        raise SetupFailed(f"{shlex.join(argv)} printed no invite: {(done.stderr or done.stdout).strip() or 'nothing'}")
 
     return next_invite

@@ -8,6 +8,8 @@ from html import escape
 from typing import Final
 
 from protocol.conformance.case import PROFILES, Behaviour, Case, Ending, Role, id_sort_key, load_clauses
+from protocol.conformance.cases import cases
+from protocol.conformance.levels import judge_levels
 from protocol.conformance.runner import CaseOutcome
 
 from ..pages import html_layout
@@ -16,6 +18,7 @@ from ..terminal.output import plural
 CSS_CLASSES: Final[Mapping[Behaviour | Ending, str]] = {
     Behaviour.OK: "soft",
     Behaviour.FAILED: "failed",
+    Behaviour.ERROR: "failed",
     Ending.CLEAN: "soft",
     Ending.NONE: "soft",
     Ending.WRONG_CODE: "attention",
@@ -39,19 +42,19 @@ def render_conformance_page(runs: Mapping[str, Sequence[CaseOutcome]]) -> str:
     targets = list(runs)
     by_id = {name: {o.case.id: o for o in outcomes} for name, outcomes in runs.items()}
     cases_by_id = {o.case.id: o.case for outcomes in runs.values() for o in outcomes}
-    blocks = [_render_summary(runs)]
+    blocks = [_render_levels(runs), _render_summary(runs)]
     for clause in sorted({case.clause for case in cases_by_id.values()}, key=id_sort_key):
         clause_cases = [case for case in cases_by_id.values() if case.clause == clause]
         counts = Counter(o.behaviour for name in targets for case in clause_cases if (o := by_id[name].get(case.id)))
         rows = "".join(_render_row(case, [by_id[name].get(case.id) for name in targets]) for case in clause_cases)
-        opened = " open" if counts[Behaviour.FAILED] else ""
+        opened = " open" if counts[Behaviour.FAILED] or counts[Behaviour.ERROR] else ""
         requirement = escape(load_clauses().get(clause, "no clause of this version"))
         blocks.append(
             f'<details{opened}><summary><b>{escape(clause)}</b> {_render_counts(counts)} <span class="soft '
             f'words">{requirement}</span></summary>'
             f'<p class="soft">{requirement}</p>{_render_table("case", targets, rows)}</details>'
         )
-    failed = [sum(o.behaviour is Behaviour.FAILED for o in outcomes) for outcomes in runs.values()]
+    failed = [sum(o.is_failed for o in outcomes) for outcomes in runs.values()]
     where = f", at {sum(map(bool, failed))} of {plural(len(targets), 'target')}" if len(targets) > 1 and any(failed) else ""
     headline = f"{plural(sum(failed), 'case') if any(failed) else 'No case'} failed{where}."
     head = (
@@ -68,6 +71,16 @@ def _render_table(heading: str, targets: Sequence[str], rows: str) -> str:
         f'<div class="scroll"><table class="matrix" style="--targets:{len(targets)}"><thead><tr>{top}</tr></thead>'
         f"<tbody>{rows}</tbody></table></div>"
     )
+
+
+def _render_levels(runs: Mapping[str, Sequence[CaseOutcome]]) -> str:
+    """Render an HTML table that says which levels each implementation reaches."""
+    columns = [judge_levels(cases(), outcomes) for outcomes in runs.values()]
+    rows = []
+    for results in zip(*columns, strict=True):
+        cells = "".join(f"<td>{escape(result.describe())}</td>" for result in results)
+        rows.append(f"<tr><td>{results[0].level.name}</td>{cells}</tr>")
+    return f"<section>{_render_table('level', list(runs), ''.join(rows))}</section>"
 
 
 def _render_summary(runs: Mapping[str, Sequence[CaseOutcome]]) -> str:

@@ -2,7 +2,7 @@
 
 A case is a function of a `Trial` that checks one SPEC clause and raises a `Verdict` on failure. It is graded on the tested peer's
 behaviour and on how the connection ended. Ids such as 3.2.3/2 are stable and recorded in ids.txt. The requirement text is read from
-SPEC.md, so reports cannot diverge from the specification.
+the specification, so reports cannot diverge from it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from .specification import read_specification
 if TYPE_CHECKING:
     from .peer_test_harness import Trial
 
-PROFILES: Final = ("core", "exchange", "join", "records", "owner", "relay")
+PROFILES: Final = ("core", "exchange", "join", "records", "owner", "relay", "network")
 
 CLAUSE: Final = re.compile(r"^\*\*(\d+\.\d+\.\d+)\*\* (.*?)(?=\n\n|\Z)", re.M | re.S)
 
@@ -41,6 +41,8 @@ class Role(Enum):
     JOINER = "joiner"
     RELAYED = "relayed"
     """The target is reached through an MQTT broker."""
+    PARTICIPANT = "participant"
+    """The target has joined a network of real daemons."""
 
 
 class Behaviour(Enum):
@@ -52,6 +54,8 @@ class Behaviour(Enum):
     UNIMPLEMENTED = "UNIMPLEMENTED"
     """The target does not support the feature."""
     FAILED = "FAILED"
+    ERROR = "ERROR"
+    """A program that the case depends on crashed or timed out, so nothing is known about the target."""
 
 
 class Ending(Enum):
@@ -83,6 +87,12 @@ class Unimplemented(Verdict):
     """A conformance test is skipped because the tested peer or the test setup lacks a feature that it needs."""
 
     behaviour = Behaviour.UNIMPLEMENTED
+
+
+class SetupFailed(Verdict):
+    """A program that acts as the target's owner, or that runs beside the target, crashed or timed out."""
+
+    behaviour = Behaviour.ERROR
 
 
 class WrongCode(Verdict):
@@ -142,6 +152,8 @@ class Case:
     """True if the case must run first in its section, because other cases change the state it checks."""
     is_last: bool = False
     """True if the case must run last, because it drops all of the target's connections."""
+    is_optional: bool = False
+    """True if no conformance level requires the case, although one requires its clause."""
 
     @property
     def key(self) -> Key:
@@ -172,13 +184,14 @@ def case(
     is_slow: bool = False,
     is_early: bool = False,
     is_last: bool = False,
+    is_optional: bool = False,
 ) -> Callable[[Script], Script]:
     """Return a decorator that registers a function as a conformance test of a specification clause."""
     assert clause in load_clauses(), f"SPEC has no clause {clause}"
     assert profile in PROFILES
 
     def register(run: Script) -> Script:
-        REGISTERED.append(Case(f"{clause}/?", name, profile, role, level, run, is_slow, is_early, is_last))
+        REGISTERED.append(Case(f"{clause}/?", name, profile, role, level, run, is_slow, is_early, is_last, is_optional))
         return run
 
     return register
@@ -225,7 +238,7 @@ def load_ids() -> dict[Key, int]:
 
 @cache
 def load_clauses() -> dict[str, str]:
-    """Return the text of each SPEC.md clause as a single line, keyed by clause number."""
+    """Return the text of each clause as a single line, keyed by clause number."""
     text = read_specification()
     return {number: " ".join(words.split()) for number, words in CLAUSE.findall(text)}
 

@@ -47,6 +47,7 @@ from protocol.wire import WireError
 from ..capabilities import pack_capabilities, unpack_capabilities
 from .case import Failed, Hung, Unclean, Unimplemented, WrongCode
 from .fixtures import Kit
+from .frame_trace import FrameTrace, TracedConnection
 
 UNSOLICITED: Final = (
     Entry,
@@ -66,6 +67,9 @@ UNSOLICITED: Final = (
     Witness,
 )
 """Messages that a target may send at any time."""
+
+MAX_BYTEWISE_S: Final = 3.0
+"""Time after which bytes follow each other without a pause. On a busy computer the pauses would outlast a handshake (SPEC 3.5.1)."""
 
 M = TypeVar("M", bound=Message)
 
@@ -120,10 +124,17 @@ class Trial:
     """Lock held while a case depends on whether an invite is open."""
     wires: list[Wire] = field(default_factory=list)
     borrowed: list[Identity] = field(default_factory=list)
+    trace: FrameTrace | None = None
 
     def dial(self, identity: Identity | None) -> Wire:
         """Open a connection without exchanging any messages."""
-        wire = Wire(self.connector.open(identity), self.clock, self.timeout_s)
+        return self.attach(self.connector.open(identity))
+
+    def attach(self, link: ByteStream) -> Wire:
+        """Return a framed connection over an open stream. It is closed when the case ends."""
+        wire = Wire(link, self.clock, self.timeout_s)
+        if self.trace is not None:
+            wire.trace = self.trace.add_connection()
         self.wires.append(wire)
         return wire
 
@@ -167,9 +178,12 @@ class Wire:
     is_closed: bool = False
     """True if the target closed the connection with the expected code."""
     reader: FrameReader = field(default_factory=FrameReader)
+    trace: TracedConnection | None = None
 
     def send(self, data: bytes) -> None:
         """Send raw bytes to the tested peer. A lost connection is not raised here, but reported by the next attempt to receive."""
+        if self.trace is not None:
+            self.trace.record_sent(data)
         try:
             self.link.send(data)
         except OSError:
@@ -180,9 +194,11 @@ class Wire:
 
     def send_bytewise(self, data: bytes, pause_s: float = 0.01) -> None:
         """Send data one byte at a time, pausing so that each byte is delivered separately."""
+        deadline = self.clock() + MAX_BYTEWISE_S
         for byte in data:
             self.send(bytes([byte]))
-            self.pause(pause_s)
+            if self.clock() < deadline:
+                self.pause(pause_s)
 
     def pause(self, seconds: float) -> None:
         """Wait for the given time, queueing any messages that arrive."""
@@ -193,14 +209,14 @@ class Wire:
             elif data == b"":
                 return
 
-    def next(self, timeout_s: float | None = None) -> Message | Chunk | None:
+    def next(self, timeout_s: float | None = None, what: str = "any message") -> Message | Chunk | None:
         """Return the next message, or None on disconnect. Raises Hung on timeout and Failed for an invalid frame."""
         deadline = self.clock() + (self.timeout_s if timeout_s is None else timeout_s)
         while not self.inbox:
             left = deadline - self.clock()
             data = self.link.receive(max(left, 0.0)) if left > 0 else None
             if data is None:
-                raise Hung("the target did not respond in time")
+                raise Hung(f"timed out waiting for {what}")
             if data == b"":
                 self.is_over = True
                 return None
@@ -208,6 +224,8 @@ class Wire:
         return self.inbox.pop(0)
 
     def _decode(self, data: bytes) -> None:
+        if self.trace is not None:
+            self.trace.record_received(data)
         try:
             for frame in self.reader.receive(data):
                 if frame.type == CHUNK_TYPE:
@@ -221,7 +239,7 @@ class Wire:
         """Return the next message that satisfies `wanted`, answering PING and FETCH and skipping unsolicited messages."""
         deadline = self.clock() + (self.timeout_s if timeout_s is None else timeout_s)
         while True:
-            message = self.next(max(deadline - self.clock(), 0.0))
+            message = self.next(max(deadline - self.clock(), 0.0), what)
             match message:
                 case None:
                     raise Unclean(f"the target disconnected instead of {what}")
@@ -250,7 +268,7 @@ class Wire:
         """Receive and reassemble a chunked payload of `size` bytes for the exchange `xid`."""
         buffer = b""
         while len(buffer) < size:
-            chunk: Chunk = self.expect_matching(lambda message: isinstance(message, Chunk), "a chunk")
+            chunk: Chunk = self.expect_matching(lambda message: isinstance(message, Chunk), f"a chunk after {len(buffer)} of {size} bytes")
             if chunk.xid != xid:
                 raise Failed("a chunk of another xid came in between")
             if not chunk.data:
@@ -262,9 +280,10 @@ class Wire:
 
     def expect_close(self, *codes: CloseCode, timeout_s: float | None = None) -> None:
         """Check that the tested peer sends CLOSE with one of `codes` and then disconnects without sending more."""
+        wanted = " or ".join(c.name for c in codes)
         deadline = self.clock() + (self.timeout_s if timeout_s is None else timeout_s)
         while True:
-            message = self.next(max(deadline - self.clock(), 0.0))
+            message = self.next(max(deadline - self.clock(), 0.0), f"CLOSE {wanted}")
             if isinstance(message, Close):
                 break
             if message is None:
@@ -272,16 +291,15 @@ class Wire:
             if not isinstance(message, (*UNSOLICITED, Fetch)):
                 raise Failed(f"the target sent {type(message).__name__} instead of CLOSE")
         if message.code not in [int(c) for c in codes]:
-            wanted = " or ".join(c.name for c in codes)
             raise WrongCode(f"the target closed with code {message.code}; expected {wanted}")
-        after = self.next(max(deadline - self.clock(), self.timeout_s))
+        after = self.next(max(deadline - self.clock(), self.timeout_s), "the end of the connection after CLOSE")
         if after is not None:
             raise Failed(f"the target sent {type(after).__name__} after CLOSE")
         self.is_closed = True
 
     def expect_disconnect(self, timeout_s: float | None = None) -> None:
         """Check that the tested peer disconnects without sending anything."""
-        message = self.next(timeout_s)
+        message = self.next(timeout_s, "the end of the connection")
         if message is not None:
             raise Failed(f"the target sent {type(message).__name__}")
 

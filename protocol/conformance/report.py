@@ -1,4 +1,4 @@
-"""JSON and JUnit reports of conformance runs, and the coverage of SPEC.md clauses."""
+"""JSON and JUnit reports of conformance runs, and the coverage of the specification's clauses."""
 
 from __future__ import annotations
 
@@ -10,8 +10,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 from xml.sax.saxutils import quoteattr
 
+from .arithmetic_clauses import explain_missing_cases, is_arithmetic
 from .case import PROFILES, Behaviour, Case, Ending, Level, Role, iter_must_clauses, load_clauses
+from .cases import cases as list_cases
+from .levels import judge_levels
 from .runner import CaseOutcome
+from .untestable_clauses import UNTESTABLE
 
 if TYPE_CHECKING:
     from .peer_test_harness import Trial
@@ -25,12 +29,15 @@ def outcome_to_dict(outcome: CaseOutcome) -> dict[str, Any]:
         "ending": outcome.ending.value,
         "says": outcome.says,
         "seconds": round(outcome.seconds, 3),
+        "frames": list(outcome.frames),
     }
 
 
 def dump_run(outcomes: Sequence[CaseOutcome], target: str) -> str:
     """Serialize a run's outcomes as JSON that `load_run` can read."""
-    return json.dumps({"target": target, "outcomes": [outcome_to_dict(o) for o in outcomes]}, indent=1, ensure_ascii=False) + "\n"
+    levels = [result.to_dict() for result in judge_levels(list_cases(), outcomes)]
+    run = {"target": target, "levels": levels, "outcomes": [outcome_to_dict(outcome) for outcome in outcomes]}
+    return json.dumps(run, indent=1, ensure_ascii=False) + "\n"
 
 
 def load_run(text: str) -> tuple[str, list[CaseOutcome]]:
@@ -75,7 +82,8 @@ def format_junit(outcomes: Sequence[CaseOutcome], target: str) -> str:
         of_profile = [o for o in outcomes if o.case.profile == profile]
         failed, skipped = (sum(o.behaviour is b for o in of_profile) for b in (Behaviour.FAILED, Behaviour.UNIMPLEMENTED))
         lines = [_testcase(o, target) for o in of_profile]
-        head = f'<testsuite name="{profile}" tests="{len(of_profile)}" failures="{failed}" skipped="{skipped}">'
+        errors = sum(o.behaviour is Behaviour.ERROR for o in of_profile)
+        head = f'<testsuite name="{profile}" tests="{len(of_profile)}" failures="{failed}" skipped="{skipped}" errors="{errors}">'
         suites.append("\n".join([head, *lines, "</testsuite>"]))
     return '<?xml version="1.0" encoding="UTF-8"?>\n<testsuites>\n' + "\n".join(suites) + "\n</testsuites>\n"
 
@@ -87,6 +95,8 @@ def _testcase(outcome: CaseOutcome, target: str) -> str:
     match outcome.behaviour:
         case Behaviour.FAILED:
             return f"{head}><failure message={message}>{html.escape(outcome.case.requirement)}</failure></testcase>"
+        case Behaviour.ERROR:
+            return f"{head}><error message={message}/></testcase>"
         case Behaviour.UNIMPLEMENTED:
             return f"{head}><skipped message={message}/></testcase>"
     return head + "/>"
@@ -96,21 +106,24 @@ def _testcase(outcome: CaseOutcome, target: str) -> str:
 
 
 def find_uncovered_clauses(cases: Iterable[Case]) -> list[str]:
-    """Return the testable MUST clauses of the specification that no conformance test covers."""
-    from .untestable_clauses import UNTESTABLE
-
+    """Return the MUST clauses and the arithmetic clauses that have neither a case nor a recorded reason for lacking one."""
     covered = {case.clause for case in cases}
-    return [number for number in iter_must_clauses() if number not in covered and number not in UNTESTABLE]
+    required = {*iter_must_clauses(), *filter(is_arithmetic, load_clauses())}
+    return sorted(number for number in required - covered if _explain_gap(number) is None)
+
+
+def _explain_gap(clause: str) -> str | None:
+    return UNTESTABLE.get(clause) or explain_missing_cases(clause)
 
 
 def format_coverage(cases: Iterable[Case]) -> str:
-    """Return a Markdown table of the normative clauses, each with its case count or the reason it is untestable."""
-    from .untestable_clauses import UNTESTABLE
-
+    """Return a Markdown table of the normative and arithmetic clauses, each with its case count or the reason why it has no case."""
     counts = Counter(case.clause for case in cases)
     lines = ["| clause | requires | cases |", "|---|---|---|"]
     for number, words in load_clauses().items():
-        verbs = [verb for verb in ("MUST", "SHOULD") if re.search(rf"\b{verb}\b", words)]
-        if verbs:
-            lines.append(f"| {number} | {', '.join(verbs)} | {counts[number] or UNTESTABLE.get(number, '–')} |")
+        demands = [verb for verb in ("MUST", "SHOULD") if re.search(rf"\b{verb}\b", words)]
+        if is_arithmetic(number):
+            demands.append("arithmetic")
+        if demands:
+            lines.append(f"| {number} | {', '.join(demands)} | {counts[number] or _explain_gap(number) or '–'} |")
     return "\n".join(lines) + "\n"

@@ -13,6 +13,7 @@ from protocol.messages import Hello
 
 from .case import Behaviour, Case, Ending, Level, NotRun, Role, Verdict, id_sort_key
 from .fixtures import Kit
+from .frame_trace import FrameTrace
 from .peer_test_harness import Connector, Trial
 
 TIMEOUT_S: Final = 2.0
@@ -31,10 +32,16 @@ class CaseOutcome:
     ending: Ending
     says: str
     seconds: float
+    frames: tuple[str, ...] = ()
+    """One line for each frame that was sent or received, if the run is traced."""
 
     @property
     def is_passed(self) -> bool:
         return self.behaviour in (Behaviour.OK, Behaviour.NON_STRICT)
+
+    @property
+    def is_failed(self) -> bool:
+        return self.behaviour in (Behaviour.FAILED, Behaviour.ERROR)
 
 
 LATE_SECTIONS: Final = ([5, 9], [5, 10])
@@ -47,16 +54,16 @@ def select_cases(cases: Iterable[Case], profiles: Iterable[str], role: Role, onl
     `only` restricts them to ids, clauses or sections ("3.2.3/1", "3.2.3", "3.2").
     """
     wanted, profiles = list(only), set(profiles)
-    return [c for c in cases if c.profile in profiles and c.role is role and (not wanted or any(_matches_filter(c, w) for w in wanted))]
+    return [c for c in cases if c.profile in profiles and c.role is role and (not wanted or any(matches_filter(c, w) for w in wanted))]
 
 
-def _matches_filter(case: Case, wanted: str) -> bool:
+def matches_filter(case: Case, wanted: str) -> bool:
     return case.id == wanted or case.clause == wanted or case.clause.startswith(wanted + ".")
 
 
 def run(
     cases: Iterable[Case], kit: Kit, connector: Connector, *, timeout_s: float = TIMEOUT_S, is_strict: bool = False,
-    clock: Callable[[], float] = time.monotonic, wall: Callable[[], float] = time.time,
+    clock: Callable[[], float] = time.monotonic, wall: Callable[[], float] = time.time, is_traced: bool = False,
 ) -> Iterator[CaseOutcome]:  # fmt: skip
     """Run cases and yield their outcomes. Slow cases run in background threads, and the rest run sequentially.
 
@@ -70,7 +77,7 @@ def run(
     invite_lock = RLock()
 
     def trial() -> Trial:
-        return Trial(kit, connector, clock, timeout_s, wall, invite_lock)
+        return Trial(kit, connector, clock, timeout_s, wall, invite_lock, trace=FrameTrace(clock) if is_traced else None)
 
     def run_one(case: Case) -> CaseOutcome:
         return _run_case(case, trial(), is_strict)
@@ -132,4 +139,5 @@ def _run_case(case: Case, trial: Trial, is_strict: bool) -> CaseOutcome:
         behaviour, ending, message = Behaviour.NON_STRICT if is_lenient else verdict.behaviour, verdict.ending, str(verdict)
     finally:
         trial.end()
-    return CaseOutcome(case, behaviour, ending, message, trial.clock() - began)
+    frames = tuple(trial.trace.lines) if trial.trace is not None else ()
+    return CaseOutcome(case, behaviour, ending, message, trial.clock() - began, frames)

@@ -25,7 +25,7 @@ from zeroconf import ServiceBrowser, ServiceInfo, Zeroconf
 
 from protocol.identity import Identity
 
-from .case import Hung, NotRun, Unclean, Unimplemented
+from .case import Hung, NotRun, SetupFailed, Unclean, Unimplemented
 from .peer_test_harness import ByteStream
 
 ALPN: Final = "chinwag/1"
@@ -42,6 +42,12 @@ LINGER_S: Final = 2.0
 
 POLL_S: Final = 0.1
 """Interval for checking whether a process exited without dialling."""
+
+FIRST_CRASH_CODE: Final = 126
+"""Shells use the exit codes from this one on for a program that cannot be run or that a signal has killed."""
+
+PYTHON_TRACEBACK: Final = "Traceback (most recent call last)"
+"""The sign of an uncaught exception, whose exit code 1 would otherwise mean that the action is unsupported."""
 
 
 def describe_error(error: Exception) -> str:
@@ -380,7 +386,7 @@ class OwnerCommand:
     """Performs user actions on the tested peer, such as accepting a task or restarting, by running an external command.
 
     The appended arguments are `accept TASK FILE.csv SHARE` (the holdout fraction), `leave TASK`, `erase TASK` or `restart`. Exit code 0
-    means success. CSV files are kept in `folder`.
+    means success, and a crash or timeout raises SetupFailed. CSV files are kept in `folder`.
     """
 
     command: Sequence[str]
@@ -393,7 +399,11 @@ class OwnerCommand:
         try:
             done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=self.patience_s)
         except subprocess.TimeoutExpired:
-            return f"the owner's program timed out on {action}"
+            raise SetupFailed(f"the owner's program did not finish {action} within {self.patience_s:g} s") from None
+        except OSError as error:
+            raise SetupFailed(f"the owner's program cannot be started: {describe_error(error)}") from None
+        if done.returncode < 0 or done.returncode >= FIRST_CRASH_CODE or PYTHON_TRACEBACK in done.stderr:
+            raise SetupFailed(f"the owner's program crashed on {action} with status {done.returncode}. {done.stderr[-300:]}".strip())
         return None if done.returncode == 0 else f"the owner's program cannot {action}: {(done.stderr or done.stdout).strip()}"
 
 

@@ -1,4 +1,4 @@
-"""Language-independent test vectors for checking an implementation offline (SPEC 2 to 6).
+"""Language-independent test vectors for checking an implementation offline.
 
 The files are JSON, with bytes in lowercase hex, and `index.json` documents their fields. They are generated from fixed seeds, so each
 version of the reference implementation reproduces them byte for byte.
@@ -44,6 +44,7 @@ from .cases import weak_keys
 from .cases.sample_messages import iter_malformed, pack, sample_messages, to_fields
 from .fixtures import ROWS, STATISTICS, Kit
 from .secagg_vectors import iter_aggregation_vectors, iter_point_vectors
+from .statistics_vectors import iter_session_vectors, iter_statistics_vectors
 
 MADE_AT: Final = 1_800_000_000
 
@@ -70,6 +71,13 @@ ABOUT: Final[Mapping[str, str]] = {
     "seal) and shows; the first 32 bytes of the `mask` of each of the `pairs`; the `total`, and the mean that it is. Numbers are 8 bytes "
     "each, little-endian. SPEC 5.9.",
     "points.json": "Digests of the `arrays` that a step of such a sum begins with. SPEC 5.9.6.",
+    "statistics.json": "From rows to statistics, for each `model`: a task's `card`, a table as `csv`, the `schema`, and the `statistics` "
+    "in manifest order, to 12 digits. SPEC 7.1.9 to 7.1.11, 7.3.",
+    "sessions.json": "The first session of a default secure task. Each of the `members` has a table, its signed `statements`, the `seed` "
+    "of its X25519 key, its `entry` and its standardized `statistics` to 12 digits. They agree on the `version`, `permit` and cohort "
+    "digest `roster`. Both `steps` give each member's `inputs` and `masked` inputs and their `total`, as 8-byte little-endian words. "
+    "The total of step 0 gives exactly these `moments`. Step 1 encodes the `statistics` as listed, with `fractional_bits`, or in limbs "
+    "if that is null. `result` is what the members serve. SPEC 10.1, 10.2, 11.2, 11.3, 20.1.",
 }
 
 
@@ -90,6 +98,8 @@ def generate_vectors() -> dict[str, bytes]:
         "exchanges.json": list(_exchange_vectors(kit)),
         "sums.json": list(iter_aggregation_vectors(kit)),
         "points.json": list(iter_point_vectors()),
+        "statistics.json": list(iter_statistics_vectors(kit)),
+        "sessions.json": list(iter_session_vectors(kit)),
     }
     return {name: json.dumps(_to_json(value), indent=1, ensure_ascii=False).encode() + b"\n" for name, value in content.items()}
 

@@ -20,7 +20,7 @@ ROOT = Path(__file__).parents[2]
 DOCUMENT = ROOT / "docs/development/clause-coverage.md"
 
 
-def test_every_must_clause_is_covered_or_untestable() -> None:
+def test_every_must_and_arithmetic_clause_has_a_case_or_a_reason() -> None:
     assert find_uncovered_clauses(cases()) == []
 
 
@@ -69,6 +69,7 @@ def test_cases_cover_every_role_and_profile() -> None:
         Role.DIALER: {"core"},
         Role.JOINER: {"join"},
         Role.RELAYED: {"relay"},
+        Role.PARTICIPANT: {"network"},
     }.items():
         assert {case.profile for case in cases() if case.role is role} == profiles
 

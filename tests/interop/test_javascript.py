@@ -1,8 +1,9 @@
-"""Conformance and interoperability tests for the JavaScript peer, which was written from SPEC.md alone."""
+"""Conformance and interoperability tests for the JavaScript peer."""
 
 from __future__ import annotations
 
 import os
+import shlex
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -24,22 +25,22 @@ from peer.learning.encoded_dataset import Rows as LabeledRows
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit
 from peer.learning.training.local_baseline import fit_local_baseline
-from protocol.conformance.case import PROFILES, Behaviour, Role
+from protocol.conformance.case import Behaviour, Role
 from protocol.conformance.cases import cases
 from protocol.conformance.fixtures import ROWS, Kit
 from protocol.conformance.runner import CaseOutcome, run, select_cases
-from protocol.conformance.transports import JoinerLauncher, ListeningConnector, StdioConnector, TcpConnector
+from protocol.conformance.transports import StdioConnector
 from protocol.conformance.vectors import generate_vectors
 from protocol.signed_envelopes import sign_card
 from protocol.tasks import Target, Thresholds
 from scenarios.lan import Lan
 from scenarios.testbed.devices import Device
 
-from ..conformance.saved_runs import save_run
+from ..conformance.saved_runs import check_all_levels
 from ..conformance.target import Daemon, make_target_home
 from ..lan.test_relay import Broker
 from ..peer.relay.mosquitto import MISSING
-from .javascript_peer import SOURCE, JavaScriptPeer, build_command
+from .javascript_peer import COMMAND, SOURCE, JavaScriptPeer
 
 CONVERGENCE_TIMEOUT_S = 60.0
 
@@ -70,8 +71,9 @@ def describe_failures(outcomes: list[CaseOutcome]) -> list[str]:
 
 
 def lacks_extension(outcome: CaseOutcome) -> bool:
-    """Return True if a case needs an optional capability from SPEC 10 onwards. The JavaScript peer advertises none of them."""
-    return outcome.behaviour is Behaviour.UNIMPLEMENTED and int(outcome.case.clause.partition(".")[0]) >= 10
+    """Return True if a case did not run because it needs another model, or a capability that the JavaScript peer does not advertise."""
+    is_extension = outcome.case.is_optional or int(outcome.case.clause.partition(".")[0]) >= 10
+    return outcome.behaviour is Behaviour.UNIMPLEMENTED and is_extension
 
 
 GROUP_CLAUSES = {"5.9.13", "5.10.1", "5.10.2", "5.10.3", "5.10.4", "5.10.5", "5.11.1", "5.11.2", "5.11.4", "5.11.6", "5.11.7"}
@@ -97,16 +99,10 @@ schedules, secure aggregation groups and tasks with definitions.
 
 
 @pytest.mark.timeout(1800)
-def test_js_listener_passes_conformance_cases(tmp_path: Path) -> None:
-    kit = make_kit()
-    with JavaScriptPeer(prepare_folder(kit, tmp_path), "--period", "0.2") as js_peer:
-        kit.invites, kit.owner = js_peer.invite, js_peer.owner
-        selected = select_cases(cases(), PROFILES, Role.LISTENER)
-        outcomes = list(run(selected, kit, TcpConnector("127.0.0.1", js_peer.port), timeout_s=5.0, is_strict=True))
-    assert len(outcomes) > 250
-    save_run(outcomes, "JavaScript")
-    assert {o.case.clause for o in outcomes if o.behaviour is Behaviour.UNIMPLEMENTED and not lacks_extension(o)} == UNIMPLEMENTED_CLAUSES
-    assert describe_failures([o for o in outcomes if o.behaviour is not Behaviour.UNIMPLEMENTED]) == []
+def test_js_peer_reaches_every_level(tmp_path: Path) -> None:
+    outcomes = check_all_levels(tmp_path, "JavaScript", "--peer", shlex.join(COMMAND))
+    missing = [outcome for outcome in outcomes if outcome.behaviour is Behaviour.UNIMPLEMENTED and not lacks_extension(outcome)]
+    assert {outcome.case.clause for outcome in missing} == UNIMPLEMENTED_CLAUSES
 
 
 def test_js_stdio_passes_one_case_per_core_clause(tmp_path: Path) -> None:
@@ -116,30 +112,6 @@ def test_js_stdio_passes_one_case_per_core_clause(tmp_path: Path) -> None:
     outcomes = list(run(selected.values(), kit, transport, timeout_s=5.0, is_strict=True))
     assert [line for line in describe_failures([o for o in outcomes if not lacks_extension(o)]) if "there is no TLS" not in line] == []
     assert sum(outcome.is_passed for outcome in outcomes) > 20
-
-
-def test_js_dialer_passes_conformance_cases(tmp_path: Path) -> None:
-    kit = make_kit()
-    selected = select_cases(cases(), PROFILES, Role.DIALER)
-    transport = ListeningConnector.bind("127.0.0.1", 0, len(selected), 60.0)
-    dials = [argument for address in transport.addresses for argument in ("--dial", address)]
-    with JavaScriptPeer(prepare_folder(kit, tmp_path), *dials):
-        outcomes = list(run(selected, kit, transport, timeout_s=5.0, is_strict=True))
-    assert outcomes
-    save_run(outcomes, "JavaScript")
-    assert describe_failures(outcomes) == []
-
-
-def test_js_joiner_passes_conformance_cases(tmp_path: Path) -> None:
-    selected = select_cases(cases(), PROFILES, Role.JOINER)
-    transport = JoinerLauncher(build_command(tmp_path, "--once", "--join"))
-    try:
-        outcomes = list(run(selected, make_kit(), transport, timeout_s=5.0, is_strict=True))
-    finally:
-        transport.close()
-    assert outcomes
-    save_run(outcomes, "JavaScript")
-    assert describe_failures(outcomes) == []
 
 
 def test_js_peer_matches_all_vectors(tmp_path: Path) -> None:

@@ -98,11 +98,10 @@ def _expect_rejection(t: Trial, tls: ssl.SSLContext) -> None:
     if not isinstance(t.connector, ListeningConnector):
         raise Unimplemented("there is no TLS socket on this transport")
     try:
-        wire = Wire(t.connector.open_tls(tls), t.clock, t.timeout_s)
+        wire = t.attach(t.connector.open_tls(tls))
     except Unclean as error:
         if "did not dial" in str(error):
             raise
         return
-    t.wires.append(wire)
     wire.send_messages(t.kit.hello())
     wire.expect_disconnect()

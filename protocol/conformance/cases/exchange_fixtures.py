@@ -84,7 +84,12 @@ class ScriptedExchange:
     def expect_refusal(self, reason: str, **changes: Any) -> Refuse:
         """Propose pairwise averaging to the tested peer, and check that it refuses with the given reason."""
         self.wire.send_messages(self.proposal(**changes))
-        return self.wire.expect(Refuse, xid=self.xid, reason=reason)
+        refusal = self.wire.expect(Refuse, xid=self.xid)
+        # A part that the task lacks has no schema that could differ, so SPEC 5.2.7 also permits the general reason.
+        is_permitted = refusal.reason == "policy" and reason == "schema" and "part" in changes
+        if refusal.reason != reason and not is_permitted:
+            raise Failed(f"Refuse.reason is {refusal.reason!r}, not {reason!r}")
+        return refusal
 
     def swap(self, **changes: Any) -> tuple[dict[str, Any], bytes]:
         """Run an averaging exchange up to, but not including, the commit.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -13,7 +14,7 @@ from protocol.identity import Identity, issue_leaf, public_key
 from protocol.joining import Invite, invite_link
 from protocol.messages import Close, CloseCode, Join, Joined, Ping
 
-from ..case import Failed, Hung, Level, Role, Unimplemented, case
+from ..case import Failed, Hung, Level, Role, Unclean, Unimplemented, case
 from ..fixtures import Kit
 from ..peer_test_harness import Trial, Wire
 from ..transports import JoinAttempt, JoinerLauncher, get_peer_certificate
@@ -34,9 +35,7 @@ class InvitingKit:
 
     def accept(self, me: Identity | None = None) -> Wire:
         """Accept the tested peer's connection without sending anything."""
-        wire = Wire(self.bid.accept(me or self.trial.kit.founder), self.trial.clock, self.trial.timeout_s)
-        self.trial.wires.append(wire)
-        return wire
+        return self.trial.attach(self.bid.accept(me or self.trial.kit.founder))
 
     def receive_join(self) -> tuple[Wire, Join]:
         """Accept the tested peer's connection, send HELLO, and return the connection with the peer's request to join the network."""
@@ -189,7 +188,8 @@ def becomes_a_member(t: Trial) -> None:
     host = start_joiner(t)
     wire, join = host.receive_join()
     wire.send_messages(host.make_joined(join))
-    wire.expect_close(CloseCode.NORMAL)
+    with suppress(Unclean):  # Sending CLOSE is only a SHOULD (SPEC 3.8.1).
+        wire.expect_close(CloseCode.NORMAL)
     if not host.bid.has_joined():
         raise Failed("the target reports that it has not become a member")
 
@@ -199,7 +199,8 @@ def byte_by_byte(t: Trial) -> None:
     host = start_joiner(t)
     wire, join = host.receive_join()
     wire.send_bytewise(encode_frame(Joined.TYPE, host.make_joined(join).encode()), 0.001)
-    wire.expect_close(CloseCode.NORMAL)
+    with suppress(Unclean):  # Sending CLOSE is only a SHOULD (SPEC 3.8.1).
+        wire.expect_close(CloseCode.NORMAL)
     if not host.bid.has_joined():
         raise Failed("the target reports that it has not become a member")
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from protocol.multi_model_tasks import MAX_OUTPUTS, SUBMODELS
+from protocol.multi_model_tasks import MAX_OUTPUTS, SUBMODEL_OPTIONS, SUBMODELS
 from protocol.signed_envelopes import sign_card
 from protocol.tasks import LEDGER, Task
 
@@ -57,7 +57,7 @@ def _run_check(check: Callable[[Trial, str, bytes], None], changes: Fields, t: T
 
     The definition is not validated, so that tests can send invalid ones.
     """
-    t.handshake(needs=(LEDGER,))  # A peer without this capability may forward such cards unchecked.
+    t.handshake(needs=(SUBMODEL_OPTIONS,))  # A peer without this capability may forward such cards unchecked.
     author = t.kit.new_member()
     fields = {**to_fields(make_task(t, author)), "needs": [SUBMODELS], **changes}
     body = {name: fields[name] for name in Task.__dataclass_fields__ if fields.get(name) is not None}

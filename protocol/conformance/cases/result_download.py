@@ -15,13 +15,16 @@ from protocol.identity import PeerId
 from protocol.messages import CHUNK_TYPE, Aborted, Done, Fetch, Message, Ping, Pong, Propose, Refuse, Resolve, Result
 from protocol.tensors import chunks, decode, encode
 
-from ..case import Failed, Hung, Unimplemented, case
+from ..case import Failed, Hung, Level, Unimplemented, case
 from ..fixtures import STATISTICS, Kit
 from ..peer_test_harness import Trial, Wire
 from .averaging_initiator import PATIENCE_S, connect_partner, peek_next_state, start_responding
 from .exchange_fixtures import ScriptedExchange, check_arrays_close, make_exchange, mix_states
 
 EXCHANGE: Final = "exchange"
+
+FETCH_TIMEOUT_S: Final = 60.0
+"""Time after which a peer should give up a FETCH (SPEC 5.7.4)."""
 
 STILL_EXCHANGES: Final = 3
 """Number of exchanges without change after which statistics have converged (SPEC 5.7.2)."""
@@ -174,6 +177,14 @@ def _add_invalid_result_case(clause: str, what: str, corrupt: Callable[[bytes], 
             raise Failed("the target serves an invalid result")
 
     case(clause, f"the target discards {what}", profile=EXCHANGE, is_early=True)(run)
+
+
+@case("5.7.4", "a FETCH whose connection was lost does not block the next one", profile=EXCHANGE, level=Level.SHOULD, is_early=True)
+def lost_fetch_is_repeated(t: Trial) -> None:
+    wire = connect_partner(t)
+    _wait_for_fetch(t, wire)
+    wire.link.close()
+    wait_for_message(connect_partner(t), lambda message: isinstance(message, Fetch), "another FETCH", FETCH_TIMEOUT_S + PATIENCE_S)
 
 
 def _wait_for_fetch(t: Trial, wire: Wire) -> Fetch:

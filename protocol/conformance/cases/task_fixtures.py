@@ -20,6 +20,7 @@ from protocol.tensors import Manifest, TensorSpec
 from ..case import Unimplemented
 from ..fixtures import STATISTICS, PartSpec
 from ..peer_test_harness import Trial
+from ..sample_tables import Table, format_csv, format_table
 from .exchange_fixtures import READY_S, ScriptedExchange
 
 OWNER: Final = "owner"
@@ -49,14 +50,18 @@ class TaskFixture:
         """Make the tested peer accept the task with `rows` as its data, holding out the fraction `share` for evaluation."""
         run_owner_action(self.trial, "accept", self.task.name, self._to_csv(rows), str(share))
 
+    def accept_table(self, table: Table) -> None:
+        """Make the tested peer accept the task with a table that no other case uses."""
+        run_owner_action(self.trial, "accept", self.task.name, format_table(table), "0")
+
     def try_accept(self, rows: Iterable[Iterable[object]]) -> bool:
         """Attempt to accept the task with these rows, and return True if the tested peer allows it."""
         return self.trial.kit.owner("accept", self.task.name, self._to_csv(rows), "0") is None
 
     def _to_csv(self, rows: Iterable[Iterable[object]]) -> str:
         names = [*dict.fromkeys(column.origin for column in self.task.columns), *filter(None, [self.task.target.name])]
-        lines = [",".join(names), *(",".join("" if value is None else str(value) for value in row) for row in rows)]
-        return "\n".join(lines) + "\n"
+        # Cases reuse the same values. The last column makes each task's rows a dataset of their own, which has never been released.
+        return format_csv([*names, "case"], [[*row, self.task.name] for row in rows])
 
     def leave(self) -> None:
         run_owner_action(self.trial, "leave", self.task.name)

@@ -23,9 +23,7 @@ def require_tcp(t: Trial) -> TcpConnector:
 
 
 def connect_tls(t: Trial, tls: ssl.SSLContext) -> Wire:
-    connection = Wire(require_tcp(t).open_tls(tls), t.clock, t.timeout_s)
-    t.wires.append(connection)
-    return connection
+    return t.attach(require_tcp(t).open_tls(tls))
 
 
 def expect_tls_rejection(t: Trial, tls: ssl.SSLContext) -> None:

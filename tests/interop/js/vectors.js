@@ -4,18 +4,24 @@
 //
 // The program prints each mismatch and the number of vectors per file. It exits with status 1 if there is any mismatch.
 
+import { createPrivateKey } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 
 import { RevocationSet, decodeCheckpoint, decodeRecord } from "./signed_cards.js";
+import { hashPermit, planAggregate } from "./absence.js";
+import { sumStatistics } from "./carried_total.js";
 import { Connection } from "./connection.js";
 import { decode, encode } from "./encoding.js";
 import { encodeMessageFrame } from "./frames.js";
 import { peerId, readCertificate, readChain, sha256 } from "./identity.js";
 import { readLink, writeLink } from "./joining.js";
+import { deriveAggregationId, maskInput, unmaskTotal, unpackWords } from "./masking.js";
 import { fromBytes, pack, hashSchema, toBytes, unpack } from "./payload.js";
+import { StatementBoard } from "./statements.js";
+import { computeMoments, encodeRows, readCsv, statisticsManifest } from "./statistics.js";
 import * as declared from "./structures.js";
-import { decodeTask } from "./tasks.js";
+import { decodeTask, findObstacle } from "./tasks.js";
 
 const { MESSAGE_SCHEMAS } = declared;
 /** Look up a vector's schema. The vectors call both the message and RevocationBody (6.6.1) "Revocation"; only messages have a frame. */
@@ -45,7 +51,46 @@ function catchErrorName(action) {
   }
 }
 
+/** Check a state against named arrays, up to rounding. */
+function checkClose(state, arrays, label) {
+  const expected = Object.values(arrays).flat(Infinity);
+  checkEqual(state.length, expected.length, `size of ${label}`);
+  const index = expected.findIndex((value, k) => !(Math.abs(state[k] - value) <= 1e-9 * (1 + Math.abs(value))));
+  checkEqual(state[index], expected[index], `value ${index} of ${label}`);
+}
+
+const X25519_PKCS8 = "302e020100300506032b656e04220420";
+
 const checks = {
+  statistics({ model, card, csv, schema, statistics }) {
+    const opened = decodeTask(bytes(card));
+    if (findObstacle(opened)) return;
+    checkEqual(hex(hashSchema(opened.id, "statistics", statisticsManifest(opened.value))), schema, `schema of ${model}`);
+    checkClose(computeMoments(opened.value, encodeRows(opened.value, readCsv(csv))), statistics, `the statistics of ${model}`);
+  },
+
+  /** Replay a default secure session as its first member. */
+  sessions({ model, card, members, permit, roster, steps, result }) {
+    const { id, value: task } = decodeTask(bytes(card));
+    const scope = hex(id);
+    const board = new StatementBoard({});
+    for (const statement of members.flatMap(({ statements }) => statements)) board.receive(bytes(statement));
+    const terms = { scope, quorum: 3, floor: 3, expected: task.expected, graph: board.graph, isOnline: () => true, isAwaited: () => false };
+    checkEqual(hashPermit(scope, 0, planAggregate(terms, board.listOffers(scope)).plan), permit, `permit of ${model}`);
+
+    const [me, ...rest] = members;
+    const own = { id: bytes(me.peer), privateKey: createPrivateKey({ key: bytes(X25519_PKCS8 + me.seed), format: "der", type: "pkcs8" }) };
+    const others = rest.map(({ peer, entry }) => ({ id: bytes(peer), key: decode(MESSAGE_SCHEMAS.Entry, bytes(entry).subarray(4)).key }));
+    const session = sumStatistics(task, encodeRows(task, readCsv(me.csv)), { devices: members.length, previous: null, keep() {} });
+    let output = session.next().value;
+    for (const [number, { inputs, masked }] of steps.entries()) {
+      const aggregationId = deriveAggregationId(bytes(roster), number, output.point);
+      checkEqual(hex(maskInput(aggregationId, unpackWords(bytes(inputs[0])), own, others)), masked[0], `step ${number} of ${model}`);
+      output = session.next(unmaskTotal([maskInput(aggregationId, output.words, own, others), ...masked.slice(1).map(bytes)])).value;
+    }
+    checkClose(output.state, result, `the result of ${model}`);
+  },
+
   structures({ structure, fields, bytes: encoded, frame }) {
     const value = decode(findSchema(structure, frame), bytes(encoded));
     checkEqual(toJson(value), JSON.stringify(fields), `fields of ${structure}`);

@@ -126,16 +126,21 @@ class ScriptedFleet:
         entry: Entry = self.members[0].wire.expect_matching(is_wanted, "ENTRY with the permit", READY_S)
         return entry
 
-    def run_session(self, permit: bytes, n_supporters: int = 0) -> tuple[bytes, list[FixedPointVector]]:
-        """Complete the session that the tested peer proposes, and return its id and its two totals.
-
-        The members contribute zeros, except that `n_supporters` of them announce that they support single words.
-        """
+    def join_session(self, permit: bytes) -> ScriptedCohort:
+        """Make all members join the cohort that the tested peer proposes under a permit."""
         entry = self.expect_entry(permit)
         cohort = make_cohort(self._trial, self.fixture, self.members)
         cohort.roster = Cohort(entry.number, PeerId(entry.starter), cohort.roster.members)
         cohort.target_entry = entry
         cohort.send_entries(permit=permit)
+        return cohort
+
+    def run_session(self, permit: bytes, n_supporters: int = 0) -> tuple[bytes, list[FixedPointVector]]:
+        """Complete the session that the tested peer proposes, and return its id and its two totals.
+
+        The members contribute zeros, except that `n_supporters` of them announce that they support single words.
+        """
+        cohort = self.join_session(permit)
         first = self._complete_step(cohort, n_supporters)
         second = self._complete_step(replace(cohort, step=1, point=masking.hash_arrays({"moments": SCALING})))
         return cohort.digest[:16], [first, second]

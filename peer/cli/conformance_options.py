@@ -1,0 +1,85 @@
+"""The options, output and reports that `chinwag conformance run` and `chinwag conformance check` share."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from ..api_client import ControlError, Exit
+from ..terminal.output import CommandOutput
+
+if TYPE_CHECKING:
+    from protocol.conformance.runner import CaseOutcome
+
+SHARED_OPTIONS: Final = (
+    click.option("--only", multiple=True, metavar="ID", help="Run only this case, clause or section, e.g. 3.2.3/1, 3.2.3 or 3.2."),
+    click.option("--strict", "is_strict", is_flag=True, help="Treat a violated SHOULD requirement as a failure."),
+    click.option("--dry-run", "is_dry", is_flag=True, help="List the cases; no target is needed."),
+    click.option("--trace", "is_traced", is_flag=True, help="Print the frames that the kit sends and receives in each case."),
+    click.option("--name", help="Name of the target in reports (default: its address or command)."),
+    click.option("--out", type=click.Path(dir_okay=False, path_type=Path), help="Write the results as JSON for the matrix command."),
+    click.option("--junit", type=click.Path(dir_okay=False, path_type=Path), help="Write the results as JUnit XML."),
+    click.option("--html", "page", type=click.Path(dir_okay=False, path_type=Path), help="Write the results as an HTML page."),
+)
+
+
+def add_shared_options(command: Callable[..., int]) -> Callable[..., int]:
+    for option in reversed(SHARED_OPTIONS):
+        command = option(command)
+    return command
+
+
+def parse_command(command: str) -> list[str]:
+    """Split a shell command into arguments. Raise ControlError if it is malformed or its program does not exist."""
+    try:
+        argv = shlex.split(command)
+    except ValueError as error:
+        raise ControlError(f"{command!r} is not a valid command: {error}.", None, Exit.USAGE) from None
+    if not argv or shutil.which(argv[0]) is None:
+        raise ControlError(f"There is no program {command!r}.", None, Exit.USAGE)
+    return argv
+
+
+def print_outcome(out: CommandOutput, outcome: CaseOutcome) -> None:
+    from protocol.conformance.report import outcome_to_dict
+
+    style = out.bad if outcome.is_failed else out.good
+    verdict = style(f"{outcome.behaviour.value:14}")
+    details = [f"          {line}" for line in (*outcome.frames, *outcome.says.splitlines())]
+    out.print_result(outcome_to_dict(outcome), f"{outcome.case.id:9} {verdict} {outcome.ending.value:10} {outcome.case.name}", *details)
+
+
+def check_report_paths(options: Mapping[str, Any]) -> None:
+    """Raise ControlError before a long run if one of its reports could not be written."""
+    for path in (options["out"], options["junit"], options["page"]):
+        if path and not path.absolute().parent.is_dir():
+            raise ControlError(f"There is no folder {path.parent} to write {path.name} into.", None, Exit.USAGE)
+
+
+def write_reports(outcomes: Sequence[CaseOutcome], name: str, options: Mapping[str, Any]) -> None:
+    from protocol.conformance.report import dump_run, format_junit
+
+    from ..home.atomic_files import write_atomic
+    from .conformance_html import render_conformance_page
+
+    if options["junit"]:
+        write_atomic(options["junit"], format_junit(outcomes, name).encode())
+    if options["page"]:
+        write_atomic(options["page"], render_conformance_page({name: outcomes}).encode())
+    if options["out"]:
+        write_atomic(options["out"], dump_run(outcomes, name).encode())
+
+
+def find_exit_code(outcomes: Sequence[CaseOutcome]) -> int:
+    """Return 2 if a program crashed, 1 if a case failed, and otherwise 0."""
+    from protocol.conformance.case import Behaviour, NotRun
+
+    behaviours = {outcome.behaviour for outcome in outcomes}
+    if Behaviour.ERROR in behaviours:
+        return NotRun.exit
+    return int(Behaviour.FAILED in behaviours)

@@ -1,0 +1,93 @@
+"""Cases for the arithmetic from rows to the statistics of an open task (SPEC 7.3)."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import numpy as np
+
+from protocol.messages import Fetch, Refuse, Result
+from protocol.tasks import Column
+
+from ..case import Failed, case
+from ..peer_test_harness import Trial
+from ..reference_statistics import ARRAYS, build_manifest, check_statistics, compute_statistics
+from ..sample_tables import CLASSES, COLUMNS, WIDE_COLUMNS, Table, describe_open_task, make_numeric_table, make_table
+from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange, mix_states
+from .task_fixtures import OWNER, offer_task
+
+REQUIRED_MODELS: Final = ("ridge", "lda")
+"""The default models, which the conformance levels require."""
+
+CLAUSES: Final = {"min-max-scaling": "7.3.7", "rff-ridge": "7.3.10", "rff-ridge-classifier": "7.3.10"}
+"""The clause that defines a model's statistics, if it is not 7.3.3."""
+
+
+def check_offered_statistics(t: Trial, table: Table, **fields: Any) -> ScriptedExchange:
+    """Check the statistics that the tested peer computes from a table. Return an exchange with a peer that has half of the rows."""
+    fixture = offer_task(t, **fields)
+    fixture.accept_table(table)
+    expected = compute_statistics(fixture.task, table)
+    ours = compute_statistics(fixture.task, table[::2]) | {"starter": np.array(1.0)}
+    exchange = fixture.make_exchange(fixture.part_spec(arrays=build_manifest(expected)), ours)
+    check_statistics(exchange.peek_state(), expected, "offered state")
+    return exchange
+
+
+def check_averaging(exchange: ScriptedExchange) -> None:
+    exchange.xid = exchange.trial.kit.xid()
+    theirs, digest = exchange.swap()
+    exchange.commit(digest)
+    check_statistics(exchange.peek_state(), mix_states(exchange.ours, theirs), "after DONE")
+
+
+def _add_model_case(model: str) -> None:
+    def run(t: Trial) -> None:
+        fields = describe_open_task(model)
+        exchange = check_offered_statistics(t, make_table(t.kit.fresh_name(), 31, fields["target"].classes), **fields)
+        if model in REQUIRED_MODELS:
+            check_averaging(exchange)
+
+    register = case(CLAUSES.get(model, "7.3.3"), f"the statistics of {model}", profile=OWNER, is_optional=model not in REQUIRED_MODELS)
+    register(run)
+
+
+for _model in ARRAYS:
+    _add_model_case(_model)
+
+
+@case("7.3.1", "columns with a range are mapped to −1..1, and their bounds are valid values", profile=OWNER)
+def ranged_columns(t: Trial) -> None:
+    table = make_table(t.kit.fresh_name(), 31, CLASSES)
+    table[0]["temp"] = -10.0
+    table[2]["temp"] = 70.0
+    columns = (Column("temp", True, low=-10.0, high=70.0), *COLUMNS[1:])
+    check_averaging(check_offered_statistics(t, table, **describe_open_task("lda") | {"columns": columns}))
+
+
+@case("7.4.1", "values of magnitude 10⁵⁰ are summed, and accepted from a partner", profile=OWNER)
+def largest_values(t: Trial) -> None:
+    table = [{"a": 1e50, "b": -1e50, "y": 1e50}, {"a": 5e49, "b": -2e49, "y": 3e49}, {"a": 1e49, "b": -7e49, "y": 2e49}]
+    check_averaging(check_offered_statistics(t, table))
+
+
+@case("5.3.3", "a state of several chunks is sent and received", profile=OWNER)
+def several_chunks(t: Trial) -> None:
+    columns = tuple(Column(f"x{index}", False) for index in range(WIDE_COLUMNS))
+    table = make_numeric_table(t.kit.fresh_name(), 8, [1.0] * WIDE_COLUMNS)
+    check_averaging(check_offered_statistics(t, table, columns=columns))
+
+
+@case("5.7.2", "statistics converge although one of their arrays is zero", profile=OWNER)
+def zero_array_converges(t: Trial) -> None:
+    table = [{"a": sign * 1.0, "b": sign * 2.0, "y": sign * 4.0} for sign in (1, -1, -1, 1)]
+    exchange = check_offered_statistics(t, table)
+    deadline = t.clock() + READY_S
+    while t.clock() < deadline:
+        check_averaging(exchange)
+        exchange.ours = exchange.peek_state()
+        exchange.wire.send_messages(Fetch(xid=t.kit.xid(), task=exchange.about.task, part="statistics"))
+        if isinstance(exchange.wire.expect_matching(lambda message: isinstance(message, Result | Refuse), "RESULT"), Result):
+            return
+        exchange.wire.pause(POLL_S)
+    raise Failed("the target serves no result, although its exchanges no longer change anything")

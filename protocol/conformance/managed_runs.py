@@ -1,0 +1,144 @@
+"""Runs in which the kit starts the targets itself.
+
+The cases are divided into batches, and each batch gets a new network and a new target. Together the cases bring more members and tasks
+than a peer has to keep, and a target that crashes spoils only its own batch.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from pathlib import Path
+from queue import Queue
+from threading import Event, Thread
+from typing import Final
+
+from .case import Behaviour, Case, Ending, NotRun, Role, SetupFailed, Verdict
+from .fixtures import Kit
+from .live_network import DaemonFactory, LiveNetwork
+from .peer_test_harness import Connector
+from .runner import CaseOutcome, run
+from .targets import HOST, Implementation, Target
+from .transports import JoinerLauncher, ListeningConnector, TcpConnector
+
+DIAL_TIMEOUT_S: Final = 60.0
+"""Time to wait for a target to connect. It equals the target's maximum backoff after failed attempts."""
+
+CROWDED_SECTIONS: Final = ("5.9", "5.10", "5.11")
+"""Sections whose cases bring hundreds of members, so that each needs a target of its own."""
+
+
+def split_into_batches(cases: Iterable[Case]) -> list[list[Case]]:
+    """Group the cases that can share a target. Those that run beside daemons come last."""
+    batches: dict[tuple[Role, str], list[Case]] = {}
+    for case in sorted(cases, key=lambda case: list(Role).index(case.role)):
+        batches.setdefault((case.role, _name_batch(case)), []).append(case)
+    return list(batches.values())
+
+
+def _name_batch(case: Case) -> str:
+    if case.role is Role.JOINER:
+        return case.id  # A program joins only once.
+    if case.role is not Role.LISTENER:
+        return ""
+    section = case.clause.rpartition(".")[0]
+    chapter = int(section.partition(".")[0])
+    if section in CROWDED_SECTIONS:
+        return section
+    if case.profile in ("records", "owner") and chapter >= 7:
+        return f"{case.profile} {min(chapter, 10)}"
+    return case.profile
+
+
+@dataclass(slots=True)
+class ManagedRun:
+    """Runs cases against an implementation, in `jobs` batches at a time. The peers keep their state and logs below `folder`."""
+
+    implementation: Implementation
+    create_daemon: DaemonFactory
+    folder: Path
+    timeout_s: float
+    jobs: int = 1
+    is_strict: bool = False
+    is_traced: bool = False
+    _cleanups: list[ExitStack] = field(default_factory=list)
+    _is_stopped: Event = field(default_factory=Event)
+
+    def run(self, cases: list[Case]) -> Generator[CaseOutcome]:
+        """Yield the outcome of every case. Closing the generator kills all processes. Raises NotRun if the target does not start."""
+        batches = iter(split_into_batches(cases))
+        results: Queue[CaseOutcome | BaseException] = Queue()
+        workers = [Thread(target=self._work, args=(batches, results), daemon=True) for _ in range(self.jobs)]
+        for worker in workers:
+            worker.start()
+        try:
+            for _ in cases:
+                result = results.get()
+                if isinstance(result, BaseException):
+                    raise result
+                yield result
+            for worker in workers:
+                worker.join()
+        finally:
+            self._is_stopped.set()
+            for cleanup in list(self._cleanups):
+                cleanup.close()
+
+    def _work(self, batches: Iterator[list[Case]], results: Queue[CaseOutcome | BaseException]) -> None:
+        try:
+            for batch in batches:
+                with ExitStack() as cleanup:
+                    self._cleanups.append(cleanup)
+                    for outcome in self._run_batch(batch, cleanup):
+                        if self._is_stopped.is_set():
+                            return
+                        results.put(outcome)
+        except BaseException as error:  # The main thread raises it again.
+            results.put(error)
+
+    def _run_batch(self, batch: list[Case], cleanup: ExitStack) -> Iterator[CaseOutcome]:
+        kit = Kit(int(time.time()), secrets.token_bytes(16))
+        try:
+            connector = self._connect(batch, kit, cleanup)
+        except SetupFailed as error:
+            raise NotRun(f"The cases cannot be run, because {error}", "see docs/development/conformance.md") from None
+        except Verdict as verdict:
+            yield CaseOutcome(batch[0], verdict.behaviour, verdict.ending, str(verdict), 0.0)
+            for case in batch[1:]:
+                yield CaseOutcome(case, Behaviour.UNIMPLEMENTED, Ending.NONE, "the target has not joined the daemons", 0.0)
+            return
+        yield from run(batch, kit, connector, timeout_s=self.timeout_s, is_strict=self.is_strict, is_traced=self.is_traced)
+
+    def _connect(self, batch: list[Case], kit: Kit, cleanup: ExitStack) -> Connector:
+        """Start whatever a batch needs, in a folder that is named after its first case."""
+
+        def launch(target: Target) -> None:
+            if self._is_stopped.is_set():
+                raise SetupFailed("the run has ended")
+            cleanup.callback(target.kill)
+            target.start()
+
+        role = batch[0].role
+        folder = self.folder / batch[0].id.replace("/", "-")
+        folder.mkdir()
+        if role is Role.PARTICIPANT:
+            return LiveNetwork(kit, folder, self.implementation, self.create_daemon, launch)
+        if role is Role.JOINER:
+            launcher = JoinerLauncher(self.implementation.build_join_command(folder))
+            cleanup.callback(launcher.close)
+            return launcher
+
+        for name, content in kit.files().items():
+            (folder / name).write_bytes(content)
+        if role is Role.DIALER:
+            listeners = ListeningConnector.bind(HOST, 0, len(batch), DIAL_TIMEOUT_S)
+            launch(self.implementation.create(folder, listeners.addresses))
+            return listeners
+        target = self.implementation.create(folder, ())
+        launch(target)
+        kit.invites = target.invite
+        kit.owner = target.owner
+        return TcpConnector(HOST, target.port)

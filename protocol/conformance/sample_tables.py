@@ -1,0 +1,105 @@
+"""Synthetic tables on which a wrong shift, scale, order or treatment of blanks changes the result, and task cards that read them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime, timedelta
+from random import Random
+from typing import Any, Final
+
+from protocol.model_registry import KINDS
+from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S
+from protocol.tasks import DERIVED_COLUMNS, LEDGER, Column, Settings, Target, Thresholds
+
+Table = list[dict[str, Any]]
+"""Rows that map column names to numbers, texts, or None for a blank."""
+
+CLASSES: Final = ("2", "10", "33")
+"""Labels whose order on a card, by value, differs from their order as text."""
+
+CATEGORIES: Final = ("pump", "fan", "valve")
+
+WIDE_COLUMNS: Final = 260
+"""A number of columns at which the statistics of `ridge` need two chunks."""
+
+COLUMNS: Final = (
+    Column("temp", True),
+    Column("load", False),
+    Column("drift", True),
+    Column("kind: pump", False, source="kind", texts=("pump",)),
+    Column("kind: other", False, source="kind", texts=("pump", "fan"), is_other=True),
+    Column("seen: years", False, source="seen", part="years"),
+)
+
+
+def make_table(seed: str, n_rows: int, classes: Sequence[str] = (), categories: Sequence[str] = CATEGORIES) -> Table:
+    """Return one site's rows. The target `y` is one of `classes`, or a number if there are none. Sites differ in their means."""
+    random = Random(seed)
+    site_offset = random.uniform(-1.0, 1.0)
+    table = []
+    for index in range(n_rows):
+        group = index % (len(classes) or 3)
+        temp = round(20.0 + site_offset + group + random.uniform(-3.0, 3.0), 3)
+        load = round(5000.0 - 150.0 * group + random.uniform(-400.0, 400.0), 2)
+        drift = round(random.uniform(-0.03, 0.01), 6)
+        seen = datetime(2021, 1, 1) + timedelta(minutes=random.randrange(2_000_000))
+        number = round(100.0 + 3.0 * temp - 0.02 * load + 90.0 * drift + random.uniform(-2.0, 2.0), 3)
+        row = {
+            "temp": None if index % 7 == 1 else temp,
+            "load": load,
+            "drift": None if index % 5 == 2 else drift,
+            "kind": categories[index // 5 % len(categories)],
+            "seen": f"{seen:%Y-%m-%d %H:%M}",
+            "y": classes[group] if classes else number,
+        }
+        table.append(row)
+    return table
+
+
+def make_numeric_table(seed: str, n_rows: int, magnitudes: Sequence[float]) -> Table:
+    """Return rows with one column for each of `magnitudes`, whose values reach that magnitude, and a numeric target `y`."""
+    random = Random(seed)
+    table = []
+    for _ in range(n_rows):
+        values = [round(random.uniform(-0.5, 1.0), 4) for _ in magnitudes]
+        row = {f"x{index}": value * magnitudes[index] for index, value in enumerate(values)}
+        row["y"] = round(40.0 + sum(values) + random.uniform(-0.2, 0.2), 4)
+        table.append(row)
+    return table
+
+
+def describe_open_task(model: str) -> dict[str, Any]:
+    """Return the fields of an open task on the tables of `make_table`. Its classes are sorted neither by value nor as text."""
+    targets = {"classifies": Target("y", (CLASSES[2], CLASSES[0], CLASSES[1])), "estimates": Target("y", ())}
+    target = targets.get(KINDS[model].does, Target("", ()))
+    fields = {"model": model, "columns": COLUMNS, "target": target, "needs": (DERIVED_COLUMNS,)}
+    if model in ("multinomial-nb", "bernoulli-nb"):
+        fields["columns"] = tuple(column for column in COLUMNS if column.name != "drift")  # These models exclude negative values.
+    if model.startswith("rff-"):
+        fields["columns"] = (Column("load", False, low=4000.0, high=6000.0), COLUMNS[3])
+        fields["settings"] = Settings(size=5, seed=7)
+    return fields
+
+
+def describe_secure_task(model: str) -> dict[str, Any]:
+    """Return the fields of the same task in the format that `chinwag task new` gives three or more devices."""
+    return describe_open_task(model) | {
+        "privacy": "sums",
+        "thresholds": Thresholds(3, 3),
+        "needs": (DERIVED_COLUMNS, LEDGER, ABSENT_DEVICES),
+        "updates": "batched",
+        "is_extensible": True,
+        "wait_for_absent": DEFAULT_WAIT_FOR_ABSENT_S,
+    }
+
+
+def format_csv(names: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
+    """Format rows as CSV. No value of the kit needs quotes."""
+    lines = [",".join(names)]
+    for row in rows:
+        lines.append(",".join("" if value is None else str(value) for value in row))
+    return "\n".join(lines) + "\n"
+
+
+def format_table(table: Table) -> str:
+    return format_csv(table[0], [row.values() for row in table])

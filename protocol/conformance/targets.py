@@ -1,0 +1,169 @@
+"""Implementations that the kit starts, controls and kills itself. docs/development/conformance.md defines what a program must do."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from queue import Empty, Queue
+from threading import RLock, Thread
+from typing import IO, Any, Final, Protocol
+
+from .case import SetupFailed
+from .transports import describe_error, write_accept_args
+
+HOST: Final = "127.0.0.1"
+
+REPLY_TIMEOUT_S: Final = 60.0
+"""Time allowed for a program to start or to carry out a command, on a computer that may be busy."""
+
+LOG_TAIL_CHARACTERS: Final = 1200
+
+
+class Target(Protocol):
+    """One peer of the implementation under test."""
+
+    @property
+    def port(self) -> int: ...
+
+    def start(self) -> None:
+        """Start the peer, at its earlier port if it has run before, and wait until it listens."""
+
+    def kill(self) -> None:
+        """Kill the peer without warning, if it is running."""
+
+    def owner(self, action: str, *arguments: str) -> str | None:
+        """Perform an owner's action. Return None on success, and otherwise the reason why it is unsupported."""
+
+    def invite(self, may_invite: bool) -> str | None:
+        """Return a new invite link, or None if the peer cannot invite."""
+
+
+class Implementation(Protocol):
+    """A factory of targets, each of which keeps its state in a folder."""
+
+    def create(self, folder: Path, dial: Sequence[str]) -> Target:
+        """Return a peer that will dial the given addresses. The folder was filled by `Kit.files` or by the join command."""
+
+    def build_join_command(self, folder: Path) -> list[str]:
+        """Return a command that joins with the invite link that is appended to it, and then exits."""
+
+
+def find_free_port() -> int:
+    with socket.create_server((HOST, 0)) as probe:
+        return int(probe.getsockname()[1])
+
+
+def read_log_tail(path: Path) -> str:
+    return path.read_text(encoding="utf-8", errors="replace")[-LOG_TAIL_CHARACTERS:].strip()
+
+
+@dataclass(frozen=True, slots=True)
+class Program:
+    """An implementation that is started by a command."""
+
+    command: Sequence[str]
+
+    def create(self, folder: Path, dial: Sequence[str]) -> ProgramTarget:
+        return ProgramTarget(self.command, folder, dial)
+
+    def build_join_command(self, folder: Path) -> list[str]:
+        return [*self.command, str(folder), "--once", "--join"]
+
+
+class ProgramTarget:
+    """A process that reads its owner's commands from standard input, and answers with lines of JSON."""
+
+    def __init__(self, command: Sequence[str], folder: Path, dial: Sequence[str]) -> None:
+        self.port = find_free_port()
+        self._folder = folder
+        self._log = folder / "target.log"
+        self._argv = [*command, str(folder), "--listen", f"{HOST}:{self.port}"]
+        for address in dial:
+            self._argv += ["--dial", address]
+        self._process: subprocess.Popen[bytes] | None = None
+        self._events: Queue[dict[str, Any] | None] = Queue()
+        self._lock = RLock()  # Cases that run in the background give commands too.
+
+    def start(self) -> None:
+        with self._log.open("ab") as log:
+            try:
+                process = subprocess.Popen(self._argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, start_new_session=True)
+            except OSError as error:
+                raise SetupFailed(f"the target cannot be started: {describe_error(error)}") from None
+        self._process = process
+        self._events = Queue()
+        Thread(target=self._read_output, args=(process.stdout, self._events), daemon=True).start()
+        self._await_event("listening", "starting")
+
+    def kill(self) -> None:
+        process = self._process
+        if process is None:
+            return
+        self._process = None
+        with suppress(OSError):
+            if sys.platform == "win32":
+                process.kill()
+            else:
+                os.killpg(process.pid, signal.SIGKILL)  # The command may be a wrapper around the actual peer.
+        process.wait()
+        assert process.stdin is not None
+        with suppress(OSError):
+            process.stdin.close()
+
+    def owner(self, action: str, *arguments: str) -> str | None:
+        if action == "restart":
+            self.kill()
+            self.start()
+            return None
+        if action == "accept":
+            task, path, share = write_accept_args(str(self._folder), *arguments)
+            arguments = (task, Path(path).name, share)
+        refusal = self._give_command(action, *arguments).get("but")
+        return None if refusal is None else f"the target cannot {action}: {refusal}"
+
+    def invite(self, may_invite: bool) -> str | None:
+        link = self._give_command("inviter" if may_invite else "invite").get("link")
+        return None if link is None else str(link)
+
+    def _give_command(self, *words: str) -> dict[str, Any]:
+        with self._lock:
+            if self._process is None or self._process.stdin is None:
+                raise SetupFailed("the target is not running")
+            with suppress(OSError):  # The missing answer reports a crash, together with the log.
+                self._process.stdin.write(" ".join(words).encode() + b"\n")
+                self._process.stdin.flush()
+            return self._await_event("done", f"handling {words[0]}")
+
+    def _await_event(self, name: str, activity: str) -> dict[str, Any]:
+        deadline = time.monotonic() + REPLY_TIMEOUT_S
+        while True:
+            try:
+                event = self._events.get(timeout=max(deadline - time.monotonic(), 0.0))
+            except Empty:
+                self.kill()  # A late answer would be taken for that of the next command.
+                raise SetupFailed(f'the target printed no {{"event": "{name}"}} within {REPLY_TIMEOUT_S:g} s of {activity}') from None
+            if event is None:
+                self.kill()
+                raise SetupFailed(f"the target exited while {activity}. {read_log_tail(self._log)}".strip())
+            if event["event"] == name:
+                return event
+
+    def _read_output(self, output: IO[bytes], events: Queue[dict[str, Any] | None]) -> None:
+        """Copy the target's output to its log, and queue its answers. None marks the end."""
+        with output, self._log.open("ab", buffering=0) as log:
+            for line in output:
+                log.write(line)
+                with suppress(ValueError):
+                    event = json.loads(line)
+                    if isinstance(event, dict) and event.get("event") in ("listening", "done"):
+                        events.put(event)
+        events.put(None)
