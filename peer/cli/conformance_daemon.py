@@ -43,8 +43,9 @@ SETTINGS: Final[dict[str, Any]] = {"name": "target", "port": 0, "discovery": ("s
 class DaemonProcess:
     """A daemon in a subprocess, which ends with this process at the latest."""
 
-    def __init__(self, home: Home) -> None:
+    def __init__(self, home: Home, *, waits_for_rows: bool = True) -> None:
         self.home = home
+        self._waits_for_rows = waits_for_rows
         self.port = 0
         # The user's own defaults must not change the cards that the daemon makes.
         self._environment = {name: value for name, value in subprocesses.environment().items() if not name.startswith("CHINWAG_")}
@@ -137,7 +138,7 @@ class DaemonProcess:
             status = self.status()
         except SetupFailed:
             return False
-        return all(task["state"] != "preparing" for task in status["tasks"])
+        return not self._waits_for_rows or all(task["state"] != "preparing" for task in status["tasks"])
 
 
 class OwnDaemon:
@@ -148,7 +149,8 @@ class OwnDaemon:
         if home.path.exists():  # The join command has made it.
             save_config(home, Config(peer=PeerTable(**SETTINGS, static=tuple(dial))))
             return DaemonProcess(home)
-        return DaemonProcess(make_target_home(folder, home.path, static=tuple(dial)))
+        # The daemon dials at once, so the kit must answer before the rows are loaded.
+        return DaemonProcess(make_target_home(folder, home.path, static=tuple(dial)), waits_for_rows=not dial)
 
     def build_join_command(self, folder: Path) -> list[str]:
         return _build_command(folder / "home", "join", "--name", "target")
