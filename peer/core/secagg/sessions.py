@@ -53,6 +53,12 @@ if TYPE_CHECKING:
 UNFINISHED_AFTER_S: Final = 20.0
 """Seconds after an interruption until the model so far is served. A device that merely restarts is back by then."""
 
+DISPUTED_RETRY_S: Final = 60.0
+"""Seconds between sessions that keep failing here although other members complete them, as they do if this device refuses the total.
+
+Each completed session changes the permit, which resets the usual backoff.
+"""
+
 
 class SecAggCoordinator:
     """Runs secure aggregation for a peer's training tasks: it joins sessions, submits local inputs and stores the resulting models."""
@@ -65,6 +71,8 @@ class SecAggCoordinator:
         self._runs: dict[TaskId, TaskRun] = {}
         self._interrupted_at: dict[TaskId, float] = {}
         """The time at which each task's last run was aborted, until its unfinished model is requested or another run begins."""
+        self._failed_at: dict[TaskId, float] = {}
+        """The time at which each task's algorithm last failed, or -inf if that was its first failure since a success."""
         self.grouping = GroupAssigner(me, links, view)
         self._wanted: tuple[tuple[int, list[Cohort]], set[PeerId]] = (-1, []), set()
         """Cache of unconnected cohort members, keyed by the link change counter and the joined cohorts."""
@@ -188,6 +196,7 @@ class SecAggCoordinator:
         elif participation.task.epsilon is not None and isinstance(output, Failed):
             self._noisy_tasks.failures[task] = output.reason
         if isinstance(output, Failed):
+            self._failed_at[task] = now if task in self._failed_at else -math.inf
             return participation.on_job_done(event, now) + self._apply_effects(self._sums.abort(task, output.reason, now), now)
         part = participation.statistics
         assert isinstance(part, SecureStatistics)
@@ -197,6 +206,7 @@ class SecAggCoordinator:
             effects = self._sums.contribute(task, output.part, run.assign_number(output), output.point, output.values, now)
             return [*([Persist(history_records)] if history_records else []), *self._apply_effects(effects, now)]
         part.is_aggregating = False
+        self._failed_at.pop(task, None)
         name, records = run.store(output, now)
         if not participation.task.uses_ledger:
             return self._publish(participation, run, name, [*history_records, *records], now)
@@ -304,6 +314,8 @@ class SecAggCoordinator:
         if status == Status.READY:
             actions += self._request_unfinished(participation, part, now)
         state = self._ledger_tasks.build_state(participation, part, _get_highest_number(participation, now))
+        if state is not None and self._is_disputed(task, now):
+            state = replace(state, permit=None, is_owed=False)
         if state is not None and state.permit is not None and not self._may_form_session(participation, now):
             state = replace(state, permit=None, is_owed=False)
         actions += self._apply_effects(self._sums.update_participant(task, state, now), now)
@@ -317,6 +329,13 @@ class SecAggCoordinator:
         if not isinstance(part, SecureStatistics) or part.group == ROOT_GROUP:
             return None
         return self._group_runs.get_schedule(participation.task_id)
+
+    def _is_disputed(self, task: TaskId, now: Seconds) -> bool:
+        """Return True while a task pauses because it keeps failing on sessions that other members complete."""
+        if now >= self._failed_at.get(task, -math.inf) + DISPUTED_RETRY_S:
+            return False
+        latest, _ = self.ledger.get_latest(task)
+        return latest >= self._runs[task].cohort.number
 
     def _may_form_session(self, participation: Participation, now: Seconds) -> bool:
         """Return False while a permitted session must wait for other groups, or for it to become clear whether there are any."""

@@ -45,12 +45,12 @@ def test_devices_keep_their_model_and_say_why_until_the_member_is_corrected(has_
     append(world, a, b)
     if has_sleeper:
         wake(world, d)
-    world.run(60)
+    assert sum(kind == "sum.spoilt" and number == a.number for _, number, kind, _ in world.events) == 2
     assert not np.allclose(predict(world, faulty, task), before)
     for device in (a, b, d):
         np.testing.assert_array_equal(predict(world, device, task), before)
     assert "standardized values of y" in str(a.get_status(task))
 
     monkeypatch.undo()
-    world.run(330)
+    world.run(70)
     assert_pooled(world, a, task, [device.rows for device in world.devices])
