@@ -9,8 +9,10 @@ from typing import Any, Final
 
 import numpy as np
 
+from protocol.backward_compat import LATER_CARDS
 from protocol.messages import Fetch, Refuse, Result, TaskCard
 from protocol.signed_envelopes import card_id
+from protocol.task_notices import NOTICES
 from protocol.tensors import BadTensor, decode
 
 from ..case import Failed, SetupFailed, Unimplemented
@@ -126,7 +128,7 @@ class LiveTask:
     @contextmanager
     def _observe(self) -> Iterator[Wire]:
         """Connect to the target as a member without a record, of which the daemons never learn."""
-        wire = self._trial.handshake(self._observer)
+        wire = self._trial.handshake(self._observer, capabilities=(LATER_CARDS, NOTICES))
         try:
             yield wire
         finally:
