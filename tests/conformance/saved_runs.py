@@ -22,7 +22,7 @@ def save_run(outcomes, target, label):
 def check_all_levels(folder, target, *options):
     """Run `chinwag conformance check` with the extensions, assert that all levels are reached, and return the outcomes."""
     report = folder / "report.json"
-    arguments = ["--strict", "--extensions", "--keep", str(folder / "peers"), "--out", str(report), *options]
+    arguments = ["--strict", "--extensions", "--timeout", "20", "--keep", str(folder / "peers"), "--out", str(report), *options]
     command = subprocesses.command_line("chinwag", "--home", str(folder / "home"), "conformance", "check", *arguments)
     done = subprocess.run(command, capture_output=True, text=True, env=subprocesses.environment())
     assert report.exists(), done.stdout + done.stderr
