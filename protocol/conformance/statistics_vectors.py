@@ -63,7 +63,7 @@ def _build_session(kit: Kit, model: str, has_single_words: bool) -> dict[str, An
     for identity, table in zip(identities, tables, strict=True):
         key = keys[identity.peer]
         entry = Entry(scope, cohort.number, cohort.starter, peers, key.public_key().public_bytes_raw(), permit=permit)
-        member = {
+        member: dict[str, Any] = {
             "peer": identity.peer,
             "csv": format_table(table),
             "statements": [sign_statement(identity, account, 1), sign_statement(identity, offer, 2)],

@@ -92,9 +92,13 @@ UNIMPLEMENTED_CLAUSES = GROUP_CLAUSES | {
     "7.8.1",
     "7.8.3",
     "7.8.7",
+    "7.9.1",
+    "7.9.3",
+    "7.9.4",
+    "7.9.9",
 }
 """Clauses that the JavaScript peer omits: mDNS, held-out evaluation, neural networks, set-valued and iterative models, all-reduce
-schedules, secure aggregation groups and tasks with definitions.
+schedules, training runs, secure aggregation groups and tasks with definitions.
 """
 
 
