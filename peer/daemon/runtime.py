@@ -168,7 +168,10 @@ class PeerRuntime:
         completed = []
         for status in self.forecasts.add_summaries(statuses, now):
             task = TaskId(bytes.fromhex(status["id"]))
-            entries = {"unread": self.node.pacer.describe(task, now), "source_size": self._watch.describe_size(task)}
+            size = self._watch.describe_size(task)
+            entries = {"unread": self.node.pacer.describe(task, now), "source_size": size}
+            if size is not None and size["size_bytes"] > size["limit_bytes"]:
+                del entries["unread"]  # These rows will not be read when they are due.
             completed.append(status | {key: entry for key, entry in entries.items() if entry is not None})
         return completed
 
