@@ -116,8 +116,8 @@ class UpdatePacer:
         state = self._ledger.scopes.get(participation.task_id)
         if state is None:
             # In an open task, the average moves when another device has read its rows.
-            is_joining = progress >= JOINING_PROGRESS and not participation.statistics.rounds.is_settled
-            return is_joining or progress >= 1.0
+            is_moving = not participation.is_alone and not participation.statistics.rounds.is_settled
+            return progress >= 1.0 or (is_moving and progress >= JOINING_PROGRESS)
 
         if state.running is not None or unread.n_rows < self._count_rows_for_release(participation, unread):
             return False
