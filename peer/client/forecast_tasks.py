@@ -6,6 +6,7 @@ import shlex
 from dataclasses import dataclass
 from pathlib import Path
 
+from protocol.forecasts import switch_to_mixture
 from protocol.tasks import Task
 from protocol.tensors import Arrays
 
@@ -40,6 +41,8 @@ def load_forecast_task(home: Path, name: str | None) -> StoredForecastTask:
         remedy = shlex.join(["chinwag", "task", "accept", task.name])
         raise ControlError(f"This device does not take part in {task.name} yet.", remedy, Exit.FAILED)
     table = DataSources(Home(home), load_config(Home(home)), TaskLineage(saved).list_former).table(task_id, task.name)
+    if table.serves_mixture:
+        task = switch_to_mixture(task)
     result = saved.results.get((task_id, "statistics"))
     if result is None:
         return StoredForecastTask(task_id, task, table, None, None)

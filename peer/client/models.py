@@ -202,6 +202,8 @@ def fetch_task_status(home: Path, stored: StoredModel) -> dict[str, Any]:
 
 def load_stored_model(home: Path, name: str | None) -> StoredModel:
     """Build a task's model from the local store. Raise ControlError if the task is unknown or has no result yet."""
+    from protocol.forecasts import switch_to_mixture
+
     from ..api_client import ControlError, Exit
     from ..core.tasks.revisions import TaskLineage
     from ..daemon.data_sources import DataSources
@@ -218,6 +220,8 @@ def load_stored_model(home: Path, name: str | None) -> StoredModel:
         raise ControlError(f"There is no model of {task.name} on this device yet.", remedy, Exit.FAILED)
     result, statistics, weights = latest
     table = DataSources(Home(home), load_config(Home(home)), TaskLineage(saved).list_former).table(task_id, task.name)
+    if table.serves_mixture:
+        task = switch_to_mixture(task)
     if task.has_submodels:
         from ..learning.multi_model_tasks.submodel_selection import select_models
 

@@ -97,12 +97,13 @@ def test_forecast_task_from_creation_to_an_update_with_a_device_asleep(fleet, ca
     printed = capsys.readouterr()
     table = list(csv.DictReader(io.StringIO(printed.out)))
     assert [table[0]["time"], table[-1]["time"]] == ["2026-03-31T00:00:00", "2026-03-31T23:00:00"]
-    assert "serves the model" in printed.err
+    assert "serves a mixture" in printed.err
     assert "stale" in printed.err
     report = Control.of(ada.home).get("/forecast/load")
     assert [float(row["forecast"]) for row in table] == [step["forecast"] for step in report["steps"]]
     in_python = chinwag.load_model("load", home=ada.home).predict()
     np.testing.assert_allclose(in_python["high"], [float(row["high"]) for row in table], rtol=1e-7)
+    np.testing.assert_allclose(in_python["expected"], [float(row["expected"]) for row in table], rtol=1e-7)
     assert chinwag.main(["--home", str(ada.home), "status"]) == 0
     assert "last value" in capsys.readouterr().out
 
@@ -119,7 +120,7 @@ def test_forecast_task_from_creation_to_an_update_with_a_device_asleep(fleet, ca
 
     # The stopped device still forecasts.
     assert chinwag.main(["--home", str(fleet["dan"].home), "--json", "forecast"]) == 0
-    assert json.loads(capsys.readouterr().out)["summary"]["method"] == "model"
+    assert json.loads(capsys.readouterr().out)["summary"]["method"] == "mixture"
 
 
 def test_readings_of_a_data_frame_reach_the_daemon_with_their_times(tmp_path):

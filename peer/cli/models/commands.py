@@ -40,7 +40,7 @@ model.add_command(scores)
 
 @model.command("use", cls=Command, short_help="Choose the model that this device serves.")
 @click.argument("task")
-@click.argument("use", type=click.Choice(VARIANTS), required=False)
+@click.argument("use", type=click.Choice([*VARIANTS, "mixture"]), required=False)
 @click.option("--class-weight", **OPTIONS["--class-weight"])
 @click.option("--threshold", **OPTIONS["--threshold"])
 def use_model(task: str, **choices: Any) -> None:
@@ -51,6 +51,7 @@ def use_model(task: str, **choices: Any) -> None:
     personalized  the shared model, corrected on this device's training rows
     local         a model of this device's training rows only
     best          whichever of these wins in cross-validation on those rows
+    mixture       for a forecast, the shared model mixed with simple forecasts
 
     The choice is local and sends nothing. Class weights and the threshold change the predicted class, not the probabilities.
     If you publish predictions, those of a personalized or local model reveal more about your rows than those of the shared one.
@@ -63,15 +64,24 @@ def use_model(task: str, **choices: Any) -> None:
     from ...daemon.data_sources import DataSources
     from ...home.config import Home, TaskTable, load_config
     from ...web.requests import ServingChoice
+    from .mixture_choice import choose_forecast_method, print_forecast_method
 
     out = get_output()
-    if task in VARIANTS and choices["use"] is None and not has_saved_task(out.home, task):
+    if task in (*VARIANTS, "mixture") and choices["use"] is None and not has_saved_task(out.home, task):
         choices["use"] = task  # `chinwag model use best` refers to the only task.
         task = load_saved_task(out.home, None)[1].name
     task_id, card, saved = load_saved_task(out.home, task)
     sources = DataSources(Home(out.home), load_config(Home(out.home)), TaskLineage(saved).list_former)
     before = sources.table(task_id, card.name)
-    table = ServingChoice(**choices).apply(before, {"name": card.name, "target": card.target.name, "classes": card.target.classes})
+    description = {"name": card.name, "target": card.target.name, "classes": card.target.classes}
+    if card.forecast is not None or choices["use"] == "mixture":
+        use = choices.pop("use")
+        table = choose_forecast_method(card, ServingChoice(**choices).apply(before, description), use)
+        if table != before:
+            sources.save_table(task_id, card.name, table, is_name_taken=False)
+        print_forecast_method(out, card, table)
+        return
+    table = ServingChoice(**choices).apply(before, description)
     lines, served = [f"{out.strong(card.name)}: this device serves {describe_serving(table.serving)}."], None
     if table.serving != TaskTable().serving and find_published_result(saved, task_id, card) is not None:
         stored = load_stored_model(out.home, task)

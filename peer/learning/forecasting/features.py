@@ -21,7 +21,7 @@ from protocol.forecasts import Forecast
 from ..stats.sufficient_statistics import Floats
 from .history import RESOLUTION, History, count_cycle_periods, round_up
 from .series import Integers
-from .windows import average_rows, divide, gather, median_of_rows, running_count, running_mean, shift, view_lags
+from .windows import average_rows, divide, gather, median_of_rows, running_count, shift
 
 N_FEATURES: Final = 22
 
@@ -74,32 +74,32 @@ class Features:
         cycle = history.cycle
         recent_periods = memory.recent_cycles * cycle
         self._spacing = max(cycle // LEVEL_SAMPLES, 1)
+        n_recent = memory.recent_cycles
 
-        cycle_median = median_of_rows(view_lags(history.smooth, self._spacing, cycle // self._spacing))
-        self._median_level = median_of_rows(view_lags(cycle_median, cycle, memory.recent_cycles))
-        self._mean_level = running_mean(history.filled, recent_periods)
+        cycle_median = history.summarize(median_of_rows, history.smooth, self._spacing, cycle // self._spacing, needed_cycles=n_recent)
+        self._median_level = history.summarize(median_of_rows, cycle_median, cycle, n_recent, needed_cycles=0)
+        self._mean_level = history.average(history.filled, recent_periods)
 
-        recent_cycles = view_lags(history.smooth, cycle, memory.recent_cycles)
-        self._median_profile = median_of_rows(recent_cycles)
-        self._mean_profile = average_rows(recent_cycles)
-        self._long_profile = average_rows(view_lags(history.smooth, cycle, memory.all_cycles))
-        self._spread = self._drop_rounding_errors(average_rows(np.abs(recent_cycles - self._mean_profile)))
+        self._median_profile = history.summarize(median_of_rows, history.smooth, cycle, n_recent, needed_cycles=n_recent + 1)
+        self._mean_profile = history.summarize(average_rows, history.smooth, cycle, n_recent)
+        self._long_profile = history.summarize(average_rows, history.smooth, cycle, memory.all_cycles)
+        self._spread = self._drop_rounding_errors(history.summarize(_average_deviations, history.smooth, cycle, n_recent))
 
         # The regularity is 1 if the profile has predicted the readings exactly, and 0 if it was no closer than a constant.
         profile_errors = np.abs(history.smooth - shift(self._median_profile, cycle))
-        mean_profile_error = self._drop_rounding_errors(running_mean(profile_errors, recent_periods))
-        mean_deviation = self._drop_rounding_errors(running_mean(history.deviation, recent_periods))
+        mean_profile_error = self._drop_rounding_errors(history.average(profile_errors, recent_periods))
+        mean_deviation = self._drop_rounding_errors(history.average(history.deviation, recent_periods))
         self._regularity = _contrast(mean_deviation, mean_profile_error)
 
         self._weekly_profile = np.full(len(history), np.nan)
         self._weekly_advantage = np.full(len(history), np.nan)
         n_weeks = memory.all_cycles // 7
         if n_weeks and not history.is_daily:
-            self._weekly_profile = median_of_rows(view_lags(history.smooth, 7 * cycle, n_weeks))
+            self._weekly_profile = history.summarize(median_of_rows, history.smooth, 7 * cycle, n_weeks, needed_cycles=n_recent + 7)
             weekly_errors = np.abs(history.smooth - shift(self._weekly_profile, 7 * cycle))
             daily_errors = np.where(np.isnan(weekly_errors), np.nan, profile_errors)
-            mean_weekly_error = self._drop_rounding_errors(running_mean(weekly_errors, recent_periods))
-            mean_daily_error = self._drop_rounding_errors(running_mean(daily_errors, recent_periods))
+            mean_weekly_error = self._drop_rounding_errors(history.average(weekly_errors, recent_periods))
+            mean_daily_error = self._drop_rounding_errors(history.average(daily_errors, recent_periods))
             self._weekly_advantage = _contrast(mean_daily_error, mean_weekly_error)
 
     def build(self, origins: Integers, leads: Integers) -> Floats:
@@ -173,6 +173,10 @@ class Features:
     def _drop_rounding_errors(self, sizes: Floats) -> Floats:
         """Set sizes (n,) to zero where they are negligible beside the readings. The contrast of two rounding errors would be arbitrary."""
         return np.where(sizes < RESOLUTION * np.abs(self._mean_profile), 0.0, sizes)
+
+
+def _average_deviations(rows: Floats) -> Floats:
+    return average_rows(np.abs(rows - average_rows(rows)))
 
 
 def _contrast(first: Floats, second: Floats) -> Floats:

@@ -1,4 +1,4 @@
-"""The three ways to forecast, and their comparison on readings that the model was not fitted to.
+"""The model and the naive forecasts, and their comparison on readings that the model was not fitted to.
 
 A device withholds its latest periods from training. They enter it later, as newer readings take their place.
 """
@@ -17,12 +17,12 @@ from protocol.forecasts import DAY_S, Forecast
 from ..stats.sufficient_statistics import Floats
 from .features import LONG_MEMORY, MEMORIES, PREVIOUS_TARGET, SHORT_MEMORY, Features, has_long_memory
 from .first_week import FIRST_WEEK, FirstWeekFeatures, is_first_week
-from .history import History, count_cycle_periods, round_up
+from .history import MONDAY, SATURDAY, History, count_cycle_periods, round_up
 from .regression import FleetModel, interpolate_leads, prepare_features
 from .series import Integers, Series
 from .windows import gather
 
-Method = Literal["model", "last_value", "previous_cycle"]
+Method = Literal["mixture", "model", "last_value", "previous_cycle"]
 
 HELD_OUT_CYCLES: Final = 7
 """The held-out periods span at most a week, or seven weeks of daily readings. A shorter log holds out half of its periods."""
@@ -42,15 +42,15 @@ FIRST_DAYS: Final = 5
 FIRST_DAYS_ERROR_RATIO: Final = 0.8
 """In such a log, the model of a new fleet is served only if its error is below this fraction of the naive forecast's."""
 
-MONDAY: Final = 4
-SATURDAY: Final = 2
-"""Weekdays are counted from Thursday, 1 January 1970."""
-
 MAX_SCORED_PERIODS: Final = 700
 """More targets than this are thinned out evenly, because close ones have nearly the same errors."""
 
 MAX_SCORED_LEADS: Final = 24
 """A longer horizon is divided into this many equal parts, and the middle lead of each is scored."""
+
+BACKTEST_CYCLES: Final = 28
+MAX_BACKTEST_TARGETS: Final = 48 * BACKTEST_CYCLES
+"""The recent readings that are forecast again to learn from the errors. Those of a log with short steps are thinned out."""
 
 
 def count_training_periods(series: Series) -> int:
@@ -63,8 +63,8 @@ def count_training_periods(series: Series) -> int:
 
 def name_method(method: Method, step_s: int) -> str:
     """Return the name of a method for use in a sentence."""
-    if method == "model":
-        return "the model"
+    if method in ("mixture", "model"):
+        return f"the {method}"
     if method == "last_value":
         return "the last value"
     if step_s == DAY_S:
@@ -85,6 +85,20 @@ def _select_memories(history: History) -> Integers:
         memories[is_first_week(history)] = FIRST_WEEK
     memories[has_long_memory(history)] = MEMORIES.index(LONG_MEMORY)
     return memories
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Backtest:
+    """The `forecasts` (n_leads, n_targets) of the recent positions `targets`, each made `leads` periods before."""
+
+    targets: Integers
+    leads: Integers
+    forecasts: Floats
+
+    @property
+    def origins(self) -> Integers:
+        """The position from which each forecast was made."""
+        return self.targets - self.leads[:, None]
 
 
 class Predictor:
@@ -140,8 +154,7 @@ class Predictor:
             if memory not in self._features:
                 self._features[memory] = prepare_features(self.history, memory)
             X = self._features[memory].build(origins, leads)
-            terms = X * interpolate_leads(coefficients, self.leads, leads)
-            predicted = terms.sum(axis=-1)
+            predicted = np.einsum("...k,...k->...", X, interpolate_leads(coefficients, self.leads, leads))
             if memory == FIRST_WEEK and self.model.naive_error_ratio < 1.0:
                 # Where weekdays matter, a first week cannot show whether anything beats the device's own value for a weekday.
                 previous = X[..., PREVIOUS_TARGET]
@@ -159,13 +172,22 @@ class Predictor:
         forecasts = self.predict(method, targets - leads[:, None], leads[:, None])
         return self.history.observed[targets] - forecasts
 
-    def list_targets(self, start: int) -> Integers:
-        """Return the positions from `start` on that have a reading, but at most `MAX_SCORED_PERIODS`."""
+    def backtest(self, method: Method) -> Backtest:
+        """Forecast the recent readings again, at each lead that the model has coefficients for."""
+        targets = self._list_backtest_targets()
+        leads = self.leads[:, None]
+        return Backtest(targets, self.leads, self.predict(method, targets - leads, leads))
+
+    def _list_backtest_targets(self) -> Integers:
+        return self.list_targets(len(self.history) - BACKTEST_CYCLES * self.history.cycle, MAX_BACKTEST_TARGETS)
+
+    def list_targets(self, start: int, max_count: int = MAX_SCORED_PERIODS) -> Integers:
+        """Return the positions from `start` on that have a reading, but at most `max_count`."""
         positions = np.flatnonzero(~np.isnan(self.history.observed))
         positions = positions[positions >= max(start, 1)]
-        if len(positions) <= MAX_SCORED_PERIODS:
+        if len(positions) <= max_count:
             return positions
-        return positions[np.linspace(0, len(positions) - 1, MAX_SCORED_PERIODS).astype(np.int64)]
+        return positions[np.linspace(0, len(positions) - 1, max_count).astype(np.int64)]
 
 
 @dataclass(frozen=True, slots=True)

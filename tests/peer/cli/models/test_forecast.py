@@ -90,6 +90,23 @@ def test_exported_model_gives_the_same_forecast(chinwag, store_task, tmp_path):
     assert "cannot be written as onnx" in chinwag("model", "export", "load", "-o", str(tmp_path / "load.onnx")).err
 
 
+def test_stored_task_switches_to_the_mixture_and_back_while_its_files_keep_their_method(chinwag, store_task, tmp_path):
+    log = store_task()
+    before = chinwag("forecast").out
+    chinwag("model", "export", "load", "-o", str(tmp_path / "before.npz"))
+
+    assert chinwag("model", "use", "load", "mixture", "--json").json["served"] == "mixture"
+    after = chinwag("forecast").out
+    assert list(table(after)[0]) == ["time", "forecast", "low", "high", "expected"]
+    chinwag("model", "export", "load", "-o", str(tmp_path / "after.npz"))
+    assert chinwag("forecast", "--model", str(tmp_path / "before.npz"), "--data", log).out == before
+
+    assert chinwag("model", "use", "load", "local").code != 0
+    assert chinwag("model", "use", "load", "shared").code == 0
+    assert chinwag("forecast").out == before
+    assert chinwag("forecast", "--model", str(tmp_path / "after.npz"), "--data", log).out == after
+
+
 def test_wrong_commands_and_files_say_what_to_do(chinwag, store_task, tmp_path):
     log = store_task()
     assert "chinwag forecast load" in chinwag("predict", log).err
