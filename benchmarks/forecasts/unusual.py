@@ -12,16 +12,16 @@ from pathlib import Path
 
 import numpy as np
 
+from peer.learning.forecasting.calibration import calibrate
 from peer.learning.forecasting.history import count_cycle_periods
-from peer.learning.forecasting.outlook import build_predictor, score_series
 from peer.learning.forecasting.regression import FleetModel
-from peer.learning.forecasting.unusual import CHECKED_CYCLES, find_unusual_readings
+from peer.learning.forecasting.unusual import CHECKED_CYCLES
 from protocol.forecasts import DAY_S
 
-from .accuracy import FLEET_DAYS, fit, list_established_peers
+from .accuracy import fit, list_established_peers
 from .public_series import PublicSeries, load_series
 
-N_LOGS = 15
+N_LOGS = 10
 LOG_CYCLES = 21
 SPIKE_DEVIATIONS = 5.0
 
@@ -29,8 +29,7 @@ SPIKE_DEVIATIONS = 5.0
 def flag(public: PublicSeries, values: np.ndarray, end: int, model: FleetModel) -> np.ndarray:
     """Return the indices of the unusual `values`, which end before the row `end`."""
     series = public.to_series(values, end - len(values))
-    predictor = build_predictor(series, public.settings, model)
-    unusual = find_unusual_readings(predictor, score_series(series, predictor).best)
+    unusual = calibrate(series, public.settings, model).unusual
     indices = np.flatnonzero(~np.isnan(values))
     return indices[np.isin(series.periods, [each.period for each in unusual])]
 
@@ -40,7 +39,7 @@ def measure(public: PublicSeries) -> tuple[float, float, float]:
     settings = public.settings
     table = public.values
     cycle = count_cycle_periods(settings.step)
-    fleet_end = FLEET_DAYS[settings.step] * DAY_S // settings.step
+    fleet_end = public.fleet_length
     rng = np.random.default_rng(0)
     outcomes = []
     for values, peers in zip(table, list_established_peers(public), strict=True):
