@@ -76,8 +76,8 @@ class GossipForecaster(BaseEstimator):
     coef_ : ndarray of shape (n_memories, n_leads, n_features), or None
         The shared coefficients for short and for long logs, or None if the task has no model yet.
     scores_ : pandas.DataFrame
-        For each device, the served `method` and the mean absolute errors of the `model`, the `last_value` and the `previous_cycle` on
-        its latest readings, which are held out from training.
+        For each device, the served `method` and the mean absolute errors of the `model`, the `last_value`, the `previous_cycle` and the
+        `mixture` on its latest readings, which are held out from training.
     """
 
     readings: ReadingKind | None = None  # Older pickles lack these attributes.
@@ -133,18 +133,24 @@ class GossipForecaster(BaseEstimator):
     def predict(self, X: Any = None) -> Any:
         """Return a data frame with `time`, `forecast`, `low` and `high` (90 %) for each step after the last reading of each device.
 
+        The forecast is a typical value. For a total, add up the last column, `expected`. Tasks and pickles of version 0.5.0 lack it.
+
         X holds the readings to continue, by default those of `fit`. They may come from devices that the model has never seen.
         """
         frames = []
         for name, readings in self._get_readings(X).items():
             times, outlook = self._forecast(name, readings)
-            frames.append(self._build_frame(name, FORECAST_COLUMNS, [times, outlook.forecast, outlook.low, outlook.high]))
+            frame = self._build_frame(name, FORECAST_COLUMNS, [times, outlook.forecast, outlook.low, outlook.high])
+            if outlook.expected is not None:
+                frame["expected"] = outlook.expected
+            frames.append(frame)
         return import_module("pandas").concat(frames, ignore_index=True)
 
     def find_unusual(self, X: Any = None) -> Any:
-        """Return a data frame with the `time`, `kind` ("spike" or "stuck"), `value` and `expected` value of recent unusual readings.
+        """Return a data frame with the `time`, `kind`, `value` and `expected` value of recent unusual readings.
 
-        The last week is checked, or the last seven weeks of daily readings. X is as for `predict`.
+        The kinds are "spike", "stuck" and "departure". The last week is checked, or the last seven weeks of daily readings.
+        X is as for `predict`.
         """
         frames = []
         for name, readings in self._get_readings(X).items():
@@ -161,6 +167,8 @@ class GossipForecaster(BaseEstimator):
             scores = self._forecast(name, readings)[1].scores
             records[name] = {"method": scores.best} | {str(method): error for method, error in scores.errors.items()}
         columns = ["method", "model", "last_value", "previous_cycle"]
+        if get_settings(self.task_).is_mixed:
+            columns.append("mixture")
         return import_module("pandas").DataFrame(list(records.values()), index=list(records), columns=columns)
 
     def __sklearn_is_fitted__(self) -> bool:
@@ -265,7 +273,7 @@ class GossipForecaster(BaseEstimator):
         if stored.table.source:
             self._load_readings(home, stored.table.source, stored.table.map)
         if self.coef_ is None:
-            warn_caller(f"There is no model of {stored.task.name} on this device yet, so the forecasts are naive.")
+            warn_caller(f"There is no model of {stored.task.name} on this device yet, so the forecasts use only its own readings.")
         return self
 
     def _load_readings(self, home: Path, source: str, mapping: dict[str, str]) -> None:

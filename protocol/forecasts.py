@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, Literal
 
 from .wire import Bool, Choice, OutOfBounds, Structure, UInt, optional, wire
@@ -42,12 +42,14 @@ class Forecast(Structure):
 
     `is_counter` tells whether the readings are running totals, of which the increase is forecast. Without it, each device decides.
     `readings` tells what they measure on a device that finds no counter. Without it, they are levels.
+    `is_mixed` tells devices to serve a mixture of the model and simple forecasts. It does not change what they send.
     """
 
     step: int = wire(UInt(MINUTE_S, DAY_S))
     horizon: int = wire(UInt(1, MAX_HORIZON_STEPS))
     is_counter: bool | None = optional(Bool())
     readings: ReadingKind | None = optional(Choice(READING_KINDS))
+    is_mixed: bool | None = optional(Bool())
 
     def validate(self) -> None:
         if self.step % MINUTE_S or DAY_S % self.step:
@@ -66,6 +68,13 @@ class Forecast(Structure):
 
 # Pickled forecasters may lack the newer fields, which the method that `dataclass` generates would leave unset.
 Forecast.__setstate__ = Structure.__setstate__  # type: ignore[method-assign]
+
+
+def switch_to_mixture(task: Task) -> Task:
+    """Return a local copy of a forecast task that serves the mixture. Any other task is returned as it is."""
+    if task.forecast is None:
+        return task
+    return replace(task, forecast=replace(task.forecast, is_mixed=True))
 
 
 def format_span(seconds: float) -> str:

@@ -220,7 +220,7 @@ class PeerRuntime:
     def _get_forecast_inputs(self, task: TaskId) -> ForecastInputs:
         table = self._sources.table(task, self._name(task))
         settings = {"card": self.node.card(task), "source": table.source or "", "map": dict(table.map), "home": str(self._home.path)}
-        return ForecastInputs(settings, self.node.get_model_arrays(task) or {})
+        return ForecastInputs(settings | {"serves_mixture": table.serves_mixture}, self.node.get_model_arrays(task) or {})
 
     # Startup
 

@@ -89,12 +89,16 @@ class NewSettings(RequestModel, frozen=True):
 
 
 class NewForecast(RequestModel, frozen=True):
-    """The `step` of a forecast in seconds, and its `horizon` in steps. `is_counter` and `readings` tell what the column measures."""
+    """The `step` of a forecast in seconds, and its `horizon` in steps. `is_counter` and `readings` tell what the column measures.
+
+    Devices serve a mixture of the model and simple forecasts, unless `is_mixed` is false or null.
+    """
 
     step: int
     horizon: int
     is_counter: bool | None = None
     readings: ReadingKind | None = None
+    is_mixed: bool | None = True
 
 
 class NewTask(RequestModel, frozen=True):

@@ -10,7 +10,7 @@ import msgspec
 from ..learning.forecasting.report import EncodedReport, EncodedSeries, ForecastStep, SeriesSummary
 
 MAX_STEPS: Final = 96
-"""Most steps in a message. They take about 10 kB, and Home Assistant does not record attributes beyond 16 kB."""
+"""Most steps in a message. They take about 12 kB, and Home Assistant does not record attributes beyond 16 kB."""
 
 
 def format_forecast(report: EncodedReport | EncodedSeries | None, now: float) -> dict[str, Any]:
@@ -29,6 +29,7 @@ def format_forecast(report: EncodedReport | EncodedSeries | None, now: float) ->
         "time": steps[0].time,
         "low": steps[0].low,
         "high": steps[0].high,
+        "expected": steps[0].expected,
         "method": summary.method,
         "is_unusual": summary.is_unusual,
         "is_stale": summary.is_stale,
@@ -47,11 +48,16 @@ def _merge_steps(steps: list[ForecastStep], summary: SeriesSummary) -> ForecastS
     def combine(values: list[float]) -> float:
         return float(f"{sum(values) / divisor:.9g}")
 
+    def combine_optional(values: list[float | None]) -> float | None:
+        known = [value for value in values if value is not None]
+        if len(known) < len(values):
+            return None
+        return combine(known)
+
     # A counter's step carries the time of its end.
     time = steps[-1].time if summary.is_counter else steps[0].time
     forecast = combine([step.forecast for step in steps])
-    lows = [step.low for step in steps if step.low is not None]
-    highs = [step.high for step in steps if step.high is not None]
-    if len(lows) < len(steps):
-        return ForecastStep(time, forecast, None, None)
-    return ForecastStep(time, forecast, combine(lows), combine(highs))
+    low = combine_optional([step.low for step in steps])
+    high = combine_optional([step.high for step in steps])
+    expected = combine_optional([step.expected for step in steps])
+    return ForecastStep(time, forecast, low, high, expected)

@@ -133,7 +133,7 @@ def choose_settings(timed: TimedValues, choices: ForecastChoices) -> Forecast:
     if horizon_s > min(MAX_HORIZON_S, MAX_HORIZON_STEPS * step_s):
         problem = f"The horizon can be at most {format_span(MAX_HORIZON_S)} and at most {MAX_HORIZON_STEPS:,} steps."
         raise DataError(problem, "choose a shorter horizon or a longer step")
-    return _choose_kind(timed, choices, Forecast(step_s, horizon_s // step_s))
+    return _choose_kind(timed, choices, Forecast(step_s, horizon_s // step_s, is_mixed=True))
 
 
 def _choose_kind(timed: TimedValues, choices: ForecastChoices, settings: Forecast) -> Forecast:

@@ -10,6 +10,7 @@ The daemon continues it with a `LiveForecast`.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Mapping
 from dataclasses import asdict, replace
@@ -21,7 +22,7 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from protocol.forecasts import DAY_S, format_span
+from protocol.forecasts import DAY_S, format_span, switch_to_mixture
 from protocol.tasks import Task, open_built_in_task
 from protocol.tensors import Arrays
 
@@ -61,7 +62,7 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
     if job == "forecasts.propose":
         return {}, _propose(settings)
     began = time.process_time()
-    card = open_built_in_task(settings["card"])
+    card = open_served_task(settings)
     settled, tail = open_live_log(card, settings.get("home"), settings["source"], settings["map"])
     if find_selection(card, settled.table.names, settings["map"]) is not None:
         from .series_forecasts import forecast_all_series  # That module builds on this one.
@@ -78,11 +79,19 @@ def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) 
     return outputs, {"report": msgspec.json.encode(report), "duration_s": time.process_time() - began}
 
 
+def open_served_task(settings: Mapping[str, Any]) -> Task:
+    """Return the task of the job `forecasts.compute`, with the mixture if the setting `serves_mixture` asks for it."""
+    task = open_built_in_task(settings["card"])
+    if settings.get("serves_mixture"):
+        return switch_to_mixture(task)
+    return task
+
+
 class LiveForecast:
     """Continues the job `forecasts.compute` from its `settings` and its output `tail`, reading only the lines appended since."""
 
     def __init__(self, settings: Mapping[str, Any], encoded_tail: NDArray[Any]) -> None:
-        self._task = open_built_in_task(settings["card"])
+        self._task = open_served_task(settings)
         self._source = Source.parse(settings["source"])
         self._mapping = settings["map"]
         self._tail, self._recent = decode_state(encoded_tail, tuple[LogTail, RecentReadings])
@@ -167,10 +176,7 @@ def build_report(task: Task, readings: Readings, model: FleetModel | None, compu
     """Forecast a device's readings with the fleet's model, if there is one. Raises DataError if no period is complete."""
     settings = get_settings(task)
     times, outlook = forecast_readings(task, readings, model, compute)
-    steps = [
-        ForecastStep(_format_time(moment, settings.step), _round(forecast), _round_or_none(low), _round_or_none(high))
-        for moment, forecast, low, high in zip(times, outlook.forecast, outlook.low, outlook.high, strict=True)
-    ]
+    steps = _list_steps(times, outlook, settings.step)
     unusual = [
         FlaggedReading(_format_period(readings, each.period), each.kind, _round(each.value), _round(each.expected))
         for each in outlook.unusual[-MAX_LISTED_UNUSUAL:]
@@ -197,6 +203,10 @@ def build_report(task: Task, readings: Readings, model: FleetModel | None, compu
 
 def explain_method(scores: Scores, step_s: int, *, has_model: bool) -> str:
     """Return a sentence that says which method a device serves, and why."""
+    if scores.best == "mixture" and has_model:
+        return "This device serves a mixture of the model and simple forecasts, weighted by their recent errors here."
+    if scores.best == "mixture":
+        return "This device serves a mixture of simple forecasts, because there is no model yet."
     if scores.best == "model":
         return f"This device serves the model, which beats {_name_beaten_methods(scores, step_s)} on its latest readings."
     naive = f"This device serves a naive forecast, {name_method(scores.best, step_s)}"
@@ -214,6 +224,17 @@ def _name_beaten_methods(scores: Scores, step_s: int) -> str:
     if len(beaten) > 1:
         return "both naive forecasts"
     return f"the usually better naive forecast, {name_method(beaten[0], step_s)},"
+
+
+def _list_steps(times: list[datetime], outlook: Outlook, step_s: int) -> list[ForecastStep]:
+    expected = outlook.expected
+    if expected is None:
+        expected = np.full(len(times), np.nan)
+    rows = np.column_stack([outlook.forecast, outlook.low, outlook.high, expected]).tolist()
+    return [
+        ForecastStep(_format_time(moment, step_s), _round(forecast), _round_or_none(low), _round_or_none(high), _round_or_none(mean))
+        for moment, (forecast, low, high, mean) in zip(times, rows, strict=True)
+    ]
 
 
 def _list_recent(readings: Readings) -> list[RecentReading]:
@@ -262,6 +283,6 @@ def _round(value: float) -> float:
 
 
 def _round_or_none(value: float) -> float | None:
-    if np.isnan(value):
+    if math.isnan(value):
         return None
     return _round(value)

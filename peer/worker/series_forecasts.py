@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 from numpy.typing import NDArray
 
-from protocol.tasks import Task, open_built_in_task
+from protocol.tasks import Task
 from protocol.tensors import Arrays
 
 from ..learning.errors import DataError
@@ -24,7 +24,7 @@ from ..tabular.recent_readings import RecentReadings
 from ..tabular.series_logs import SeriesName, parse_series
 from ..tabular.series_selection import find_selection, may_select_several
 from ..tabular.settled_source import SettledSource
-from .forecasts import build_report, fit_from_arrays
+from .forecasts import build_report, fit_from_arrays, open_served_task
 from .live_logs import decode_state, encode_state, open_live_log
 
 
@@ -71,7 +71,7 @@ class LiveSeriesForecasts:
     """The counterpart of `LiveForecast` for several series. It renews only those that have new readings."""
 
     def __init__(self, settings: Mapping[str, Any], encoded_tail: NDArray[Any]) -> None:
-        self._task = open_built_in_task(settings["card"])
+        self._task = open_served_task(settings)
         self._mapping = settings["map"]
         self._tail, recent = decode_state(encoded_tail, tuple[LogTail, list[tuple[SeriesName, RecentReadings]]])
         self._series = {name: _LiveSeries(name.build_task(self._task), readings) for name, readings in recent}

@@ -23,11 +23,11 @@ def fleet():
 def test_every_device_gets_a_forecast_from_one_model(fleet):
     forecaster = GossipForecaster(horizon="6h", device="meter").fit(fleet.sample(frac=1.0, random_state=0))
     forecast = forecaster.predict()
-    assert list(forecast.columns) == ["meter", "time", "forecast", "low", "high"]
+    assert list(forecast.columns) == ["meter", "time", "forecast", "low", "high", "expected"]
     assert list(forecast[forecast["meter"] == "b"]["time"]) == list(pd.date_range("2026-03-31", periods=6, freq="h"))
-    assert list(forecaster.scores_["method"]) == ["model"] * 3
+    assert list(forecaster.scores_["method"]) == ["mixture"] * 3
     newcomer = round_trip(forecaster).predict(make_log(9, days=3))
-    assert (list(newcomer.columns), len(newcomer)) == (["time", "forecast", "low", "high"], 6)
+    assert (list(newcomer.columns), len(newcomer)) == (["time", "forecast", "low", "high", "expected"], 6)
 
 
 @pytest.mark.slow

@@ -40,6 +40,9 @@ def forecast(task: str | None, file: str | None, target: str, sheet: str | None,
     """Write the columns time, forecast, low and high for each step after the last reading. About 90 % of the readings fall between low
     and high. For a counter, the values are its increase per step. A task with several series has a first column, series.
 
+    The forecast is a typical value. For a total, add up the last column, expected. A task of version 0.5.0 has that column after
+    `chinwag model use TASK mixture`.
+
     The command needs neither a daemon nor a network. It says on standard error which method is served, whether the readings are stale,
     and whether the latest ones are unusual. Create such a task with `chinwag task new NAME --forecast COLUMN`.
     """
@@ -92,11 +95,14 @@ def _write_steps(steps: list[dict[str, Any]], target: str) -> None:
 
     labels = [name for name in ("series", "time") if name in steps[0]]
     form = OutputFormat(is_safe=True)  # The names of series can come from a feed.
+    numbers = list(NUMBER_COLUMNS)
+    if steps[0].get("expected") is not None:
+        numbers.append("expected")
     rows = []
     for step in steps:
-        cells = [_format_cell(step[name]) for name in NUMBER_COLUMNS]
+        cells = [_format_cell(step[name]) for name in numbers]
         rows.append([*(form.text(step[name]) for name in labels), *cells])
-    write_table(target, (*labels, *NUMBER_COLUMNS), rows, OutputFormat())
+    write_table(target, (*labels, *numbers), rows, OutputFormat())
 
 
 def _format_cell(value: float | None) -> str:

@@ -26,14 +26,14 @@ def reject_forecast(task: Task) -> None:
 
 
 def format_errors(summary: Mapping[str, Any]) -> str:
-    """Format the mean absolute errors of the model and the naive forecasts."""
+    """Format the mean absolute errors of the mixture, the model and the naive forecasts."""
     if summary.get("series"):
         return _format_relative_error(summary["series"])
     errors = summary["errors"]
     if not errors:
         return "no score yet"
     cycle = "previous week" if summary["step_s"] == DAY_S else "previous day"
-    labels = {"model": "model", "last_value": "last value", "previous_cycle": cycle}
+    labels = {"mixture": "mixture", "model": "model", "last_value": "last value", "previous_cycle": cycle}
     unit = f" in {summary['unit']}" if summary["unit"] else ""
     return f"mean error{unit}: " + ", ".join(f"{label} {errors[method]:,.4g}" for method, label in labels.items() if method in errors)
 
@@ -72,6 +72,14 @@ def describe_scoring(summary: Mapping[str, Any]) -> str:
     return f"up to {horizon} ahead, on the latest {plural(summary['scored_steps'], 'step')}, which are held out from training"
 
 
+def offer_mixture(name: str, summary: Mapping[str, Any]) -> list[str]:
+    """Return the advice to switch the task `name` to the mixture, unless it serves that already."""
+    if summary["method"] == "mixture":
+        return []
+    command = shlex.join(["chinwag", "model", "use", name, "mixture"])
+    return [f"A mixture with simple forecasts is usually more accurate. To switch this device, run: {command}"]
+
+
 def list_warnings(summary: Mapping[str, Any]) -> list[str]:
     """Return the warnings about stale and unusual readings."""
     if summary.get("series"):
@@ -85,6 +93,8 @@ def list_warnings(summary: Mapping[str, Any]) -> list[str]:
     detail = f"{latest['value']:.4g} where about {latest['expected']:.4g} was expected"
     if latest["kind"] == "stuck":
         detail = f"stuck at {latest['value']:.4g}"
+    elif latest["kind"] == "departure":
+        detail = f"a lasting departure, with {latest['value']:.4g} where about {latest['expected']:.4g} is usual"
     subject = "the latest reading is unusual" if summary["is_unusual"] else "a recent reading was unusual"
     warnings.append(f"{subject}: {detail}, at {latest['time']}")
     return warnings

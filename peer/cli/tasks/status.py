@@ -9,7 +9,7 @@ from typing import Any
 from ...formatting import format_bytes
 from ...terminal.output import CommandOutput, format_score, plural
 from ...terminal.status_blocks import StatusBlock
-from ..models.forecast_display import describe_scoring, format_errors, list_warnings
+from ..models.forecast_display import describe_scoring, format_errors, list_warnings, offer_mixture
 from ..models.metric_display import describe_serving, list_advice
 from .served_scores import describe_served_model, format_served_score, serves_shared_model
 
@@ -24,6 +24,7 @@ def build_task_block(out: CommandOutput, task: Mapping[str, Any], served: Mappin
         details += task["submodels"]["summary"]
     if task.get("forecast"):
         result, score_details = _describe_forecast(out, task["forecast"])
+        score_details += offer_mixture(task["name"], task["forecast"])
     else:
         result, score_details = _describe_scores(task, served)
     if task.get("forecast_problem"):

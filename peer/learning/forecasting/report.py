@@ -8,12 +8,16 @@ import msgspec
 
 
 class ForecastStep(msgspec.Struct, frozen=True):
-    """The forecast for one step. `low` and `high` bound its 90 % interval, and are null while the log is too short for one."""
+    """The forecast for one step. `low` and `high` bound its 90 % interval, and are null while the log is too short for one.
+
+    `forecast` is a typical value. The `expected` values add up to the expected total, and are null unless the method is the mixture.
+    """
 
     time: str
     forecast: float
     low: float | None
     high: float | None
+    expected: float | None = None
 
 
 class RecentReading(msgspec.Struct, frozen=True):
@@ -24,10 +28,10 @@ class RecentReading(msgspec.Struct, frozen=True):
 
 
 class FlaggedReading(msgspec.Struct, frozen=True):
-    """An unusual reading: a "spike" far from the `expected` value, or a "stuck" value that has not changed for too long."""
+    """An unusual reading: a "spike" far from the `expected` value, a "stuck" value, or a lasting "departure" from the usual profile."""
 
     time: str
-    kind: Literal["spike", "stuck"]
+    kind: Literal["spike", "stuck", "departure"]
     value: float
     expected: float
 
@@ -47,7 +51,7 @@ class SeriesSummary(msgspec.Struct, frozen=True, kw_only=True):
     horizon: int
     is_counter: bool
     is_amount: bool = False
-    method: Literal["model", "last_value", "previous_cycle"]
+    method: Literal["mixture", "model", "last_value", "previous_cycle"]
     explanation: str
     errors: dict[str, float]
     scored_steps: int

@@ -11,10 +11,10 @@ from typing import Final, Literal
 import numpy as np
 
 from ..stats.sufficient_statistics import Floats
-from .history import RESOLUTION
+from .history import RESOLUTION, count_cycle_periods
 from .methods import Method, Predictor
-from .series import Integers
-from .windows import gather
+from .series import Integers, Series
+from .windows import shift
 
 CHECKED_CYCLES: Final = 7
 """Number of recent cycles whose readings are checked."""
@@ -43,36 +43,53 @@ MIN_STUCK_PERIODS: Final = 6
 
 @dataclass(frozen=True, slots=True)
 class UnusualReading:
-    """A reading far from its forecast for one step ahead ("spike"), or one that has not changed for too long ("stuck")."""
+    """A "spike" far from its forecast for one step ahead, a value that is "stuck", or part of a "departure" (see `departures.py`)."""
 
     period: int
-    kind: Literal["spike", "stuck"]
+    kind: Literal["spike", "stuck", "departure"]
     value: float
     expected: float
 
 
-def find_unusual_readings(predictor: Predictor, method: Method) -> list[UnusualReading]:
-    """Return the unusual readings of the last `CHECKED_CYCLES` cycles, oldest first. Each is judged only by earlier readings."""
+def find_unusual_readings(series: Series, predictor: Predictor, method: Method) -> list[UnusualReading]:
+    """Return the spikes and stuck values in the last `CHECKED_CYCLES` cycles of the series from which `predictor` was built."""
     history = predictor.history
-    positions = np.flatnonzero(~np.isnan(history.observed))
-    values = history.observed[positions]
-    run_lengths = _count_repeats(values)
-    # Older readings are neither checked nor a reference, apart from the two with which the first error is compared.
-    n_older = np.searchsorted(positions, len(history) - (CHECKED_CYCLES + REFERENCE_CYCLES + 1) * history.cycle)
-    used = slice(max(int(n_older) - 2, 0), None)
-    positions = positions[used]
-    values = values[used]
-    run_lengths = run_lengths[used]
-    errors, expected = _measure_surprise(predictor, method, positions)
+    last = int(series.periods[-1])
+    series = series.between(history.first, last)
+    forecasts = predict_one_step(predictor, method, series.periods - history.first)
+    return flag_readings(series, forecasts, last + 1 - CHECKED_CYCLES * history.cycle)
 
-    block_length = max(history.cycle // THRESHOLD_UPDATES, 1)
-    blocks = (history.first + positions) // block_length
-    is_checked = positions >= len(history) - CHECKED_CYCLES * history.cycle
+
+def predict_one_step(predictor: Predictor, method: Method, positions: Integers) -> Floats:
+    """Forecast each position from the previous one. Those that are too old to be checked or to be a reference get NaN."""
+    history = predictor.history
+    n_older = np.searchsorted(positions, len(history) - (CHECKED_CYCLES + REFERENCE_CYCLES + 1) * history.cycle)
+    forecasts = np.full(len(positions), np.nan)
+    for start in range(n_older, len(positions), PREDICTION_BATCH):
+        batch = slice(start, start + PREDICTION_BATCH)
+        forecasts[batch] = predictor.predict(method, positions[batch] - 1, np.array([1]))
+    return forecasts
+
+
+def flag_readings(series: Series, forecasts: Floats, first_period: int) -> list[UnusualReading]:
+    """Return the spikes and stuck values from `first_period` on, oldest first. Each is judged only by earlier readings.
+
+    `forecasts` is the result of `predict_one_step` for all readings.
+    """
+    cycle = count_cycle_periods(series.step_s)
+    periods = series.periods
+    values = series.values
+    run_lengths = _count_repeats(values)
+    errors = _measure_surprise(values, forecasts)
+    expected = np.where(np.isnan(forecasts), values, forecasts)
+
+    blocks = periods // max(cycle // THRESHOLD_UPDATES, 1)
+    is_checked = periods >= first_period
     found = []
     for block in np.unique(blocks[is_checked]):
         start, end = np.searchsorted(blocks, [block, block + 1])
-        first = np.searchsorted(positions, positions[start] - REFERENCE_CYCLES * history.cycle)
-        n_cycles = (positions[start] - positions[first]) / history.cycle
+        first = np.searchsorted(periods, periods[start] - REFERENCE_CYCLES * cycle)
+        n_cycles = (periods[start] - periods[first]) / cycle
         if start - first < MIN_REFERENCE_PERIODS or n_cycles < 2:
             continue
         max_error = SPIKE_FACTOR * _find_large_value(errors[first:start], int(n_cycles // SPIKE_CYCLES))
@@ -86,24 +103,21 @@ def find_unusual_readings(predictor: Predictor, method: Method) -> list[UnusualR
         is_stuck = run_lengths[start:end] >= np.where(values[start:end] == 0.0, max_run, max_nonzero_run)
         for k in start + np.flatnonzero((is_spike | is_stuck) & is_checked[start:end]):
             kind: Literal["spike", "stuck"] = "spike" if is_spike[k - start] else "stuck"
-            found.append(UnusualReading(history.first + int(positions[k]), kind, float(values[k]), float(expected[k])))
+            found.append(UnusualReading(int(periods[k]), kind, float(values[k]), float(expected[k])))
     return found
 
 
-def _measure_surprise(predictor: Predictor, method: Method, positions: Integers) -> tuple[Floats, Floats]:
-    """Return each reading's absolute error, which is zero if it has no forecast, and its forecast for one step ahead.
+def _measure_surprise(values: Floats, forecasts: Floats) -> Floats:
+    """Return each reading's absolute error, which is zero if it has no forecast.
 
     The error is at most the distance to either of the two previous readings. Otherwise a spike would have echoes, when the readings
     return to normal and wherever it enters the features.
     """
-    values = predictor.history.observed[positions]
-    batches = np.split(positions, range(PREDICTION_BATCH, len(positions), PREDICTION_BATCH))
-    expected = np.concatenate([predictor.predict(method, batch - 1, np.array([1])) for batch in batches])
-    errors = np.abs(values - expected)
+    errors = np.abs(values - forecasts)
     for lag in (1, 2):
-        errors = np.fmin(errors, np.abs(values - gather(values, np.arange(len(values)) - lag)))
-    errors[np.isnan(expected)] = 0.0
-    return errors, np.where(np.isnan(expected), values, expected)
+        errors = np.fmin(errors, np.abs(values - shift(values, lag)))
+    errors[np.isnan(forecasts)] = 0.0
+    return errors
 
 
 def _count_repeats(values: Floats) -> Integers:

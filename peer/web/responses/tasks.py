@@ -116,6 +116,7 @@ class ForecastSettings(ResponseModel, frozen=True):
     horizon: int
     is_counter: bool | None
     readings: ReadingKind | None = None
+    is_mixed: bool | None = None
 
 
 class Task(ResponseModel, frozen=True, kw_only=True):

@@ -135,13 +135,13 @@ def test_report_says_when_the_readings_become_stale(write_log):
 )
 def test_proposal_finds_the_step(write_log, interval_s, step_s, horizon):
     fields, settings = propose(write_log(list_rows([1.5, 2.5, 0.5] * 20, interval_s)))
-    assert settings == Forecast(step_s, horizon, readings="amount")
+    assert settings == Forecast(step_s, horizon, readings="amount", is_mixed=True)
     assert [column.origin for column in fields.columns] == ["time", "kwh"]
 
 
 def test_proposal_finds_unix_times_and_a_counter(write_log):
     fields, settings = propose(write_log([(1_772_323_200 + 900 * k, 50 + k / 4) for k in range(200)], "timestamp,kwh"))
-    assert settings == Forecast(900, 96, is_counter=True, readings="amount")
+    assert settings == Forecast(900, 96, is_counter=True, readings="amount", is_mixed=True)
     assert fields.notes[0] == "The times are in the column timestamp."
     assert "running total" in fields.notes[2]
 
@@ -170,7 +170,7 @@ def test_unusable_logs_and_choices_are_explained(write_log, rows, choices, messa
 def test_proposal_combines_separate_date_and_time_columns(write_log, pattern, time_column):
     rows = [(time.strftime(pattern), value) for time, value in list_rows([1, 5, 3] * 120)]
     fields, settings = propose(write_log(rows, "Date,Hour,kwh"), time_column=time_column)
-    assert settings == Forecast(HOUR_S, 24, readings="amount")
+    assert settings == Forecast(HOUR_S, 24, readings="amount", is_mixed=True)
     assert fields.notes[0] == "The times combine the date in the column Date with the time of day in the column Hour."
 
 
@@ -190,7 +190,7 @@ def test_separate_date_and_time_give_the_same_series_as_timestamps(write_log, he
 def test_time_of_day_in_a_daily_log_is_not_the_time_of_the_reading(write_log):
     rows = [(time.date(), f"06:{time.day:02}", value) for time, value in list_rows([1, 5, 3] * 20, DAY_S)]
     fields, settings = propose(write_log(rows, "date,sunrise,kwh"))
-    assert settings == Forecast(DAY_S, 7, readings="amount")
+    assert settings == Forecast(DAY_S, 7, readings="amount", is_mixed=True)
     assert fields.notes[0].startswith("The times are in the column date")
 
 

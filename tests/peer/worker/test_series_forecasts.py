@@ -80,8 +80,7 @@ def test_device_contributes_the_sum_of_its_series(tmp_path, shape):
 def test_appended_lines_give_the_report_of_a_full_read_until_a_sensor_is_new(tmp_path, monkeypatch, shape):
     path = write_log(tmp_path, shape, ["freezer.t", "plug.kwh"])
     settings = {"card": propose(path, SELECTIONS[shape]), "source": str(path), "map": {}}
-    for module in (forecasts, series_forecasts):
-        monkeypatch.setattr(module, "open_built_in_task", lambda card: card)
+    monkeypatch.setattr(forecasts, "open_built_in_task", lambda card: card)
 
     def append(step, sensor):
         with path.open("a", encoding="utf-8") as file:

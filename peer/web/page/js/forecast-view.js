@@ -29,6 +29,7 @@ function formatMoment(time) {
 }
 
 const listMethodNames = (summary) => ({
+	mixture: "The mixture",
 	model: "The shared model",
 	last_value: "The last value",
 	previous_cycle: summary.step_s === DAY_S ? "The previous week" : "The previous day",
@@ -38,11 +39,12 @@ const listMethodNames = (summary) => ({
 export function describeForecast(summary) {
 	if (!summary) return "No forecast yet.";
 	if (summary.series?.length) return `Forecasts ${summary.series.length} series.`;
-	if (summary.method !== "model") return summary.explanation;
-	const { model, last_value: lastValue, previous_cycle: previousCycle } = summary.errors;
+	const error = summary.errors[summary.method];
+	if (error === undefined) return summary.explanation;
+	const { last_value: lastValue, previous_cycle: previousCycle } = summary.errors;
 	const naiveError = Math.min(lastValue, previousCycle);
-	if (model >= naiveError) return summary.explanation;
-	const gain = toPercent(1 - model / naiveError);
+	if (error >= naiveError) return summary.explanation;
+	const gain = toPercent(1 - error / naiveError);
 	return `Forecasts ${summary.column} with ${gain || "under 1"}% less error than the better naive forecast.`;
 }
 
@@ -66,6 +68,7 @@ function renderSeriesWarnings(series) {
 
 function describeUnusual({ kind, value, expected }) {
 	if (kind === "stuck") return `stuck at ${formatValue(value)}`;
+	if (kind === "departure") return `a lasting departure, with ${formatValue(value)} where about ${formatValue(expected)} is usual`;
 	return `${formatValue(value)} where about ${formatValue(expected)} was expected`;
 }
 
@@ -103,17 +106,20 @@ export function renderForecastReport(report) {
 	if (summary.is_counter) subject = `Increase of ${summary.column} per step`;
 	if (summary.is_amount) subject = `${summary.column} per step`;
 	const title = summary.unit && !subject.includes(`(${summary.unit})`) ? `${subject} (${summary.unit})` : subject;
+	const columns = { forecast: "Forecast", low: "Low", high: "High" };
+	if (summary.method === "mixture") columns.expected = "Expected";
 	const listRows = () =>
 		steps
 			.filter((_, index) => index % Math.ceil(steps.length / MAX_TABLE_ROWS) === 0)
-			.map(({ time, forecast, low, high }) => [formatMoment(time), ...[forecast, low, high].map(formatValue)]);
+			.map((step) => [formatMoment(step.time), ...Object.keys(columns).map((name) => formatValue(step[name]))]);
 	return [
 		renderSeriesChoice(report),
 		renderSection(
 			title,
 			renderForecastWarnings({ ...summary, series: [] }),
 			h("p", { class: "soft" }, "The readings end at the dotted line, where the forecast begins. About 9 in 10 readings fall in the band."),
-			withTableToggle("Forecast", renderChart(report), ["Time", "Forecast", "Low", "High"], listRows),
+			withTableToggle("Forecast", renderChart(report), ["Time", ...Object.values(columns)], listRows),
+			renderExpectation(report),
 		),
 		renderErrors(summary),
 		renderUnusual(summary),
@@ -131,6 +137,16 @@ function renderSeriesChoice({ summary, choose }) {
 		return h("a", { href: location.hash, "aria-current": column === summary.column && "page", onclick }, column, isStale && " (stale)", isUnusual && " (unusual)");
 	};
 	return h("nav", { class: "tabs", "aria-label": "Series" }, summary.series.map(renderLink));
+}
+
+/** Render the expected total of amounts, or the expected mean of levels. */
+function renderExpectation({ summary, steps }) {
+	if (summary.method !== "mixture") return null;
+	const total = steps.reduce((sum, step) => sum + step.expected, 0);
+	let figure = `average is ${formatValue(total / steps.length)}`;
+	if (summary.is_counter || summary.is_amount) figure = `total is ${formatValue(total)}`;
+	if (summary.unit) figure += ` ${summary.unit}`;
+	return h("p", {}, `The line shows typical values. Over the whole forecast, the expected ${figure}.`);
 }
 
 function renderErrors(summary) {
