@@ -43,7 +43,7 @@ from .identity import (
 )
 from .light_dataclasses import dataclass
 from .membership_rules import MemberRegister, NotFormerMember
-from .messages import PEER, CloseCode, Join, Joined
+from .messages import PEER, CertificateChain, CloseCode, Join, Joined
 from .peer_records import ADDRESS, MAX_ADDRESSES, parse_address
 from .recovery import link_identities, list_chains, list_memberships
 from .wire import Bool, Bytes, Many, Nested, Structure, Text, UInt, WireError, decode, optional, wire
@@ -240,14 +240,18 @@ class RecoveryJoiner(Joiner):
         super().__init__(invite, listener, name, seed, seed, now)
         self._member = member
         self._register = register
+        self._listener = listener
         self._join = replace(self._join, inviter_key=None, former=list_chains(list_memberships(member)))
 
     def _accept(self, identity: Identity, joined: Joined) -> None:
         founder = PeerId(self._invite.inviter)
         if not self._register.may_lead(founder):
             return self._fail("the device that made this link was revoked")
+        # A device that returns from a recovery of its own may share no other network with the founder than the founder's present one.
+        chains = [CertificateChain(joined.inviter, self._listener)]
+        chains += joined.former or ()
         try:
-            self._register.verify_member(founder, joined.former or ())
+            self._register.verify_member(founder, chains)
         except NotFormerMember as error:
             return self._fail(f"the device that made this link {error}")
         self.identity = link_identities(self._member, identity)

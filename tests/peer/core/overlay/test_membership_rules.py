@@ -166,6 +166,16 @@ def test_slow_clock_does_not_tie_a_member_to_its_earlier_inviter(network):
     assert network.list_neighbours(founder) == {member}
 
 
+def test_device_that_joined_after_a_recovery_returns_from_its_own(network):
+    leader = add(network, network.devices[0])
+    network.recover(leader)
+    newcomer = add(network, leader)
+    network.recover(newcomer)
+    assert network.follow(newcomer, leader)
+    network.settle()
+    assert network.list_neighbours(leader) == {newcomer}
+
+
 def test_root_made_with_a_fast_clock_is_usable_after_its_correction(network):
     [founder] = network.devices
     leader = add(network, founder)
