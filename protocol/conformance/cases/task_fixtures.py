@@ -6,7 +6,7 @@ A shell command plays the owner. Most implementations already have a CLI, wherea
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 import numpy as np
@@ -93,6 +93,11 @@ def offer_task(t: Trial, **changes: Any) -> TaskFixture:
 
 def accept_task(t: Trial, rows: Iterable[Iterable[object]], share: float = 0.0, **changes: Any) -> TaskFixture:
     """Create a test task and make the tested peer join it with `rows` as its data, holding out the fraction `share`."""
+    if share:
+        # A peer may keep one split for all tables with the same columns, which would fit the fraction only in the first of them.
+        suffix = t.kit.xid().hex()[:8]
+        columns = changes.get("columns", t.kit.task.columns)
+        changes["columns"] = tuple(replace(column, name=f"{column.name}_{suffix}") for column in columns)
     fixture = offer_task(t, **changes)
     fixture.accept(rows, share)
     return fixture
