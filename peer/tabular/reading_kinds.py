@@ -11,7 +11,7 @@ from typing import Final
 AMOUNT_UNITS: Final = frozenset({"wh", "kwh", "mwh", "gwh", "kvarh", "kvah", "mj", "gj", "m3", "m³", "ccf", "therms", "dl"})
 AMOUNT_WORDS: Final = frozenset(
     {"energy", "energie", "consumption", "consumed", "verbrauch", "verbruik", "consommation", "consumo", "yield", "ertrag"}
-    | {"electricity", "usage"}
+    | {"electricity", "usage", "volume"}
     | {"litres", "liters", "gallons", "rain", "rainfall", "precipitation", "pulses", "sales", "sold", "orders", "visits", "cost", "revenue"}
 )
 LEVEL_WORDS: Final = frozenset(
