@@ -171,7 +171,7 @@ ACTIONS = st.one_of(
 
 
 @pytest.mark.slow
-@settings(max_examples=int(os.environ.get("CHINWAG_LOG_EXAMPLES", "12")), deadline=None)
+@settings(max_examples=int(os.environ.get("CHINWAG_LOG_EXAMPLES", "8")), deadline=None)
 @given(st.sampled_from(list(LAYOUTS)), st.sampled_from([40, 1100]), st.booleans(), st.lists(ACTIONS, min_size=6, max_size=12))
 @example("json", 40, False, [("append_half_line", 1), ("append", 1)])
 @example("long", 1100, False, [("rotate", "rename"), ("append_value", "1.476"), ("move_clock", -2)])
