@@ -133,7 +133,7 @@ class GossipForecaster(BaseEstimator):
     def predict(self, X: Any = None) -> Any:
         """Return a data frame with `time`, `forecast`, `low` and `high` (90 %) for each step after the last reading of each device.
 
-        The forecast is a typical value. For a total, add up the last column, `expected`. Tasks and pickles of version 0.5.0 lack it.
+        The forecast is a typical value. For a total, add up the last column, `expected`. Tasks and pickles of version 0.5 lack it.
 
         X holds the readings to continue, by default those of `fit`. They may come from devices that the model has never seen.
         """

@@ -121,7 +121,7 @@ class RowAssembler:
     def _name_fields(self, topic: str, record: list[Field], now: float, *, is_plain: bool) -> dict[str, Field]:
         """Return the fields that fit the table, by column."""
         fields = {}
-        # Of two keys with the same natural name, the last one gets it, because logs from Chinwag 0.5.0 hold its values.
+        # Of two keys with the same natural name, the last one gets it, because logs from Chinwag 0.5 hold its values.
         for field in reversed(record):
             name = self._namer.find(topic, field.path, is_plain=is_plain)
             if self._accept(name, now, is_number=field.is_number):

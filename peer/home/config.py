@@ -111,7 +111,7 @@ class TaskTable(toml.Table, frozen=True):
     split_time: Annotated[str | None, Meta(description="column by which the latest rows are held out")] = None
     sample_weight: Annotated[str | None, Meta(description="column that weights the training rows of boosted trees")] = None
     use: Annotated[Literal["shared", "personalized", "local", "best"], Meta(description="model that this device serves")] = "shared"
-    serves_mixture: Annotated[bool, Meta(description="whether a forecast task of version 0.5.0 serves the mixture here")] = False
+    serves_mixture: Annotated[bool, Meta(description="whether a forecast task of version 0.5 serves the mixture here")] = False
     class_weight: Annotated[Literal["none", "balanced"], Meta(description="weighting of classes in this device's predictions")] = "none"
     threshold: Annotated[float, Meta(gt=0, lt=1, description="probability above which the positive class is predicted")] = 0.5
 

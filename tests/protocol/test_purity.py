@@ -74,7 +74,10 @@ def test_protocol_uses_no_io_clock_or_randomness() -> None:
 
 def test_conformance_io_is_confined_to_listed_modules() -> None:
     found = {path.relative_to(KIT).as_posix() for path in KIT.rglob("*.py") if find_violations(path.read_text(encoding="utf-8"))}
-    assert found == {"broker.py", "case.py", "transports.py", "runner.py", "cases/dialing.py", "cases/tls.py"}
+    connections = {"broker.py", "transports.py", "runner.py", "cases/dialing.py", "cases/tls.py"}
+    processes = {"managed_runs.py", "targets.py", "live_network.py", "cases/beside_daemons.py"}
+    inputs = {"case.py", "specification.py", "sample_tables.py"}
+    assert found == connections | processes | inputs
 
 
 @pytest.mark.parametrize(

@@ -40,7 +40,7 @@ def forecast(task: str | None, file: str | None, target: str, sheet: str | None,
     """Write the columns time, forecast, low and high for each step after the last reading. About 90 % of the readings fall between low
     and high. For a counter, the values are its increase per step. A task with several series has a first column, series.
 
-    The forecast is a typical value. For a total, add up the last column, expected. A task of version 0.5.0 has that column after
+    The forecast is a typical value. For a total, add up the last column, expected. A task of version 0.5 has that column after
     `chinwag model use TASK mixture`.
 
     The command needs neither a daemon nor a network. It says on standard error which method is served, whether the readings are stale,

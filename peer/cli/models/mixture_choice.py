@@ -1,4 +1,4 @@
-"""`chinwag model use` for forecast tasks, which switches a task of version 0.5.0 to the mixture on this device."""
+"""`chinwag model use` for forecast tasks, which switches a task of version 0.5 to the mixture on this device."""
 
 from __future__ import annotations
 

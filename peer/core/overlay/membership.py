@@ -175,7 +175,7 @@ class Membership:
         return self.register.list_barred()
 
     def _check_self_revoked(self) -> bool:
-        # Under release 0.5.0, a founder could be given another inviter's certificate. It replaces that with its own.
+        # Under release 0.5, a founder could be given another inviter's certificate. It replaces that with its own.
         return not self.identity.may_make_inviters and self.revocations.is_revoked(self.identity.certificate)
 
     def add_revocation(self, card: bytes) -> list[Action]:

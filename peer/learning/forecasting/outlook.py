@@ -1,6 +1,6 @@
 """A device's forecast with its interval, its scores and its unusual readings.
 
-A task whose card says `is_mixed` serves a mixture. Any other task serves the model or a naive forecast, exactly as version 0.5.0 did.
+A task whose card says `is_mixed` serves a mixture. Any other task serves the model or a naive forecast, exactly as version 0.5 did.
 """
 
 from __future__ import annotations

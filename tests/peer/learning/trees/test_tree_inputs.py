@@ -86,6 +86,7 @@ def test_estimator_submits_the_weights_of_all_batches(tmp_path):
 def test_author_cannot_publish_trees_beyond_the_own_limits(tmp_path):
     save_config(Home(tmp_path), Config(peer=PeerTable(name="north", tree_max_bins=8, tree_max_depth=3)))
     out = Mock(home=tmp_path)
+    out.settings.extend_command.return_value = "chinwag task new t --bins 8"
     check_own_tree_limits(out, replace(TASK, settings=Settings(bins=8, depth=2)))
     with pytest.raises(ControlError, match="own limits"):
         check_own_tree_limits(out, replace(TASK, settings=Settings(depth=3)))
