@@ -336,11 +336,14 @@ class WeightsPart(Part):
         """Validate the row count that a neighbour claims as its averaging weight.
 
         Return the rejection reason "weight" if it exceeds twice the network's total row count, or None otherwise. A training run
-        starts before that count is known, and goes on while it is outdated, so it has no such limit.
+        starts before that count is known, so its limit applies only once the statistics have converged.
         """
-        if self.preparation is None or not self.run.follows_epochs:
+        statistics = self.preparation if self.run.follows_epochs else self._known_statistics
+        if statistics is None:
             return None
-        rows = pooled_rows(self.preparation.arrays)
+        if not self.run.follows_epochs and not (is_shared(statistics) and statistics.facts["is_settled"]):
+            return None
+        rows = pooled_rows(statistics.arrays)
         return None if rows is None or weight <= 2 * rows else "weight"
 
     def _mix(self, delta: Arrays) -> None:
