@@ -129,7 +129,7 @@ def test_batched_study_applies_the_release_rule_in_each_group():
     assert study.wait(study.start(), 5.0) is None
     asked = [world.devices[number] for _, number, kind, _ in world.events if kind == "approval.requested"]
     assert {device.peer for device in asked} == set(study.get_member(world.devices[4]).permit.members)
-    assert report(study, study.analyst)["why"].startswith("Waiting for a, e, i")
+    assert report(study, study.analyst)["why"].startswith("Waiting for a, e and i")
     for device in asked:
         device.feed(ev.Approve(study.id))
     assert study.wait(2, FORMING_WAIT_S).devices == 9
