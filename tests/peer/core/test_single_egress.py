@@ -42,6 +42,7 @@ NETWORK_ALLOWLIST = {
     "peer/cli/": "starts daemons and waits for them",
     "peer/software_updates/sd_notify_proxy.py": "the local notification socket of the service manager",
     "peer/demo/": "serves the demo page and drives its daemons, on loopback",
+    "chinwag/custom_models/network_guard.py": "cuts the connections of a Flower dry run, and opens none",
     "peer/feeds/mqtt_feed.py": "subscribes to the owner's broker, and publishes nothing",
     "peer/feeds/sql_feed.py": "waits for the process that queries the owner's database",
     "peer/feeds/supervisor.py": "starts and stops the feeds",
