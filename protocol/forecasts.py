@@ -17,7 +17,7 @@ FORECAST_MODEL: Final = "forecast"
 
 ReadingKind = Literal["level", "amount", "total"]
 READING_KINDS: Final = ("level", "amount", "total")
-"""What readings can measure: a state such as power, a quantity per interval such as energy, or a meter's running total."""
+"""The kinds of reading: a state such as power, a quantity per interval such as energy, or a meter's running total."""
 
 MINUTE_S: Final = 60
 HOUR_S: Final = 3600

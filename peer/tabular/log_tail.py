@@ -53,7 +53,7 @@ class FullReadNeeded(Exception):
 
 @dataclass(slots=True)
 class ColumnEvidence:
-    """What the format of a column was inferred from: the `shapes` of its cells, such as 00.0, and the range and codes of its numbers."""
+    """The evidence for the format of a column: the `shapes` of its cells, such as 00.0, and the range and codes of its numbers."""
 
     shapes: set[str] = field(default_factory=set)
     numbers: MissingCodeDetector = field(default_factory=MissingCodeDetector)

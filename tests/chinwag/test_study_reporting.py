@@ -1,4 +1,4 @@
-"""What a trial's report prints: competing events, events by arm, rounded intervals and hidden counts."""
+"""Tests of the report of a trial: competing events, events by arm, rounded intervals and hidden counts."""
 
 import re
 

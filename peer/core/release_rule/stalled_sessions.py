@@ -17,7 +17,7 @@ STALL_S: Final = 20.0
 """Seconds for which the same members must hold up a session. A lost ENTRY has been repeated once by then."""
 
 UNREADY_STALL_S: Final = 300.0
-"""The same time if one of them has answered without a permit, as it does while another task uses its rows."""
+"""Seconds that replace `STALL_S` if a holdout has answered without a permit, as it does while another task uses its rows."""
 
 NOTICE_S: Final = 10.0
 """Seconds between a verdict and its effect. The first member to act changes its permit, so the others must have decided by then."""

@@ -1,4 +1,4 @@
-"""What `chinwag data add` does with the address of a feed."""
+"""Tests of how `chinwag data add` handles the address of a feed."""
 
 import pytest
 
