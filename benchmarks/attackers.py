@@ -59,13 +59,11 @@ class Attacker:
     def __init__(
         self, number: int, host: str, port: int, founder: Identity, tally: Counter[str]
     ) -> None:
-        self.number, self.host, self.port, self.founder, self.tally = (
-            number,
-            host,
-            port,
-            founder,
-            tally,
-        )
+        self.number = number
+        self.host = host
+        self.port = port
+        self.founder = founder
+        self.tally = tally
         self.turn = 0
 
     async def silent(self) -> None:

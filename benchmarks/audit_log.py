@@ -47,9 +47,8 @@ def measure() -> list[Row]:
             )
         for store in stores:
             store.close()
-    without, with_lines = (
-        1000 * statistics.median(durations[is_logged]) for is_logged in (False, True)
-    )
+    without = 1000 * statistics.median(durations[False])
+    with_lines = 1000 * statistics.median(durations[True])
     label = (
         "durable writes of one exchange on both sides (20 columns), without and with audit logging"
     )

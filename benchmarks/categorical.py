@@ -111,9 +111,8 @@ def _measure_dataset(packages: Path, source: Source) -> list[str]:
         datasets._load_batches.cache_clear()  # The file has changed under the same name.
         numeric_only = _run_scenario(file, source.target, model)
         datasets._load_batches.cache_clear()
-    pooled, alone = (
-        fmean(cell.baselines[name] for cell in all_columns) for name in ("pooled", "alone")
-    )
+    pooled = fmean(cell.baselines["pooled"] for cell in all_columns)
+    alone = fmean(cell.baselines["alone"] for cell in all_columns)
     worst = fmean(min(cell.scores) for cell in all_columns)
     scores = (fmean(cell.baselines["pooled"] for cell in numeric_only), alone, pooled, worst)
     return [

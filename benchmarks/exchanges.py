@@ -31,16 +31,14 @@ def measure() -> list[Row]:
     label = "exchanges per second, two daemons, logistic on digits (0.7 KB each way), including local updates"
     rows = [Row(label, f"{_measure_rate(None):.0f}")]
     with run_mosquitto() as settings:
-        return (
-            [
+        if settings is not None:
+            return [
                 *rows,
                 Row(
                     "exchanges per second through an MQTT broker", f"{_measure_rate(settings):.0f}"
                 ),
             ]
-            if settings is not None
-            else rows
-        )
+        return rows
 
 
 def _measure_rate(broker: BrokerSettings | None) -> float:

@@ -187,10 +187,8 @@ def _measure_flood(
     ended = time.time()
     idle_after_s = _wait_until_idle(pid, baseline_share + IDLE_SLACK, patience_s)
     counted = control.get("/status", timeout_s=30.0)["refused"]
-    baseline, under_flood = (
-        _read_exchange_durations(log, before, flooding),
-        _read_exchange_durations(log, flooding, ended),
-    )
+    baseline = _read_exchange_durations(log, before, flooding)
+    under_flood = _read_exchange_durations(log, flooding, ended)
     return FloodResult(
         kind,
         connections,

@@ -70,10 +70,8 @@ def measure() -> list[Row]:
         time.sleep(IDLE_S * 1.5)
         before = read_cpu_seconds(pid, with_children=True)
         time.sleep(CPU_WINDOW_S)
-        load, idle = (
-            (read_cpu_seconds(pid, with_children=True) - before) / CPU_WINDOW_S,
-            _read_total_rss_mb(pid),
-        )
+        load = (read_cpu_seconds(pid, with_children=True) - before) / CPU_WINDOW_S
+        idle = _read_total_rss_mb(pid)
         times = {args: _time_command(ada, args) for args in ("--help", "status", "peers")}
     rows = [
         Row("RSS of daemon and trainer right after training five tasks", f"{active:.0f} MB"),

@@ -187,10 +187,8 @@ def train_task(
         (read_cpu_seconds(pid) - before for pid, before in zip(trainers, cpu_before, strict=True)),
         default=0.0,
     )
-    statuses, models = (
-        [get_task_status(each, name) for each in devices],
-        [load_stored_model(each.home, name).model for each in devices],
-    )
+    statuses = [get_task_status(each, name) for each in devices]
+    models = [load_stored_model(each.home, name).model for each in devices]
     run_command(devices[0], "task", "close", name, "--yes")
     sums, sent = (max(status[key] for status in statuses) for key in ("exchanges", "bytes_sent"))
     return TrainingRun(models, max(list_end_times()) - accepted, sums, sent / 1e6, cpu_s)

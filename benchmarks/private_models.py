@@ -93,11 +93,10 @@ def measure(epsilons: tuple[float, ...] = (1.0, 3.0, 8.0)) -> list[Row]:
     results = []
     for name, X, y in load_tables():
         # The observed extremes stand in for ranges that an author would declare.
-        ranges = (
-            [(0.0, 16.0)] * 64
-            if name == "digits"
-            else list(zip(X.min(axis=0).tolist(), X.max(axis=0).tolist(), strict=True))
-        )
+        if name == "digits":
+            ranges = [(0.0, 16.0)] * 64
+        else:
+            ranges = list(zip(X.min(axis=0).tolist(), X.max(axis=0).tolist(), strict=True))
         rows, target = Rows(X, y), Target("y", tuple(map(str, np.unique(y))))
         splits = [
             list(map(rows.take, train_test_split(np.arange(len(y)), random_state=seed, stratify=y)))

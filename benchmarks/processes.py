@@ -20,11 +20,9 @@ def read_cpu_seconds(pid: int, *, with_children: bool = False) -> float:
     """
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     seconds = sum(map(int, fields[11 : 15 if with_children else 13])) / os.sysconf("SC_CLK_TCK")
-    return seconds + (
-        sum(read_cpu_seconds(child, with_children=True) for child in list_children(pid))
-        if with_children
-        else 0.0
-    )
+    if with_children:
+        seconds += sum(read_cpu_seconds(child, with_children=True) for child in list_children(pid))
+    return seconds
 
 
 def list_children(pid: int) -> list[int]:

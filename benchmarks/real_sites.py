@@ -113,11 +113,10 @@ def load_sites(table: SiteTable, model: str, seed: int) -> tuple[Task, list[tupl
     """Draw sites at random and return the task with each site's training and test rows."""
     frame, random = _load_frame(table), np.random.default_rng(seed)
     features = import_module("pandas").get_dummies(frame[table.features.split()], drop_first=True)
-    classes, y = (
-        np.unique(frame[table.target], return_inverse=True)
-        if is_classification(table)
-        else ((), frame[table.target] * 1.0)
-    )
+    if is_classification(table):
+        classes, y = np.unique(frame[table.target], return_inverse=True)
+    else:
+        classes, y = ((), frame[table.target] * 1.0)
     columns = tuple(Column(name, False) for name in features.columns)
     task = draft_task(
         columns, Target(table.target, tuple(map(str, classes))), model, KINDS[model].alpha
@@ -143,10 +142,8 @@ def score_sites(models: Sequence[Model], tests: Sequence[Rows]) -> tuple[float, 
     weighted by rows, or R² relative to each site's own mean.
     """
     parts = [Predictions.from_model(model, test) for model, test in zip(models, tests, strict=True)]
-    truth, predicted = (
-        np.concatenate([p.truth for p in parts]),
-        np.concatenate([p.predicted for p in parts]),
-    )
+    truth = np.concatenate([p.truth for p in parts])
+    predicted = np.concatenate([p.predicted for p in parts])
     probabilities = [p.probabilities for p in parts if p.probabilities is not None]
     if not probabilities:
         within = 1.0 - ((truth - predicted) ** 2).sum() / sum(
@@ -175,10 +172,8 @@ def score_variants(table: SiteTable, model: str, seed: int) -> list[tuple[float,
 
 def time_personalization(model: str) -> float:
     """Return the CPU seconds needed to personalize a model on 100,000 rows of 30 columns."""
-    random, classes = (
-        np.random.default_rng(0),
-        ("no", "yes") if KINDS[model].does == "classifies" else (),
-    )
+    random = np.random.default_rng(0)
+    classes = ("no", "yes") if KINDS[model].does == "classifies" else ()
     task = draft_task(
         tuple(Column(f"x{k}", False) for k in range(30)),
         Target("y", classes),
@@ -213,11 +208,10 @@ def main() -> None:
     )
     for table in TABLES:
         if options.tables in ("all", "tuning" if table.is_tuning else "held-out"):
-            model, metric = (
-                (options.classifier, "AUC")
-                if is_classification(table)
-                else (options.regressor, "R²")
-            )
+            if is_classification(table):
+                model, metric = (options.classifier, "AUC")
+            else:
+                model, metric = (options.regressor, "R²")
             means = np.mean(
                 [score_variants(table, model, seed) for seed in range(options.splits)], axis=0
             )

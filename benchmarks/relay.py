@@ -147,11 +147,10 @@ async def _open_link(stack: AsyncExitStack, settings: BrokerSettings | None) -> 
         stack.push_async_callback(end.transport.close)
         if settings is not None:
             await end.connect_broker(settings, stack)
-    address = (
-        (f"{KIND}://{founder.peer.hex()}", 0)
-        if settings is not None
-        else ("127.0.0.1", await receiver.transport.listen("127.0.0.1", 0))
-    )
+    if settings is not None:
+        address = (f"{KIND}://{founder.peer.hex()}", 0)
+    else:
+        address = ("127.0.0.1", await receiver.transport.listen("127.0.0.1", 0))
     if settings is not None:
         assert await sender.met.get() == address
     sender.transport.dial(address, founder.peer)

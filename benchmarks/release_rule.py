@@ -90,11 +90,10 @@ class Logger:
         report = run_ledger_job(self._store, "ledger.compare", settings)
         assert report["is_fresh"], "every update brings enough new rows"
         self._datasets.forget_releases(dataset, report["forgettable"])
-        version = (
-            Version(SCOPE, number + 1, 3, MEMBERS, bytes(range(3)))
-            if self._policy == "batched"
-            else None
-        )
+        if self._policy == "batched":
+            version = Version(SCOPE, number + 1, 3, MEMBERS, bytes(range(3)))
+        else:
+            version = None
         self._datasets.add_release(SCOPE, view, version)
         dataset.make_account(MEMBERS[0], (), is_approved=False).encode()
         self._datasets.take_writes()

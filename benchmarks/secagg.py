@@ -65,11 +65,10 @@ class RunCost:
     processor_s: float
 
     def __str__(self) -> str:
-        done = (
-            f"{self.seconds:.1f} s"
-            if self.seconds is not None
-            else f"not done after {TIMEOUT_S:.0f} s"
-        )
+        if self.seconds is not None:
+            done = f"{self.seconds:.1f} s"
+        else:
+            done = f"not done after {TIMEOUT_S:.0f} s"
         return f"{done}, {self.kilobytes:,.0f} KB, {self.processor_s:.1f} s"
 
 
@@ -163,11 +162,9 @@ class Network:
             )
 
             def done(k: int) -> float | None:
-                return (
-                    self._find_aggregate_time(k, accepted)
-                    if privacy == "sums"
-                    else self._poll_convergence(clients[k])
-                )
+                if privacy == "sums":
+                    return self._find_aggregate_time(k, accepted)
+                return self._poll_convergence(clients[k])
 
             return self._measure_cost(done, accepted, before, len(clients))
 
@@ -250,9 +247,9 @@ class Network:
         while time.monotonic() < deadline and None in ends:
             ends = [end if end is not None else done(k) for k, end in enumerate(ends)]
             time.sleep(POLL_INTERVAL_S)
-        kilobytes, cpu_s = (
-            after - was for after, was in zip(self._read_usage(), before, strict=True)
-        )
+        after = self._read_usage()
+        kilobytes = after[0] - before[0]
+        cpu_s = after[1] - before[1]
         known = [end for end in ends if end is not None]
         return RunCost(
             max(known) - started if len(known) == count else None,

@@ -144,10 +144,8 @@ def _measure_churn(count: int, report: Callable[[str], None] = lambda message: N
 
 
 def _describe_models(simulation: Simulation) -> str:
-    running, models = (
-        sum(host.is_up for host in simulation.hosts),
-        sorted(_collect_models(simulation), reverse=True),
-    )
+    running = sum(host.is_up for host in simulation.hosts)
+    models = sorted(_collect_models(simulation), reverse=True)
     if len(models) > 1:
         return f"{running} running devices use {len(models)} models; the largest has {models[0][0]} contributors"
     return f"{running} running devices use one model with {models[0][0]} contributors"

@@ -54,11 +54,9 @@ PACE: Final[dict[str, Any]] = {"period_s": 1.0, "sample_every_s": 1000.0}
 
 def measure() -> list[Row]:
     """Measure the CPU time, peak memory and exchange rate of both simulation engines."""
-    sparse, complete, vectorized = (
-        _run_in_subprocess("regular", SIMULATED_PEERS),
-        _run_in_subprocess("complete", SIMULATED_PEERS),
-        _run_in_subprocess("vectorized", VECTORIZED_PEERS),
-    )
+    sparse = _run_in_subprocess("regular", SIMULATED_PEERS)
+    complete = _run_in_subprocess("complete", SIMULATED_PEERS)
+    vectorized = _run_in_subprocess("vectorized", VECTORIZED_PEERS)
     return [
         Row(
             f"simulator, {SIMULATED_PEERS:,} peers × {EXCHANGES} exchanges of LDA (2.5 KB), {DEGREE} neighbours each",

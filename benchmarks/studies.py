@@ -40,10 +40,8 @@ def start_sites(
         for seed, (peer, source) in enumerate(zip(network.peers, sources, strict=True)):
             peer.start()
             rng = np.random.default_rng(seed)
-            age, (sex, ward, score) = (
-                rng.integers(18, 90, rows) + seed,
-                rng.integers(0, [[2], [10], [10]], (3, rows)),
-            )
+            age = rng.integers(18, 90, rows) + seed
+            (sex, ward, score) = rng.integers(0, [[2], [10], [10]], (3, rows))
             log_odds = (age - 70) / 20 + site_effect * seed
             table = np.column_stack(
                 [
@@ -161,21 +159,23 @@ def measure_afternoon() -> list[Row]:
     ]
 
 
+def _is_connected(controls: list[Control], index: int) -> bool:
+    """Return whether the author sees every device, or another device has received the task."""
+    if index:
+        return bool(controls[index].get("/tasks")["tasks"])
+    return len(controls[0].get("/peers")["peers"]) == len(controls) - 1
+
+
 def _train_task(network: DemoNetwork, controls: list[Control], sources: list[Path]) -> None:
     deadline = time.monotonic() + TIMEOUT_S
     for index, (peer, source) in enumerate(zip(network.peers, sources, strict=True)):
-        while not (
-            controls[index].get("/tasks")["tasks"]
-            if index
-            else len(controls[0].get("/peers")["peers"]) == len(controls) - 1
-        ):
+        while not _is_connected(controls, index):
             assert time.monotonic() < deadline
             time.sleep(0.1)
-        verb = (
-            ["accept", "risk"]
-            if index
-            else ["new", "risk", "--target", "death", "--min-peers", str(len(controls))]
-        )
+        if index:
+            verb = ["accept", "risk"]
+        else:
+            verb = ["new", "risk", "--target", "death", "--min-peers", str(len(controls))]
         assert (
             run(
                 ["--home", str(peer.home), "--quiet", "task", *verb, "--data", str(source), "--yes"]

@@ -76,10 +76,8 @@ def _compare_table(
     study = Study.local(
         [rows.drop(columns=site) for _, rows in frame.groupby(site)], exact_times=True
     )
-    table, pooled = (
-        study.describe(time, group).to_frame().loc[time],
-        frame.groupby(group)[time].describe(),
-    )
+    table = study.describe(time, group).to_frame().loc[time]
+    pooled = frame.groupby(group)[time].describe()
     glm = sm.GLM.from_formula(f"{event} ~ {terms}", frame, family=sm.families.Binomial()).fit(
         tol=1e-13
     )
@@ -157,17 +155,13 @@ def _start_private(frame: Any, epsilon: float, seed: int) -> Any:
 def _measure_errors(frame: Any, epsilon: float) -> dict[str, float]:
     from scipy import stats
 
-    survival, errors = (
-        stats.ecdf(stats.CensoredData.right_censored(frame.futime, frame.death == 0)).sf,
-        [],
-    )
+    survival = stats.ecdf(stats.CensoredData.right_censored(frame.futime, frame.death == 0)).sf
+    errors = []
     for seed in range(RUNS):
         study = _start_private(frame, epsilon, seed)
         curve = study.km("futime", "death", bins=10).to_frame().survival
-        mean, median = (
-            result.answer.table[0][2] or np.inf
-            for result in (study.mean("age"), study.quantiles("age", 0.5))
-        )
+        mean = study.mean("age").answer.table[0][2] or np.inf
+        median = study.quantiles("age", 0.5).answer.table[0][2] or np.inf
         worst = (curve - survival.evaluate(curve.index)).abs().max() if len(curve) else np.inf
         errors.append([mean - frame.age.mean(), median - frame.age.median(), worst])
     names = [
@@ -191,10 +185,8 @@ def _measure_coverage(frame: Any, epsilon: float) -> dict[str, float]:
         study = _start_private(
             frame.iloc[rows].assign(death=rng.binomial(1, truth.predict()[rows])), epsilon, seed
         )
-        fit, (low, high) = (
-            study.glm(PRIVATE_MODEL, "binomial").to_frame(),
-            study.mean("age").answer.table[0][4:6],
-        )
+        fit = study.glm(PRIVATE_MODEL, "binomial").to_frame()
+        (low, high) = study.mean("age").answer.table[0][4:6]
         results.append(
             [
                 low <= frame.age.mean() <= high,

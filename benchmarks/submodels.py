@@ -63,10 +63,8 @@ def _measure_recovery(models: Sequence[Model]) -> float:
 def _measure_accuracy(data: Dataset, privacy: str) -> dict[str, float]:
     baselines = {"alone": fmean(score_alone(data)), "oracle": score_oracle(data)}
     if data.task.extra_targets:
-        task, sites = (
-            draft_submodels(data.task, privacy=privacy),
-            zip(data.batches, data.site_tests, strict=True),
-        )
+        task = draft_submodels(data.task, privacy=privacy)
+        sites = zip(data.batches, data.site_tests, strict=True)
         statistics = train_in_process(task, data.batches)
         return baselines | {
             "together": fmean(compute_mean_score(task, statistics, *site) for site in sites)
@@ -79,10 +77,8 @@ def _measure_accuracy(data: Dataset, privacy: str) -> dict[str, float]:
 
 
 def _measure_clusters(data: Dataset, clusters: int | None, privacy: str) -> dict[str, float]:
-    models, name = (
-        fit_clusters(data.task, data.batches, clusters, privacy),
-        f"--clusters {clusters or 'auto'}",
-    )
+    models = fit_clusters(data.task, data.batches, clusters, privacy)
+    name = f"--clusters {clusters or 'auto'}"
     return {
         name: fmean(map(Model.score, models, data.site_tests)),
         f"{name} recovery": _measure_recovery(models),

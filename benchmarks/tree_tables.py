@@ -58,11 +58,10 @@ class TreeTable:
             .dropna(subset=target)
         )
         inputs, y = self.frame.drop(columns=target), self.frame[target]
-        classes, y = (
-            np.unique(y, return_inverse=True)
-            if y.nunique() <= MAX_CLASSES
-            else ((), y.to_numpy(float))
-        )
+        if y.nunique() <= MAX_CLASSES:
+            classes, y = np.unique(y, return_inverse=True)
+        else:
+            classes, y = ((), y.to_numpy(float))
         self._is_categorical = [dtype.kind == "O" for dtype in inputs.dtypes]
         columns, encoded, codes = [], [], []
         for (source, values), is_categorical in zip(
@@ -88,10 +87,8 @@ class TreeTable:
             encoded += [codes[-1] == k + 1 for k in range(len(texts))]
         model = "boosted-classifier" if len(classes) else "boosted-regressor"
         self.task = draft_task(tuple(columns), Target(target, tuple(map(str, classes))), model)
-        self.rows, self._codes = (
-            Rows(np.column_stack(encoded).astype(float), y),
-            np.column_stack(codes),
-        )
+        self.rows = Rows(np.column_stack(encoded).astype(float), y)
+        self._codes = np.column_stack(codes)
 
     def split(self, seed: int, devices: int) -> tuple[list[Any], Any]:
         """Hold out 25% of the rows and partition the rest with Dirichlet(0.1) label skew. Return
@@ -116,11 +113,10 @@ class TreeTable:
         """
         from sklearn.ensemble import HistGradientBoostingClassifier, HistGradientBoostingRegressor
 
-        kind = (
-            HistGradientBoostingClassifier
-            if self.task.is_classification
-            else HistGradientBoostingRegressor
-        )
+        if self.task.is_classification:
+            kind = HistGradientBoostingClassifier
+        else:
+            kind = HistGradientBoostingRegressor
         started = time.process_time()
         model = kind(categorical_features=self._is_categorical, random_state=0).fit(
             self._codes[train], self.rows.y[train]
@@ -146,8 +142,6 @@ def _score(output: Any, y: Any) -> float:
 
     if output.ndim == 1:
         return 100 * float(r2_score(y, output))
-    return 100 * float(
-        roc_auc_score(y, output[:, 1])
-        if output.shape[1] == 2
-        else np.mean(output.argmax(axis=1) == y)
-    )
+    if output.shape[1] == 2:
+        return 100 * float(roc_auc_score(y, output[:, 1]))
+    return 100 * float(np.mean(output.argmax(axis=1) == y))

@@ -63,16 +63,12 @@ def measure_quality(names: Sequence[str], splits: int) -> Lines:
         table, results = TreeTable(name), []
         for seed in range(splits):
             shares, test = table.split(seed, DEVICES)
-            rows, started = (
-                np.random.default_rng(seed).permutation(np.concatenate(shares)),
-                time.process_time(),
-            )
+            rows = np.random.default_rng(seed).permutation(np.concatenate(shares))
+            started = time.process_time()
             model = fit_local_model(table.task, table.rows.take(rows))
             cpu_s = time.process_time() - started
-            (pooled, pooled_cpu_s), (fifth, _) = (
-                table.score_sklearn(rows, test),
-                table.score_sklearn(rows[::5], test),
-            )
+            (pooled, pooled_cpu_s) = table.score_sklearn(rows, test)
+            (fifth, _) = table.score_sklearn(rows[::5], test)
             results.append(
                 (score_model(model, table.rows.take(test)), pooled, fifth, cpu_s / pooled_cpu_s)
             )
@@ -188,11 +184,10 @@ def measure_private(names: Sequence[str], splits: int) -> Lines:
             column if column.source else replace(column, low=low, high=high)
             for column, low, high in bounds
         )
-        target = (
-            task.target
-            if task.is_classification
-            else replace(task.target, low=float(rows.y.min()), high=float(rows.y.max()))
-        )
+        if task.is_classification:
+            target = task.target
+        else:
+            target = replace(task.target, low=float(rows.y.min()), high=float(rows.y.max()))
         card = partial(
             replace,
             task,
@@ -283,11 +278,9 @@ def _fit_sklearn(task: Task, rows: Rows) -> Model:
         HistGradientBoostingClassifier if task.is_classification else HistGradientBoostingRegressor
     )
     fields = task, rows.X.mean(axis=0), {"estimator": kind().fit(rows.X, rows.y)}
-    return (
-        _SklearnClassifier(*fields, np.isin([0, 1], rows.y))
-        if task.is_classification
-        else _SklearnRegressor(*fields)
-    )
+    if task.is_classification:
+        return _SklearnClassifier(*fields, np.isin([0, 1], rows.y))
+    return _SklearnRegressor(*fields)
 
 
 def measure_sites(names: Sequence[str], splits: int) -> Lines:
@@ -295,10 +288,8 @@ def measure_sites(names: Sequence[str], splits: int) -> Lines:
     for table in (
         each for each in real_sites.TABLES if not names or each.name.partition("::")[2] in names
     ):
-        model, results = (
-            "boosted-classifier" if real_sites.is_classification(table) else "boosted-regressor",
-            [],
-        )
+        model = "boosted-classifier" if real_sites.is_classification(table) else "boosted-regressor"
+        results = []
         for seed in range(splits):
             task, sites = real_sites.load_sites(table, model, seed)
             trains, tests = map(list, zip(*sites, strict=True))

@@ -247,10 +247,8 @@ def _compare(network: Network, name: str, package: str, target: str, *patterns: 
     from sklearn.pipeline import make_pipeline
     from sklearn.preprocessing import StandardScaler
 
-    table, join = (
-        _load_table(package, name).rename(index=str),
-        JoinRule("time", 3600) if name == "flights" else JoinRule("text", 0),
-    )
+    table = _load_table(package, name).rename(index=str)
+    join = JoinRule("time", 3600) if name == "flights" else JoinRule("text", 0)
     y = table.pop(target)
     frames = [
         table.filter(regex=pattern).sample(frac=0.95, random_state=party)
@@ -273,19 +271,15 @@ def _compare(network: Network, name: str, package: str, target: str, *patterns: 
     if report["metric"] == "r2":
         metric, joined, losses = "R²", fit(Ridge()).score(X.loc[test], y[test]), ""
     else:
-        metric, joined = (
-            "AUC",
-            roc_auc_score(
-                y[test], fit(LinearDiscriminantAnalysis()).decision_function(X.loc[test])
-            ),
+        metric = "AUC"
+        joined = roc_auc_score(
+            y[test], fit(LinearDiscriminantAnalysis()).decision_function(X.loc[test])
         )
         logistic = log_loss(
             y[test], fit(LogisticRegression(max_iter=1000)).predict_proba(X.loc[test])
         )
-        losses, goal = (
-            f"; log loss {report['log_loss']:.3f}, logistic {logistic:.3f}",
-            f"{goal}; 0.02",
-        )
+        losses = f"; log loss {report['log_loss']:.3f}, logistic {logistic:.3f}"
+        goal = f"{goal}; 0.02"
     scores = (
         f"{metric} alone {report['alone']:.3f}, vertical {report['joint']:.3f}, joined {joined:.3f}"
     )

@@ -118,11 +118,9 @@ def find_time_zone(column: Any) -> str | None:
     """
     dtype = getattr(column, "dtype", None)
     name = str(getattr(dtype, "tz", None) or getattr(dtype, "time_zone", None))
-    return (
-        name
-        if re.fullmatch(r"[A-Za-z]+(/[\w+-]+)+", name) and not name.startswith("dateutil")
-        else None
-    )
+    if re.fullmatch(r"[A-Za-z]+(/[\w+-]+)+", name) and not name.startswith("dateutil"):
+        return name
+    return None
 
 
 def _to_cells(column: Any) -> Sequence[str]:

@@ -343,10 +343,8 @@ def _post(
                 source=None if data is None else resolve_storable_source(os.fspath(data), home),
                 **fields,
             )
-        content, upload = (
-            _encode_frame(data, join_on),
-            PendingUpload(home.absolute(), "dataframe.csv"),
-        )
+        content = _encode_frame(data, join_on)
+        upload = PendingUpload(home.absolute(), "dataframe.csv")
         try:
             upload.write(content)
             upload.finish()

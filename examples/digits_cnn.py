@@ -24,10 +24,8 @@ def load_images(partition, partitions, seed=0):
     Dirichlet(0.1) distribution.
     """
     digits, random = load_digits(), np.random.default_rng(seed)
-    images, labels = (
-        torch.tensor(digits.images[:, None] / 16, dtype=torch.float32),
-        torch.tensor(digits.target),
-    )
+    images = torch.tensor(digits.images[:, None] / 16, dtype=torch.float32)
+    labels = torch.tensor(digits.target)
     test, train = np.split(random.permutation(len(labels)), [TEST_IMAGES])
     shares = random.dirichlet([0.1] * partitions, 10)
     owners = np.array(

@@ -330,9 +330,9 @@ class Connection:
             self._enter(after, now)
         match message:
             case Hello():
-                return HelloReceived(message), message_frame(
-                    self._hello
-                ) if before is ConnectionState.SILENT and self._hello is not None else b""
+                if before is ConnectionState.SILENT and self._hello is not None:
+                    return HelloReceived(message), message_frame(self._hello)
+                return HelloReceived(message), b""
             case Close(code):
                 return Closed(code, False, f"the other side closed: {close_name(code)}"), b""
             case Ping():
@@ -381,11 +381,9 @@ class Connection:
 
 def close_name(code: int) -> str:
     """Return a readable name for a close code, or "code N" if the code is unknown."""
-    return (
-        CloseCode(code).name.lower().replace("_", " ")
-        if code in {c.value for c in CloseCode}
-        else f"code {code}"
-    )
+    if code in {c.value for c in CloseCode}:
+        return CloseCode(code).name.lower().replace("_", " ")
+    return f"code {code}"
 
 
 def _close_code_for(error: Exception) -> CloseCode:

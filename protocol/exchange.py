@@ -293,11 +293,9 @@ class Exchanges:
         if active is None:
             return []
         del self._active[active.subject]
-        return (
-            []
-            if active.state is ExchangeState.COMMITTING
-            else [ExchangeDropped(active.subject, active.partner, "link lost", 0, None)]
-        )
+        if active.state is ExchangeState.COMMITTING:
+            return []
+        return [ExchangeDropped(active.subject, active.partner, "link lost", 0, None)]
 
     def tick(self, now: float) -> list[Effect]:
         """Abort averaging exchanges that have timed out, and return the actions for the caller to
@@ -389,11 +387,10 @@ class Exchanges:
         if active is None or active.xid != message.xid or active.state is not ExchangeState.OFFERED:
             return []
         del self._active[active.subject]
-        theirs = (
-            Epoch(message.epoch, PeerId(message.starter))
-            if message.epoch is not None and message.starter is not None
-            else None
-        )
+        if message.epoch is not None and message.starter is not None:
+            theirs = Epoch(message.epoch, PeerId(message.starter))
+        else:
+            theirs = None
         return [
             ExchangeDropped(
                 active.subject, active.partner, message.reason, message.retry_ms, None, theirs
@@ -547,11 +544,9 @@ class Exchanges:
     def _start_transfer(
         self, active: ActiveExchange, weight: int, size: int, digest: bytes, now: float
     ) -> None:
-        active.state, active.their_weight, active.their_digest = (
-            ExchangeState.TRANSFERRING,
-            weight,
-            digest,
-        )
+        active.state = ExchangeState.TRANSFERRING
+        active.their_weight = weight
+        active.their_digest = digest
         active.assembly = ChunkAssembler(active.xid, size)
         active.until = now + TRANSFER_S + 2 * size / SLOWEST_BYTES_PER_S
         self._set_deadline(active, PIECE_S, now)

@@ -110,11 +110,9 @@ class FrameReader:
         arrived.
         """
         buffer = self._buffer
-        return (
-            HEADER_BYTES + int.from_bytes(buffer[1:HEADER_BYTES], "big") - len(buffer)
-            if len(buffer) >= HEADER_BYTES
-            else 0
-        )
+        if len(buffer) >= HEADER_BYTES:
+            return HEADER_BYTES + int.from_bytes(buffer[1:HEADER_BYTES], "big") - len(buffer)
+        return 0
 
     def _frames(self) -> Iterator[Frame]:
         buffer = self._buffer

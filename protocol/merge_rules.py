@@ -14,7 +14,6 @@ remove a contribution, which requires a new epoch.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 
 import numpy as np
 from numpy.typing import NDArray
@@ -31,12 +30,13 @@ def compute_increments(
     For an averaged array, the update is `share * (theirs - own)`, where `share` is the partner's
     averaging weight. For an array merged by minimum, maximum or union, it is the partner's array.
     """
-    return {
-        spec.name: share * (theirs[spec.name] - own[spec.name])
-        if spec.rule == "mean"
-        else theirs[spec.name]
-        for spec in manifest.tensors
-    }
+    updates = {}
+    for spec in manifest.tensors:
+        if spec.rule == "mean":
+            updates[spec.name] = share * (theirs[spec.name] - own[spec.name])
+        else:
+            updates[spec.name] = theirs[spec.name]
+    return updates
 
 
 def apply_increments(manifest: Manifest, state: Arrays, increment: Arrays) -> dict[str, Array]:
@@ -124,12 +124,12 @@ def measure_relative_distance(manifest: Manifest, a: Arrays, b: Arrays) -> float
     """Return the largest relative distance |a - b| / |b| over all arrays, or infinity if a min, max
     or union array differs.
     """
-    distances: Mapping[str, float] = {
-        spec.name: _relative_norm(a[spec.name] - b[spec.name], b[spec.name])
-        if spec.rule == "mean"
-        else _zero_or_infinity(np.array_equal(a[spec.name], b[spec.name]))
-        for spec in manifest.tensors
-    }
+    distances: dict[str, float] = {}
+    for spec in manifest.tensors:
+        if spec.rule == "mean":
+            distances[spec.name] = _relative_norm(a[spec.name] - b[spec.name], b[spec.name])
+        else:
+            distances[spec.name] = _zero_or_infinity(np.array_equal(a[spec.name], b[spec.name]))
     return max(distances.values())
 
 

@@ -176,11 +176,10 @@ class Fetches:
 
     def _answer(self, link: int, fetch: Fetch) -> list[SendMessage | SendPayload]:
         subject = Subject(fetch.task, fetch.part)
-        offer = (
-            self._results.result(subject)
-            if fetch.group is None
-            else self._results.total(subject, fetch.group)
-        )
+        if fetch.group is None:
+            offer = self._results.result(subject)
+        else:
+            offer = self._results.total(subject, fetch.group)
         if isinstance(offer, Refusal):
             return [
                 SendMessage(

@@ -230,11 +230,10 @@ def decode(manifest: Manifest, payload: bytes, encoding: str) -> dict[str, Array
     """
     if len(payload) != manifest.size(encoding):
         raise WrongSize(f"{len(payload)} bytes, not {manifest.size(encoding)}")
-    values = (
-        _dequantize_int8(manifest, payload)
-        if encoding == "int8"
-        else np.frombuffer(payload, _DTYPE[encoding]).astype(np.float64)
-    )
+    if encoding == "int8":
+        values = _dequantize_int8(manifest, payload)
+    else:
+        values = np.frombuffer(payload, _DTYPE[encoding]).astype(np.float64)
     if not np.isfinite(values).all():
         spec = next(
             s for s, start, end in manifest.pieces if not np.isfinite(values[start:end]).all()

@@ -429,11 +429,9 @@ def _translate_error(error: Exception, size: int) -> WireError:
         return WrongType("map keys are text")
     if "exceeds" in text:
         fits_in_data = "max_array_len" in text and int(text.split()[0]) <= size
-        return (
-            TooDeep(f"more than {MAX_NODES} values")
-            if fits_in_data
-            else Truncated("a length is claimed that the bytes do not hold")
-        )
+        if fits_in_data:
+            return TooDeep(f"more than {MAX_NODES} values")
+        return Truncated("a length is claimed that the bytes do not hold")
     if "timestamp" in text.lower() or "nanoseconds" in text:
         return WrongType("extension types are not used")
     return Truncated("the bytes end before the structure does")

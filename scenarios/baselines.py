@@ -69,10 +69,8 @@ def compute_baselines(
     if data_split.dataset.task.metric is None:
         return Baselines({}, (None,) * len(data_split.shares))
     if cell.data.partition in heterogeneous_data.PARTITIONS:
-        alone, oracle = (
-            heterogeneous_data.score_alone(data_split.dataset),
-            heterogeneous_data.score_oracle(data_split.dataset),
-        )
+        alone = heterogeneous_data.score_alone(data_split.dataset)
+        oracle = heterogeneous_data.score_oracle(data_split.dataset)
         return Baselines({"alone": round(fmean(alone), 9), "pooled": round(oracle, 9)}, alone)
     each = score_local_baselines(data_split)
     local_scores = [score for score in each if score is not None]
@@ -108,12 +106,14 @@ def score_local_baselines(data_split: Split) -> tuple[float | None, ...]:
     data.
     """
     dataset = data_split.dataset
-    return tuple(
-        None
-        if rows is None
-        else round(fit_local_model(dataset.task, rows).score(dataset.get_test_rows(k)), 9)
-        for k, rows in enumerate(data_split.shares)
-    )
+    scores: list[float | None] = []
+    for k, rows in enumerate(data_split.shares):
+        if rows is None:
+            scores.append(None)
+        else:
+            model = fit_local_model(dataset.task, rows)
+            scores.append(round(model.score(dataset.get_test_rows(k)), 9))
+    return tuple(scores)
 
 
 def score_pooled_baseline(data_split: Split) -> float:

@@ -290,11 +290,10 @@ def replay(what: str, seed: int | None, cell: str | None, last: int) -> int | No
             f"{result.cell}, seed {result.seed}: {plural(len(rerun.events), 'event')}, {len(result.verdicts)} invariants checked"
         )
         if rerun.is_same is not None:
-            out.print_info(
-                out.good("identical to the stored results")
-                if rerun.is_same
-                else out.bad("differs from the stored results")
-            )
+            if rerun.is_same:
+                out.print_info(out.good("identical to the stored results"))
+            else:
+                out.print_info(out.bad("differs from the stored results"))
     for name, message in result.faults_found.items():
         out.note(f"{name}: {message}")
     return 1 if result.faults_found or rerun.is_same is False else None

@@ -157,11 +157,10 @@ def _load_batches(
         path = parsed.path
         files = sorted(path.glob("*.csv")) or sorted(list_files(path) or [path])
         if not any(file.exists() for file in files):
-            suggestion = (
-                ""
-                if "." in source
-                else toml.suggest_spelling(source, (*DATASETS, SYNTHETIC_SOURCE))
-            )
+            if "." in source:
+                suggestion = ""
+            else:
+                suggestion = toml.suggest_spelling(source, (*DATASETS, SYNTHETIC_SOURCE))
             raise DataError(f"[data] source: there is no file {path}.{suggestion}")
         sources = [str(replace(parsed, location=str(file))) for file in files]
     if target is None and (KINDS[model].has_target or source in DATASETS):
@@ -188,9 +187,9 @@ def _load_batches(
     task = card(columns, fields.target, model, fields.alpha if alpha is None else alpha)
     # The peers of a scenario receive prepared rows, so only the reading needs the definitions.
     reader = replace_task(task, definitions=definitions)
-    return task, _read_sites(reader, sources, site) if site else tuple(
-        read_rows(reader, s, {}) for s in sources
-    )
+    if site:
+        return task, _read_sites(reader, sources, site)
+    return task, tuple(read_rows(reader, s, {}) for s in sources)
 
 
 def _read_sites(task: Task, sources: Sequence[str], column: str) -> tuple[Rows, ...]:
@@ -240,10 +239,8 @@ def _generate_synthetic(model: str, alpha: float | None) -> tuple[Task, tuple[Ro
             f"[data] source: {model} cannot use the synthetic data, which consists of positive and negative numbers."
         )
     if kind.does == "estimates":
-        target, rows = (
-            Target("y", ()),
-            Rows(X, X @ rng.normal(size=SYNTHETIC_COLUMNS) + rng.normal(size=len(y))),
-        )
+        target = Target("y", ())
+        rows = Rows(X, X @ rng.normal(size=SYNTHETIC_COLUMNS) + rng.normal(size=len(y)))
     elif kind.has_target:
         target, rows = Target("y", tuple("abcd"[:SYNTHETIC_CLASSES])), Rows(X, y.astype(np.int64))
     else:

@@ -131,11 +131,9 @@ def select_samples(expectation: Expectation, cell: Cell, result: CellResult) -> 
         if expectation.after_exchanges is not None and exchanges >= expectation.after_exchanges:
             is_done.add(peer)
     samples = [latest[peer] for peer in sorted(latest)]
-    return (
-        samples
-        if expectation.peers != "present"
-        else [sample for sample in samples if _is_online(sample, cell, result, member["late"])]
-    )
+    if expectation.peers != "present":
+        return samples
+    return [sample for sample in samples if _is_online(sample, cell, result, member["late"])]
 
 
 def _is_online(sample: Sample, cell: Cell, result: CellResult, late: frozenset[int]) -> bool:
@@ -181,11 +179,10 @@ def compute_measure(
         case "kilobytes":
             return fmean(sent for _, _, _, sent, _ in samples) / 1000.0
         case "spread":
-            at = (
-                max(sample[0] for sample in samples)
-                if expectation.at_s is None
-                else expectation.at_s
-            )
+            if expectation.at_s is None:
+                at = max(sample[0] for sample in samples)
+            else:
+                at = expectation.at_s
             return next(
                 (value for when, value in reversed(result.spread) if when <= at), float("inf")
             )

@@ -289,11 +289,10 @@ def _was_not_reached(cell: Cell, result: CellResult, setting: str) -> bool:
             return not has_edits and all(peer.rows >= value for peer in result.peers if peer.rows)
         case "protocol.lost_after_s" | "protocol.wait_for_absent":
             # A long timeout does have an effect if the default one would have expired.
-            default = (
-                Protocol().lost_after_s
-                if setting == "protocol.lost_after_s"
-                else DEFAULT_WAIT_FOR_ABSENT_S
-            )
+            if setting == "protocol.lost_after_s":
+                default = Protocol().lost_after_s
+            else:
+                default = DEFAULT_WAIT_FOR_ABSENT_S
             return cell.upkeep.days is None and bool(min(value, default) > cell.stop.seconds)
         case "stop.exchanges":
             return any(peer.exchanges < value for peer in result.peers)

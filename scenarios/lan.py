@@ -184,10 +184,8 @@ class Host:
         """
         rules = "add table netdev guests\ndelete table netdev guests\n"
         if others:
-            addresses, local = (
-                ", ".join(host.address for host in others),
-                ", ".join(host.link_local for host in others),
-            )
+            addresses = ", ".join(host.address for host in others)
+            local = ", ".join(host.link_local for host in others)
             rules += "add table netdev guests\n"
             rules += "add chain netdev guests only { type filter hook ingress device eth0 priority 1; }\n"
             rules += f"add rule netdev guests only ip saddr != {{ {addresses} }} drop\n"

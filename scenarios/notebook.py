@@ -217,11 +217,10 @@ class _TableConverter:
             return value
         if callable(value) and path[-1] in SIGNATURES and not hasattr(value, "named_parameters"):
             return self._refer_to(value)
-        expected = (
-            "a function"
-            if path[-1] in SIGNATURES
-            else "numbers, text, or lists or dictionaries of them"
-        )
+        if path[-1] in SIGNATURES:
+            expected = "a function"
+        else:
+            expected = "numbers, text, or lists or dictionaries of them"
         raise ScenarioError(f"{'.'.join(path)} takes {expected}, not {type(value).__name__}.", None)
 
     def _refer_to(self, function: Callable[..., Any]) -> str:

@@ -136,9 +136,8 @@ def _count_verdicts(verdicts: Sequence[str]) -> tuple[str, str]:
     passed = sum(v == HOLDS for v in verdicts)
     if not verdicts:
         return "–", ""
-    return f"{passed} of {len(verdicts)} hold", "attention" if any(
-        map(is_failure, verdicts)
-    ) else ""
+    has_failure = any(map(is_failure, verdicts))
+    return f"{passed} of {len(verdicts)} hold", "attention" if has_failure else ""
 
 
 def _render_tile(name: str, value: str, kind: str = "") -> str:
@@ -181,18 +180,15 @@ def _render_checks(cells: Sequence[CellResult]) -> str:
             rows.append(
                 f'<tr><td class="verdict {css_class}">{mark}</td><td>{description}</td></tr>'
             )
-    note = (
-        ""
-        if any(result.verdicts.keys() & {"settled", "custom finite"} for result in cells)
-        else f'<p class="note">{SHORT_RUN_NOTE}</p>'
-    )
-    return (
-        html_layout.render_html_section(
+    if any(result.verdicts.keys() & {"settled", "custom finite"} for result in cells):
+        note = ""
+    else:
+        note = f'<p class="note">{SHORT_RUN_NOTE}</p>'
+    if rows:
+        return html_layout.render_html_section(
             "Expectations and invariants", f"<table>{''.join(rows)}</table>{note}"
         )
-        if rows
-        else ""
-    )
+    return ""
 
 
 def render_comparison_table(lines: Sequence[ComparedCell]) -> str:
@@ -439,11 +435,10 @@ def _plot_communication(result: CellResult, quarter: int | None = None) -> str:
     """
     count = len(result.peers)
     totals = [(a, b, sum(each)) for a, b, each in result.talked]
-    edges = (
-        totals
-        if quarter is None
-        else [(a, b, each[quarter]) for a, b, each in result.talked if each[quarter]]
-    )
+    if quarter is None:
+        edges = totals
+    else:
+        edges = [(a, b, each[quarter]) for a, b, each in result.talked if each[quarter]]
     if not edges:
         return '<p class="none">No pairwise exchange was recorded.</p>'
     if count <= MAX_RING:
@@ -458,11 +453,10 @@ def _plot_communication(result: CellResult, quarter: int | None = None) -> str:
     for a, b, n in edges:
         for row, column in ((position[a], position[b]), (position[b], position[a])):
             fields[row // each][column // each] += n
-    axis, ends = (
-        ("peers, neighbours side by side", ("", "", "", ""))
-        if is_sparse
-        else ("peer", ("0", str(count - 1), "0", str(count - 1)))
-    )
+    if is_sparse:
+        axis, ends = ("peers, neighbours side by side", ("", "", "", ""))
+    else:
+        axis, ends = ("peer", ("0", str(count - 1), "0", str(count - 1)))
     return charts.render_heat_map(fields, x=axis, y=axis, ends=ends, unit="exchanges")
 
 
@@ -535,11 +529,10 @@ def _plot_faults(result: CellResult) -> str:
     kinds: dict[str, list[tuple[float, float, float, str]]] = {}
     for fault in result.faults:
         until, share = min(fault["until"] or end, end), len(fault["peers"]) / len(result.peers)
-        many = (
-            f"{len(fault['peers'])} peers"
-            if len(fault["peers"]) > 3
-            else ", ".join(result.peers[k].name for k in fault["peers"])
-        )
+        if len(fault["peers"]) > 3:
+            many = f"{len(fault['peers'])} peers"
+        else:
+            many = ", ".join(result.peers[k].name for k in fault["peers"])
         message = (
             f"{fault['kind']}: {many}, {_format_seconds(fault['at'])} to {_format_seconds(until)}"
         )
@@ -682,8 +675,6 @@ def _format_seconds(value: float) -> str:
     if value >= 5 * 86_400:
         return f"{value / 86_400:.0f} days"
     minutes, rest = divmod(round(value), 60)
-    return (
-        f"{minutes}:{rest:02} min".replace(":00 ", " ")
-        if value < 7200
-        else f"{math.floor(value / 360) / 10:g} h"
-    )
+    if value < 7200:
+        return f"{minutes}:{rest:02} min".replace(":00 ", " ")
+    return f"{math.floor(value / 360) / 10:g} h"

@@ -115,11 +115,10 @@ def estimate(values: Iterable[float]) -> Estimate | None:
     samples = list(values)
     if not samples:
         return None
-    half = (
-        t_quantile(len(samples) - 1) * stdev(samples) / math.sqrt(len(samples))
-        if len(samples) > 1
-        else None
-    )
+    if len(samples) > 1:
+        half = t_quantile(len(samples) - 1) * stdev(samples) / math.sqrt(len(samples))
+    else:
+        half = None
     return Estimate(fmean(samples), half, len(samples))
 
 
@@ -281,11 +280,9 @@ def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
 
 
 def _format_difference(difference: Estimate | None, scale: float, digits: int) -> str:
-    return (
-        "–"
-        if difference is None
-        else difference.text(scale, digits, sign="+") + ("*" if difference.is_significant else "")
-    )
+    if difference is None:
+        return "–"
+    return difference.text(scale, digits, sign="+") + ("*" if difference.is_significant else "")
 
 
 def to_records(lines: Sequence[ComparedCell]) -> list[dict[str, Any]]:
@@ -294,11 +291,9 @@ def to_records(lines: Sequence[ComparedCell]) -> list[dict[str, Any]]:
     """
 
     def pair(value: Estimate | None) -> dict[str, Any] | None:
-        return (
-            None
-            if value is None
-            else {"mean": value.mean, "half": value.half, "seeds": value.count}
-        )
+        if value is None:
+            return None
+        return {"mean": value.mean, "half": value.half, "seeds": value.count}
 
     records: list[dict[str, Any]] = [
         {

@@ -419,12 +419,10 @@ def build_world(cell: Cell, seed: int) -> World:
     from .task_builder import build_card
 
     partitioned = partition_dataset(cell, seed)
-    count, peers, network, protocol = (
-        len(partitioned.shares),
-        cell.peers,
-        cell.network,
-        cell.protocol,
-    )
+    count = len(partitioned.shares)
+    peers = cell.peers
+    network = cell.network
+    protocol = cell.protocol
     roles = assign_peer_roles(cell, count)
     plans = tuple(
         PeerPlan(

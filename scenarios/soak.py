@@ -96,22 +96,20 @@ def generate_world(seed: int) -> World:
     dozen peer faults.
     """
     rng = Random(f"fault-everything/{seed}")
-    is_plain, is_secagg = (
-        seed < FIRST_MERGE_RULE_SEED or FIRST_RELAY_SEED <= seed < FIRST_SECAGG_SEED,
-        seed >= FIRST_SECAGG_SEED,
-    )
+    is_plain = seed < FIRST_MERGE_RULE_SEED or FIRST_RELAY_SEED <= seed < FIRST_SECAGG_SEED
+    is_secagg = seed >= FIRST_SECAGG_SEED
     is_grouped = seed >= FIRST_GROUPED_SEED
-    models = (
-        MODELS
-        if is_plain
-        else GROUPED_MODELS
-        if is_grouped
-        else SECAGG_MODELS
-        if is_secagg
-        else MERGE_RULE_MODELS
-        if seed < FIRST_KMEANS_SEED
-        else ("k-means",)
-    )
+    models: tuple[str, ...]
+    if is_plain:
+        models = MODELS
+    elif is_grouped:
+        models = GROUPED_MODELS
+    elif is_secagg:
+        models = SECAGG_MODELS
+    elif seed < FIRST_KMEANS_SEED:
+        models = MERGE_RULE_MODELS
+    else:
+        models = ("k-means",)
     model = rng.choice(models)
     count = rng.randint(8, 14) if is_grouped else rng.randint(3, 8)
     attacks: tuple[str, ...] = (
@@ -150,16 +148,18 @@ def generate_world(seed: int) -> World:
         faults += [
             Fault(at, rng.choice(RELAY_FAULTS), (), at + 20.0 * rng.random()) for at in times
         ]
+    if is_plain:
+        card = None
+    elif is_secagg:
+        card = make_secagg_card(model)
+    else:
+        card = make_unsupervised_card(model)
     return World(
         peers=peers,
         test=generate_rows(seed * 100 + 99, 60, model),
         model=model,
         classes=("a", "b", "c") if KINDS[model].does == "classifies" else (),
-        card=None
-        if is_plain
-        else make_secagg_card(model)
-        if is_secagg
-        else make_unsupervised_card(model),
+        card=card,
         weather=conditions,
         faults=tuple(sorted(faults, key=lambda f: f.at)),
         period_s=0.5,

@@ -165,12 +165,9 @@ def _build_clustered_graph(peers: int, cities: int, degree: int, rng: np.random.
     if not 2 <= cities <= peers:
         raise NoSuchGraph(f"{peers} peers cannot be divided into {cities} cities")
     within = {(a, b) for a in range(peers) for b in range(a + cities, peers, cities)}
-    backbone = build_regular_graph(cities, degree, rng)
-    between = (
-        backbone
-        if backbone is not None
-        else [(a, b) for a in range(cities) for b in range(a + 1, cities)]
-    )
+    between: Iterable[tuple[int, int]] | None = build_regular_graph(cities, degree, rng)
+    if between is None:
+        between = [(a, b) for a in range(cities) for b in range(a + 1, cities)]
     return sort_edges(within | set(between))
 
 

@@ -53,10 +53,8 @@ def run_vertical_cell(cell: Cell, seed: int, on: str) -> tuple[CellResult, bytes
         status = simulation.train(VerticalTerms(f"{MAX_ROWS}/day", disclose_values=True))
         if status["state"] != "ready":
             raise ScenarioError(status["why"], status["next"])
-        seconds, sent = (
-            round(simulation.now - START, 3),
-            [party.bytes_sent for party in simulation.parties],
-        )
+        seconds = round(simulation.now - START, 3)
+        sent = [party.bytes_sent for party in simulation.parties]
         joint = _score(simulation, dataset, test)
         for partner in simulation.partners:
             simulation.command(partner, "leave", erase=False)

@@ -111,3 +111,22 @@ def test_only_the_decoders_test_the_kind_of_an_activity() -> None:
         # and a task's live file.
         "protocol/release_rule/plans.py": 1,
     }
+
+
+def is_packed(node: ast.AST) -> bool:
+    """Return whether the node is a conditional expression or a parallel assignment."""
+    if isinstance(node, ast.Assign):
+        is_unpacking = isinstance(node.targets[0], ast.Tuple)
+        return is_unpacking and isinstance(node.value, ast.Tuple | ast.GeneratorExp)
+    return isinstance(node, ast.IfExp)
+
+
+@pytest.mark.slow
+def test_no_conditional_expression_or_parallel_assignment_spans_lines() -> None:
+    places = [
+        f"{name}:{node.lineno}"
+        for name, tree in modules("peer", "protocol", "chinwag", "scenarios", "benchmarks")
+        for node in ast.walk(tree)
+        if is_packed(node) and node.lineno != node.end_lineno
+    ]
+    assert not places, "write these as plain statements"

@@ -22,10 +22,8 @@ SEEDS = range(int(os.environ.get("SEEDS", "3")))
 
 def measure_optimizers() -> list[Row]:
     with start_local_peers(8) as peers:
-        fedavg, default = (
-            train_together(peers, name, bits=16, optimizer=name)
-            for name in ("fedavg", "damped-momentum")
-        )
+        fedavg = train_together(peers, "fedavg", bits=16, optimizer="fedavg")
+        default = train_together(peers, "damped-momentum", bits=16, optimizer="damped-momentum")
     pooled = np.mean([train_pooled(seed) for seed in SEEDS])
     reached = next(
         (str(number) for number, value in enumerate(default) if value >= fedavg.max()), "never"
@@ -112,11 +110,10 @@ def run_script(peers, index: int, model, seed: int, variant: str, settings) -> l
             curve += [measure_accuracy(model, *test)] if index == 0 else []
             train_one_epoch(model, images, 9 - labels if attack == "label flip" else labels)
             for weights in model.state_dict().values() if attack in ("sign flip", "noise") else ():
-                weights.copy_(
-                    -3 * weights
-                    if attack == "sign flip"
-                    else 10 * weights.std() * torch.randn_like(weights)
-                )
+                if attack == "sign flip":
+                    weights.copy_(-3 * weights)
+                else:
+                    weights.copy_(10 * weights.std() * torch.randn_like(weights))
             current.submit(examples=len(labels))
     return [*curve, measure_accuracy(model, *test)]
 

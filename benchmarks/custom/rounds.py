@@ -77,11 +77,9 @@ def count_sent_bytes(control: Control) -> int:
 
 def run_script(size: int, rounds: int) -> None:
     control, model = Control.of(Home.find().path), {"weights": np.zeros(size, np.float32)}
-    idle_mib, change, starts = (
-        read_rss_mib(control.pid),
-        np.random.default_rng().random(size, np.float32),
-        [],
-    )
+    idle_mib = read_rss_mib(control.pid)
+    change = np.random.default_rng().random(size, np.float32)
+    starts = []
     with chinwag.participate(
         "benchmark", model, optimizer="momentum", bits=16, verbose=False
     ) as run:
@@ -94,10 +92,8 @@ def run_script(size: int, rounds: int) -> None:
     peak_kib = int(
         re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{control.pid}/status").read_text())[0]
     )
-    traffic, memory = (
-        (count_sent_bytes(control) - sent_before) / (rounds - 1),
-        (peak_kib - 1024 * idle_mib) * 1024,
-    )
+    traffic = (count_sent_bytes(control) - sent_before) / (rounds - 1)
+    memory = (peak_kib - 1024 * idle_mib) * 1024
     print(
         json.dumps(
             {

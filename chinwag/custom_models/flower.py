@@ -107,11 +107,10 @@ class FlowerNode(LocalNode):
         context = create_server_context(self.project)
         if initial is not None:
             return ServerPlan(_load_initial_weights(self.project, initial))
-        plan = (
-            _inspect_server(self.project.load(self.project.server), context)
-            if self.project.server
-            else ServerPlan()
-        )
+        if self.project.server:
+            plan = _inspect_server(self.project.load(self.project.server), context)
+        else:
+            plan = ServerPlan()
         if not plan.tensors and self.uses_lists:
             reply = self.deliver(
                 "get_parameters", legacy.getparametersins_to_recorddict(GetParametersIns({})), "0"
@@ -161,11 +160,9 @@ class FlowerNode(LocalNode):
         if kind == "evaluate":
             request = legacy.evaluateins_to_recorddict(EvaluateIns(parameters, config), False)
             result = legacy.recorddict_to_evaluateres(self.deliver(kind, request, str(number)))
-            return (
-                Reply({}, result.num_examples, {"loss": result.loss, **result.metrics})
-                if result.status.code == Code.OK
-                else None
-            )
+            if result.status.code == Code.OK:
+                return Reply({}, result.num_examples, {"loss": result.loss, **result.metrics})
+            return None
         result = legacy.recorddict_to_fitres(
             self.deliver(
                 kind, legacy.fitins_to_recorddict(FitIns(parameters, config), False), str(number)
@@ -347,11 +344,9 @@ def _load_initial_weights(project: Project, reference: str) -> Tensors:
     model: Any = source() if inspect.isclass(source) or inspect.isfunction(source) else source
     if hasattr(model, "state_dict"):
         return {name: tensor.cpu().numpy() for name, tensor in model.state_dict().items()}
-    return (
-        {name: np.array(array) for name, array in model.items()}
-        if isinstance(model, Mapping)
-        else _name_arrays(model)
-    )
+    if isinstance(model, Mapping):
+        return {name: np.array(array) for name, array in model.items()}
+    return _name_arrays(model)
 
 
 def _read_arrays(content: Any) -> Tensors:

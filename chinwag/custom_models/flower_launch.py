@@ -172,11 +172,10 @@ def _run_client(
             Exit.USAGE,
         )
     if options.keys() & APP_OPTIONS:
-        cause = (
-            f"with {', '.join(reasons)}, only the client runs"
-            if project.server
-            else "this project has no ServerApp"
-        )
+        if project.server:
+            cause = f"with {', '.join(reasons)}, only the client runs"
+        else:
+            cause = "this project has no ServerApp"
         raise ModelError(
             f"--open, --open-metrics and --seed apply to a whole app, but {cause}.", exit=Exit.USAGE
         )

@@ -411,11 +411,10 @@ class TrainingRun:
             self._adapter.check_against(task)
             self._compare_settings(task)
             self._card_layout = Layout(task.tensors)
-            self._layout = (
-                Layout(tensor_groups.sort_by_role(self._adapter.shared))
-                if is_grouped
-                else self._card_layout
-            )
+            if is_grouped:
+                self._layout = Layout(tensor_groups.sort_by_role(self._adapter.shared))
+            else:
+                self._layout = self._card_layout
             self._version = self._read_initial_weights()
         except ModelError:
             client.close()

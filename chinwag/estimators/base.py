@@ -245,11 +245,12 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         for feature in features:
             values = feature.extract(encoded)[:, 0]
             categories = [*feature.categories, UNLISTED_CATEGORY]
-            columns[feature.name] = (
-                pd.Categorical.from_codes(values.astype(np.intp), categories)
-                if feature.categories
-                else values
-            )
+            if feature.categories:
+                columns[feature.name] = pd.Categorical.from_codes(
+                    values.astype(np.intp), categories
+                )
+            else:
+                columns[feature.name] = values
         return pd.DataFrame(columns)
 
     def _apply_model(self, method: str, X: Any) -> Any:
@@ -309,11 +310,12 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             raise ValueError(
                 "epsilon rules out sample_weight, because differential privacy bounds every row's contribution equally"
             )
-        weight = (
-            None
-            if sample_weight is None
-            else _check_sample_weight(sample_weight, X, dtype=np.float64, ensure_non_negative=True)
-        )
+        if sample_weight is None:
+            weight = None
+        else:
+            weight = _check_sample_weight(
+                sample_weight, X, dtype=np.float64, ensure_non_negative=True
+            )
         try:
             if lookup.error is not None:
                 raise lookup.error
@@ -439,10 +441,8 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         finally:
             self._report_progress("")
         if isinstance(result, TaskResult) and result.task != card:
-            card, self._reader = (
-                result.task,
-                self._reader and replace(self._reader, columns=result.task.columns),
-            )
+            card = result.task
+            self._reader = self._reader and replace(self._reader, columns=result.task.columns)
             self._encode_task_target(card, y)
         own = network.select_own_rows(rows) if hasattr(network, "select_own_rows") else rows
         self._store_result(
@@ -452,13 +452,11 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             self.model_ = build_variants(self.model_, own).get(self._get_variant())
 
     def _get_variant(self) -> str:
-        return (
-            "best"
-            if self.personalize == "best"
-            else "personalized"
-            if self.personalize
-            else "shared"
-        )
+        if self.personalize == "best":
+            return "best"
+        if self.personalize:
+            return "personalized"
+        return "shared"
 
     def _fit_by_site(
         self, network: Any, card: Task, rows: Rows, sites: Any, criteria: StoppingCriteria

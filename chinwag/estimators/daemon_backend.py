@@ -208,11 +208,10 @@ class TaskNetwork:
         With `is_partial`, the rows are appended to the file.
         """
         before = path.read_bytes() if path.exists() else b""
-        mapping = (
-            {WEIGHT_KEY: WEIGHT_KEY}
-            if is_partial and WEIGHT_KEY.encode() in before.partition(b"\n")[0]
-            else {}
-        )
+        if is_partial and WEIGHT_KEY.encode() in before.partition(b"\n")[0]:
+            mapping = {WEIGHT_KEY: WEIGHT_KEY}
+        else:
+            mapping = {}
         is_weighted = rows.weight is not None or bool(mapping)
         header, body = encode_csv(task, rows, is_weighted=is_weighted)
         if is_partial and before and not before.startswith(header):
@@ -242,13 +241,12 @@ class TaskNetwork:
         # new average to wait for.
         is_known = is_in_use and table.source != str(path) and _has_same_rows(table, task, content)
         write_atomic(path, content)
-        weighting = (
-            {"sample_weight": WEIGHT_KEY}
-            if is_weighted
-            else {"sample_weight": ""}
-            if table.sample_weight
-            else {}
-        )
+        if is_weighted:
+            weighting = {"sample_weight": WEIGHT_KEY}
+        elif table.sample_weight:
+            weighting = {"sample_weight": ""}
+        else:
+            weighting = {}
         control.post(
             f"/tasks/{task_id.hex()}/accept",
             {"source": str(path), "map": {}, **weighting},
@@ -369,13 +367,11 @@ class _FitMonitor:
     def __init__(
         self, control: Control, home: Path, task_id: TaskId, task: Task, criteria: StoppingCriteria
     ) -> None:
-        self._control, self._home, self._task_id, self._task, self._criteria = (
-            control,
-            home,
-            task_id,
-            task,
-            criteria,
-        )
+        self._control = control
+        self._home = home
+        self._task_id = task_id
+        self._task = task
+        self._criteria = criteria
         self._began = time.time()
         self._before = self._now = self._status()
         self._first_round = _published_round(read_saved(home), task_id)
@@ -399,22 +395,19 @@ class _FitMonitor:
             if now.state in ("failed", "ended", "left"):
                 return f"{now.why or 'The task is ' + now.state + '.'} Using the daemon's last saved model."
             is_reloaded = before is None or time.monotonic() >= began + RELOAD_S
-            if (
-                self._has_aggregate(before, is_reloaded=is_reloaded)
-                if self._task.has_private_sums
-                else self._is_done(before)
-            ):
-                return (
-                    f"An update of this model is blocked: {_describe_wait(now)}."
-                    if now.blocked
-                    else None
-                )
+            if self._task.has_private_sums:
+                is_ready = self._has_aggregate(before, is_reloaded=is_reloaded)
+            else:
+                is_ready = self._is_done(before)
+            if is_ready:
+                if now.blocked:
+                    return f"An update of this model is blocked: {_describe_wait(now)}."
+                return None
             if time.monotonic() >= deadline:
-                others = (
-                    "no other peer had responded"
-                    if (now.peers or 1) < 2
-                    else "the average had not converged"
-                )
+                if (now.peers or 1) < 2:
+                    others = "no other peer had responded"
+                else:
+                    others = "the average had not converged"
                 reason = f": {_describe_wait(now)}" if now.why else f" {others}"
                 return f"After {self._criteria.timeout_s:g} s{reason}. The model may be incomplete."
             time.sleep(POLL_INTERVAL_S)
@@ -467,11 +460,10 @@ class _FitMonitor:
 
     def _is_done(self, before: Saved | None) -> bool:
         if "weights" in self._task.parts:
-            first = (
-                self._first_round
-                if before is not None or self._criteria.exchanges is not None
-                else 0
-            )
+            if before is not None or self._criteria.exchanges is not None:
+                first = self._first_round
+            else:
+                first = 0
             return _published_round(read_saved(self._home), self._task_id) - first >= (
                 self._criteria.exchanges or DEFAULT_WEIGHT_EXCHANGES
             )

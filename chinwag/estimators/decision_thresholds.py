@@ -54,10 +54,8 @@ def add_decision_rule(
     `rows` supplies the class frequencies if `class_weights` is "balanced".
     """
     if threshold is not None:
-        weights, rule = (
-            [threshold, 1.0 - threshold],
-            f"{classes[1]} if its probability exceeds {threshold:g}",
-        )
+        weights = [threshold, 1.0 - threshold]
+        rule = f"{classes[1]} if its probability exceeds {threshold:g}"
     elif isinstance(class_weights, Mapping):
         weights, rule = _list_weights(class_weights, classes), "custom class weights"
     else:

@@ -217,11 +217,10 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
         """
         indices = self._apply_model("predict", X)
         if isinstance(indices, list):
-            dtype = (
-                object
-                if len({classes.dtype.kind in "biuf" for classes in self.classes_}) > 1
-                else None
-            )
+            if len({classes.dtype.kind in "biuf" for classes in self.classes_}) > 1:
+                dtype = object
+            else:
+                dtype = None
             return np.array(
                 [classes[each] for classes, each in zip(self.classes_, indices, strict=True)],
                 dtype=dtype,
@@ -286,10 +285,8 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
             )
         super()._fit(lookup, X, y, sample_weight, is_partial=is_partial)
         labels = self._encode_task_target(self.task_, y) if lookup.card else self._encode_target(y)
-        rows, rule = (
-            Rows(X, labels, weight=_check_sample_weight(sample_weight, X)),
-            (self.classes_, self.class_weights, self.threshold),
-        )
+        rows = Rows(X, labels, weight=_check_sample_weight(sample_weight, X))
+        rule = (self.classes_, self.class_weights, self.threshold)
         self.model_ = add_decision_rule(self.model_, rows, *rule)
         for site, model in getattr(self, "site_models_", {}).items():
             self.site_models_[site] = add_decision_rule(

@@ -58,11 +58,9 @@ class InputValidationMixin:
         """Look up the model family. Raises ValueError if it is unknown or does not suit this
         estimator type.
         """
-        return (
-            describe_estimator(self.model, self._does)
-            if self._has_custom_estimator()
-            else get_model_kind(self._name(), self._does)
-        )
+        if self._has_custom_estimator():
+            return describe_estimator(self.model, self._does)
+        return get_model_kind(self._name(), self._does)
 
     def _is_categorical(self) -> bool:
         kind = None if self._has_custom_estimator() else KINDS.get(self._name())
@@ -111,11 +109,10 @@ class InputValidationMixin:
             columns["y"] = y
         notes = []
         for name, values in columns.items():
-            outliers = (
-                []
-                if IDENTIFIER_NAME.search(name)
-                else find_column_outliers(np.asarray(values, np.float64))
-            )
+            if IDENTIFIER_NAME.search(name):
+                outliers = []
+            else:
+                outliers = find_column_outliers(np.asarray(values, np.float64))
             notes += [f"{name}: {value:.15g}" for value in outliers]
         if notes:
             listed = "; ".join(notes[:MAX_LISTED_OUTLIERS])
@@ -232,8 +229,6 @@ class InputValidationMixin:
         numbers, notes = reader.encode(X)
         for note in notes:
             warn_caller(note, UserWarning)
-        return (
-            check_X_y(numbers, *y, estimator=self, **settings)
-            if y
-            else check_array(numbers, estimator=self, **settings)
-        )
+        if y:
+            return check_X_y(numbers, *y, estimator=self, **settings)
+        return check_array(numbers, estimator=self, **settings)

@@ -96,10 +96,8 @@ def encode_task_targets(
         raise ValueError(
             f"the task {card.name} has one target, {card.target.name}, but y has several columns"
         )
-    targets, names = (
-        (card.target, *card.extra_targets),
-        list(getattr(y, "columns", [getattr(y, "name", None)])),
-    )
+    targets = (card.target, *card.extra_targets)
+    names = list(getattr(y, "columns", [getattr(y, "name", None)]))
     indices = {
         target.name: k
         for k, target in enumerate(targets)
@@ -161,11 +159,11 @@ def _read_columns(y: Any) -> list[tuple[NDArray[np.bool_], NDArray[Any]]]:
     """Return a mask of the labelled rows and their labels for each column of y. Raises ValueError
     for an infinite label.
     """
-    table = (
-        y.to_numpy(dtype=object, na_value=None)
-        if hasattr(y, "isna")
-        else np.asarray(y, dtype=object)
-    ).reshape(len(y), -1)
+    if hasattr(y, "isna"):
+        table = y.to_numpy(dtype=object, na_value=None)
+    else:
+        table = np.asarray(y, dtype=object)
+    table = table.reshape(len(y), -1)
     if ((table == np.inf) | (table == -np.inf)).any():
         raise ValueError("y needs finite values; mark a missing label with None or NaN")
     masks = [
@@ -187,10 +185,8 @@ def _encode_classes(target: Target, values: NDArray[Any]) -> tuple[NDArray[Any],
         raise ValueError(
             f"y has labels that the target {target.name} does not: {', '.join(unknown)}"
         )
-    indices, classes = (
-        np.array([keys.index(key) for key in spellings], dtype=np.intp),
-        np.array(target.classes, dtype=object),
-    )
+    indices = np.array([keys.index(key) for key in spellings], dtype=np.intp)
+    classes = np.array(target.classes, dtype=object)
     classes[indices] = distinct.tolist()
     if len(values) and values.dtype.kind in "iufb":
         with suppress(ValueError):  # A class that this device lacks may not be a number.
@@ -203,10 +199,11 @@ def add_targets(task: Task, classes: Sequence[NDArray[Any]]) -> Task:
     target k, and is empty for regression.
     """
     try:
-        first, *others = (
+        targets = [
             Target(f"{task.target.name} {k}", tuple(map(str, names)))
             for k, names in enumerate(classes)
-        )
+        ]
+        first, *others = targets
         return draft_submodels(replace(task, target=first), extra_targets=tuple(others))
     except WireError as error:
         raise ValueError(str(error)) from None

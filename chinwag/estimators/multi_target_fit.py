@@ -32,20 +32,18 @@ def fit_targets(estimator: Any, network: Any, card: Task | None, X: Any, y: Any)
     """
     card, rows, classes = _encode(estimator, card, X, y)
     has_sites = network is not None and estimator._sites is not None
-    splits = (
-        split_sites(card, rows, estimator._sites, network.holdout, network.seed)
-        if has_sites
-        else {}
-    )
+    if has_sites:
+        splits = split_sites(card, rows, estimator._sites, network.holdout, network.seed)
+    else:
+        splits = {}
     shared = _learn(estimator, network, card, rows, splits) if network is not None else None
     result = shared or TrainingResult(converge_locally(card, rows), None)
-    own = (
-        None
-        if splits
-        else network.select_own_rows(rows)
-        if hasattr(network, "select_own_rows")
-        else rows
-    )
+    if splits:
+        own = None
+    elif hasattr(network, "select_own_rows"):
+        own = network.select_own_rows(rows)
+    else:
+        own = rows
     variant = estimator._get_variant() if shared else "shared"
     models, _ = _select(card, result.statistics, own, list(classes), variant)
     estimator._store_result(models[0], card, result, is_own=shared is None)
@@ -113,11 +111,10 @@ def _learn(
     options = StoppingCriteria(estimator.exchanges, estimator.timeout_s), estimator._report_progress
     result: TrainingResult | None = None
     try:
-        result = (
-            network.learn_by_site(card, splits, *options)
-            if splits
-            else network.learn(card, rows, *options, is_partial=False)
-        )
+        if splits:
+            result = network.learn_by_site(card, splits, *options)
+        else:
+            result = network.learn(card, rows, *options, is_partial=False)
     except NetworkUnavailable as error:
         warn_caller(f"{error} The model was fitted on local data only.")
     finally:

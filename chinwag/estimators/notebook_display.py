@@ -33,11 +33,9 @@ def render_summary(estimator: Any) -> str:
         )
     lines = [f"<b>{html.escape(estimator._name())}</b>, {origin}"]
     if estimator.n_exchanges_:
-        sent = f"sent {format_bytes(estimator.bytes_sent_)}" + (
-            f", received {format_bytes(estimator.bytes_received_)}"
-            if estimator.bytes_received_
-            else ""
-        )
+        sent = f"sent {format_bytes(estimator.bytes_sent_)}"
+        if estimator.bytes_received_:
+            sent += f", received {format_bytes(estimator.bytes_received_)}"
         lines.append(f"{estimator.n_exchanges_:,} exchanges, {sent}")
     if points:
         lines.append(

@@ -91,11 +91,10 @@ def check_task_parameters(estimator: Any, card: Task) -> None:
             f"the task {card.name} fixes alpha={card.alpha:g} for all peers; omit `alpha`"
         )
     if estimator.epsilon not in (None, card.epsilon):
-        guarantee = (
-            "is not differentially private"
-            if card.epsilon is None
-            else f"has epsilon={card.epsilon:g}"
-        )
+        if card.epsilon is None:
+            guarantee = "is not differentially private"
+        else:
+            guarantee = f"has epsilon={card.epsilon:g}"
         raise ValueError(
             f"the task {card.name} {guarantee}; omit `epsilon`, or create a task with chinwag task new --epsilon"
         )

@@ -73,10 +73,8 @@ class Study:
         self, name: str | None = None, *, home: str | Path | None = None, timeout: float = 600.0
     ) -> None:
         control = Control.of(Home.find(Path(home) if home is not None else None).path)
-        self._backend, self.timeout = (
-            StudyClient(control, StudyClient.find(control, name).get()["id"]),
-            timeout,
-        )
+        self._backend = StudyClient(control, StudyClient.find(control, name).get()["id"])
+        self.timeout = timeout
 
     @classmethod
     def local(
@@ -376,11 +374,10 @@ class Study:
         )
         if isinstance(backend := self._backend, LocalStudy):
             question = backend.plan(request)
-            answer = (
-                predict_error(backend.card, question, len(backend.frames))
-                if dry_run
-                else backend.answer(question)
-            )
+            if dry_run:
+                answer = predict_error(backend.card, question, len(backend.frames))
+            else:
+                answer = backend.answer(question)
             return (
                 format_query(question.query),
                 answer,

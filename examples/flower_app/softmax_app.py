@@ -21,10 +21,8 @@ client, server = ClientApp(), ServerApp()
 def load_readings(context, *, is_test):
     """Generate a node's readings. One class is missing from its training data."""
     partition = context.node_config["partition-id"]
-    random, centres = (
-        np.random.default_rng([partition, is_test, 1]),
-        np.random.default_rng(0).normal(size=(CLASSES, FEATURES)),
-    )
+    random = np.random.default_rng([partition, is_test, 1])
+    centres = np.random.default_rng(0).normal(size=(CLASSES, FEATURES))
     labels = random.choice(
         [k for k in range(CLASSES) if is_test or k != partition % CLASSES], 100 if is_test else 300
     )
@@ -39,10 +37,8 @@ def predict_proba(weights, readings):
 
 @client.train()
 def train(message, context):
-    [weights], (readings, labels) = (
-        message.content["arrays"].to_numpy_ndarrays(),
-        load_readings(context, is_test=False),
-    )
+    [weights] = message.content["arrays"].to_numpy_ndarrays()
+    readings, labels = load_readings(context, is_test=False)
     for _ in range(context.run_config["local-steps"]):
         probabilities = predict_proba(weights, readings)
         weights -= (
@@ -63,10 +59,8 @@ def train(message, context):
 
 @client.evaluate()
 def evaluate(message, context):
-    [weights], (readings, labels) = (
-        message.content["arrays"].to_numpy_ndarrays(),
-        load_readings(context, is_test=True),
-    )
+    [weights] = message.content["arrays"].to_numpy_ndarrays()
+    readings, labels = load_readings(context, is_test=True)
     metrics = {
         "num-examples": len(labels),
         "accuracy": float((predict_proba(weights, readings).argmax(axis=1) == labels).mean()),

@@ -198,11 +198,10 @@ def _summarize_schema(rows: list[list[str]]) -> list[list[str]]:
     table = [["column", "values"]]
     for (name, low, high), group in groupby(rows, lambda row: (row[0], *row[2:])):
         levels = [row[1] for row in group]
-        rest = (
-            f" and {len(levels) - MAX_LISTED_LEVELS} more"
-            if len(levels) > MAX_LISTED_LEVELS
-            else ""
-        )
+        if len(levels) > MAX_LISTED_LEVELS:
+            rest = f" and {len(levels) - MAX_LISTED_LEVELS} more"
+        else:
+            rest = ""
         table.append(
             [
                 name,
@@ -307,10 +306,8 @@ def _format_summary(row: list[Cell], heading: str) -> Iterator[tuple[str, str, s
 
 def _pivot(corner: str, cells: list[tuple[str, str, str]]) -> list[list[str]]:
     texts = {(row, column): text for row, column, text in cells}
-    rows, columns = (
-        dict.fromkeys(row for row, _ in texts),
-        dict.fromkeys(column for _, column in texts),
-    )
+    rows = dict.fromkeys(row for row, _ in texts)
+    columns = dict.fromkeys(column for _, column in texts)
     return [
         [corner, *columns],
         *([row, *(texts.get((row, column), BLANK) for column in columns)] for row in rows),

@@ -135,11 +135,10 @@ def _label_panel(plot: Plot, answer: Answer, labels: Labels) -> Plot:
                     f"{first}[{second}]" if second else str(first), {}
                 )
     else:
-        grouping = (
-            slice(0, keys - 1)
-            if answer.kind in ("km", "histogram")
-            else slice(int(answer.kind not in ("count", "crosstab")), keys)
-        )
+        if answer.kind in ("km", "histogram"):
+            grouping = slice(0, keys - 1)
+        else:
+            grouping = slice(int(answer.kind not in ("count", "crosstab")), keys)
         variables = answer.columns[grouping]
         is_legend = answer.kind in ("km", "histogram")
         name_group = labels.name_cell if is_legend else labels.name_group

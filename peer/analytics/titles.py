@@ -87,11 +87,10 @@ def format_title(query: Query, event: str | None = None) -> str:
     """
     terms = join_names(list(map(format_term, query.terms))) or "a constant"
     if query.kind == "glm":
-        model = (
-            "Propensity score {name}: regression of"
-            if query.name
-            else MODELS[query.effect or query.family or "gaussian"]
-        )
+        if query.name:
+            model = "Propensity score {name}: regression of"
+        else:
+            model = MODELS[query.effect or query.family or "gaussian"]
         template = model + " {outcome} on {terms}"
     elif query.competing is not None:
         template = "Cumulative incidence"

@@ -134,11 +134,10 @@ class TaskHandler(ActivityHandler):
             self._confirm_waiver(is_sure)
             request["at_once"] = True
         answer = self._control.post(f"/tasks/{quote_segment(reference)}/leave", request)
-        outcome = (
-            "its model and state were deleted from this device"
-            if erase
-            else "its model stays here for predictions"
-        )
+        if erase:
+            outcome = "its model and state were deleted from this device"
+        else:
+            outcome = "its model stays here for predictions"
         removal, lines = self._describe_removal(at_once)
         self._out.print_result(
             answer | {"left": True, "erased": erase} | removal,

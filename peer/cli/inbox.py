@@ -207,12 +207,10 @@ def _decide_items(out: CommandOutput, control: Control, items: Sequence[InboxIte
             _run_command(out, item.decline)
         out.print_result({}, "")
     remaining = len(_fetch_items(control))
-    out.print_result(
-        {},
-        f"{plural(remaining, 'item still waits', 'items still wait')}."
-        if remaining
-        else "Nothing else waits.",
-    )
+    if remaining:
+        out.print_result({}, f"{plural(remaining, 'item still waits', 'items still wait')}.")
+    else:
+        out.print_result({}, "Nothing else waits.")
 
 
 def _ask(item: InboxItem) -> str:

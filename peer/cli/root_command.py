@@ -148,11 +148,10 @@ def _show_version(context: click.Context, parameter: click.Parameter, value: boo
     settings = context.ensure_object(GlobalOptions)
     is_json = settings.is_json or "--json" in settings.words
     versions = {"version": __version__, "protocol": VERSION, "python": sys.version.split()[0]}
-    click.echo(
-        json.dumps(versions)
-        if is_json
-        else "chinwag {version} (protocol {protocol}, Python {python})".format(**versions)
-    )
+    if is_json:
+        click.echo(json.dumps(versions))
+    else:
+        click.echo("chinwag {version} (protocol {protocol}, Python {python})".format(**versions))
     context.exit()
 
 
@@ -400,11 +399,10 @@ def run(arguments: Sequence[str] | None = None, more: Mapping[str, str] | None =
 
 def _report_error(failure: ControlError, settings: GlobalOptions) -> int:
     sentence = adapt_commands(redact_arguments(failure.sentence, settings.words))
-    next = (
-        settings.add_home_option(redact_arguments(failure.next, settings.words))
-        if failure.next
-        else None
-    )
+    if failure.next:
+        next = settings.add_home_option(redact_arguments(failure.next, settings.words))
+    else:
+        next = None
     try:
         if "--json" in settings.words:
             # Check the raw arguments, because a parse error leaves the options unset.

@@ -124,13 +124,12 @@ def _peer_sort_key(peer: dict[str, Any]) -> tuple[int, str]:
 
 def _format_peer(out: CommandOutput, peer: dict[str, Any], route: str, now: float) -> list[str]:
     state = peer["state"]
-    styled_state = (
-        out.good(state)
-        if state == "live"
-        else out.bad(state)
-        if state in ("lost", "revoked")
-        else state
-    )
+    if state == "live":
+        styled_state = out.good(state)
+    elif state in ("lost", "revoked"):
+        styled_state = out.bad(state)
+    else:
+        styled_state = state
     heard = (
         f"{format_duration(now - peer['last_heard'])} ago" if peer.get("last_heard") else "never"
     )
@@ -180,11 +179,10 @@ def _format_status(out: CommandOutput, response: Status, now: float) -> list[str
 def describe_connectivity(response: Status, now: float) -> str:
     """Describe how many peers are live, or since when and why none is reachable."""
     if response.alone_since is not None:
-        known = (
-            f" ({plural(response.known_peers, 'peer')} known, none answers)"
-            if response.known_peers
-            else ""
-        )
+        if response.known_peers:
+            known = f" ({plural(response.known_peers, 'peer')} known, none answers)"
+        else:
+            known = ""
         why = f"; last tried {response.why_alone}" if response.why_alone else ""
         return f"alone since {format_time(response.alone_since, now)}{known}{why}"
     return f"peers {response.live_peers} of {response.known_peers} live"

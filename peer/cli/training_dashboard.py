@@ -178,13 +178,12 @@ def _render_tasks(tasks: list[dict[str, Any]], columns: int) -> RenderableType:
     cells = max(8, min(24, columns - 66))
     for task in tasks:
         history = sparkline([point[2] for point in task["history"]], cells, task["alone"])
-        contributors = (
-            f"{task['peers']} peers"
-            if task["peers"] and task["peers"] > 1
-            else "itself"
-            if task["peers"]
-            else "–"
-        )
+        if task["peers"] and task["peers"] > 1:
+            contributors = f"{task['peers']} peers"
+        elif task["peers"]:
+            contributors = "itself"
+        else:
+            contributors = "–"
         row = [
             truncate_text(task["name"], 16),
             task["state"],
@@ -205,11 +204,10 @@ def _render_tasks(tasks: list[dict[str, Any]], columns: int) -> RenderableType:
 def _render_peers(peers: list[dict[str, Any]], now: float, columns: int) -> RenderableType:
     table = _make_table("peer", "id", "state", "heard", "exchanges", "address")
     for peer in sorted(peers, key=lambda p: (p["state"] != "live", p["name"] or "")):
-        heard = (
-            f"{format_duration(now - peer['last_heard'])} ago"
-            if peer.get("last_heard")
-            else "never"
-        )
+        if peer.get("last_heard"):
+            heard = f"{format_duration(now - peer['last_heard'])} ago"
+        else:
+            heard = "never"
         row = [
             truncate_text(peer["name"] or "?", 20),
             peer["short"],

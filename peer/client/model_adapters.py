@@ -92,12 +92,10 @@ class ModelAdapter:
         """Return a SHA-256 digest of the model's non-trainable parameters and class labels, used to
         check that they match on all devices.
         """
-        hasher, tensors = (
-            hashlib.sha256(
-                repr(np.asarray(getattr(self._model, "classes_", ())).tolist()).encode()
-            ),
-            self._list_tensors(),
+        hasher = hashlib.sha256(
+            repr(np.asarray(getattr(self._model, "classes_", ())).tolist()).encode()
         )
+        tensors = self._list_tensors()
         for name in self._frozen:
             hasher.update(name.encode() + b"\0")
             hasher.update(np.ascontiguousarray(_to_numpy(tensors[name]), "<f4").data)
@@ -125,19 +123,16 @@ class ModelAdapter:
                     f"The names or shapes of this model's tensors, or its frozen parameters, differ from those of the task {task.name!r}."
                 )
             return
-        ours, theirs = (
-            {tensor.name: tensor.shape for tensor in tensors}
-            for tensors in (self.shared, task.tensors)
-        )
+        ours = {tensor.name: tensor.shape for tensor in self.shared}
+        theirs = {tensor.name: tensor.shape for tensor in task.tensors}
         for name, shape in theirs.items():
             if name not in ours:
-                state = (
-                    "local"
-                    if name in self.local
-                    else "frozen"
-                    if name in self._frozen
-                    else "missing"
-                )
+                if name in self.local:
+                    state = "local"
+                elif name in self._frozen:
+                    state = "frozen"
+                else:
+                    state = "missing"
                 raise ModelError(
                     f"The task {task.name!r} shares the tensor {name!r}, which is {state} in this model."
                 )
@@ -294,11 +289,10 @@ def _list_fitted_arrays(estimator: Any) -> dict[str, NDArray[Any]]:
     arrays: dict[str, NDArray[Any]] = {}
     for name, value in vars(estimator).items():
         if name.endswith("_") and not name.startswith("_") and name != "classes_":
-            items = (
-                {f"{name}.{k}": item for k, item in enumerate(value)}
-                if isinstance(value, list)
-                else {name: value}
-            )
+            if isinstance(value, list):
+                items = {f"{name}.{k}": item for k, item in enumerate(value)}
+            else:
+                items = {name: value}
             arrays |= {key: item for key, item in items.items() if isinstance(item, np.ndarray)}
     return arrays
 

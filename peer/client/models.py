@@ -370,8 +370,6 @@ def find_published_result(
             if name.startswith(prefix)
         }
         return weights, scale, weights.arrays
-    return (
-        (weights, statistics.arrays, weights.arrays)
-        if statistics is not None and statistics.epoch == weights.epoch
-        else None
-    )
+    if statistics is not None and statistics.epoch == weights.epoch:
+        return (weights, statistics.arrays, weights.arrays)
+    return None

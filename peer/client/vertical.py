@@ -101,12 +101,11 @@ def select_vertical_task(
     candidates: list[TaskStatus | VerticalTaskStatus] = [*horizontal, *matches]
     if len(candidates) > 1:
         listed = ", ".join(f"{task.name} ({task.id[:8]})" for task in candidates)
-        remedy = (
-            "give the id of one"
-            if name
-            else "name one with --task"
-            if must_be_unique
-            else "chinwag status"
-        )
+        if name:
+            remedy = "give the id of one"
+        elif must_be_unique:
+            remedy = "name one with --task"
+        else:
+            remedy = "chinwag status"
         raise ControlError(f"More than one task matches: {listed}.", remedy, Exit.USAGE)
     return matches[0] if matches else None

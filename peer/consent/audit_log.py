@@ -278,11 +278,9 @@ def check(
             is_sum = "sums" in line
             if is_sum and not count and row.number > number + 1:
                 # Its detail lines and all earlier ones were pruned.
-                is_valid, number, before = (
-                    line["first"] == number + 1,
-                    row.number - 1,
-                    bytes.fromhex(line["end"]),
-                )
+                is_valid = line["first"] == number + 1
+                number = row.number - 1
+                before = bytes.fromhex(line["end"])
                 hashes[number] = before
             elif is_sum:
                 is_valid = line["first"] == number + 1 - len(open_lines) and line[
@@ -311,13 +309,11 @@ def check(
 
     def contains(checkpoint: Checkpoint) -> bool | None:
         found = hashes.get(checkpoint.number)
-        return (
-            Checkpoint.of(checkpoint.number, found) == checkpoint
-            if found is not None
-            else None
-            if checkpoint.number <= number
-            else False
-        )
+        if found is not None:
+            return Checkpoint.of(checkpoint.number, found) == checkpoint
+        if checkpoint.number <= number:
+            return None
+        return False
 
     if noted is not None and noted.number > number:
         raise AuditLogError(

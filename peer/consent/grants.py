@@ -146,9 +146,8 @@ class Grant:
             hours, only = terms["hours"], terms["only"]
             peers = tuple(bytes.fromhex(peer) for peer in only) if only is not None else None
             when = (int(hours[0]), int(hours[1])) if hours is not None else None
-            on_battery, metered = (
-                bool(terms.get(name, False)) for name in ("not_on_battery", "not_metered")
-            )
+            on_battery = bool(terms.get("not_on_battery", False))
+            metered = bool(terms.get("not_metered", False))
             outlet = PublishTarget(**terms["publish"]) if terms.get("publish") else None
             return cls(
                 terms["until"],

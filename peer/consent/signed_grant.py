@@ -113,11 +113,12 @@ class SignedGrant:
         ):
             return DAMAGED
         hours, only = fields["hours"], fields["only"]
+        window = None
+        if hours is not None:
+            window = (parse_time_of_day(hours[0]), parse_time_of_day(hours[1]))
         return Grant(
             fields["until"],
-            (parse_time_of_day(hours[0]), parse_time_of_day(hours[1]))
-            if hours is not None
-            else None,
+            window,
             fields["every_s"],
             tuple(bytes.fromhex(peer["id"]) for peer in only) if only is not None else None,
             fields.get("not_on_battery", False),

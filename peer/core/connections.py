@@ -81,20 +81,16 @@ class ConnectionManager:
         deferred: DeferredWrites,
         agent: str,
     ) -> None:
-        self._membership, self._view, self._links, self._table, self._gate = (
-            membership,
-            view,
-            links,
-            table,
-            gate,
-        )
-        self._exchanges, self._reputation, self._witnesses, self._deferred, self._agent = (
-            exchanges,
-            reputation,
-            witnesses,
-            deferred,
-            agent,
-        )
+        self._membership = membership
+        self._view = view
+        self._links = links
+        self._table = table
+        self._gate = gate
+        self._exchanges = exchanges
+        self._reputation = reputation
+        self._witnesses = witnesses
+        self._deferred = deferred
+        self._agent = agent
         self._me = membership.identity.peer
         self.extension_capabilities: tuple[str, ...] = ()
         self.due = math.inf
@@ -314,15 +310,13 @@ class ConnectionManager:
             return []
         is_news = not any(k.is_introduced for k in self._links.get_established(link.peer))
         link.is_introduced = True
-        return (
-            [
+        if is_news:
+            return [
                 Notify(
                     "peer.connected", {"peer": link.peer.hex(), "name": self._view.name(link.peer)}
                 )
             ]
-            if is_news
-            else []
-        )
+        return []
 
     def close(self, link: Link, code: CloseCode, now: Seconds) -> list[Action]:
         """Send CLOSE with the given code and tear down the connection."""

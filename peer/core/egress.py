@@ -133,11 +133,9 @@ class EgressGate:
         """Return the terms under which the owner consented to share data for a task, or None if the
         task is not accepted.
         """
-        return (
-            self._terms.get(participation.task_id, NO_TERMS)
-            if participation.decision == "accepted"
-            else None
-        )
+        if participation.decision == "accepted":
+            return self._terms.get(participation.task_id, NO_TERMS)
+        return None
 
     def is_unrestricted(self, task: TaskId) -> bool:
         """Return True if sharing is not paused and the owner's last terms for a task restrict

@@ -474,8 +474,9 @@ def merge_persists(actions: list[Action]) -> list[Action]:
     records = tuple(
         record for action in actions if isinstance(action, Persist) for record in action.records
     )
-    return (
-        [Persist(records), *(action for action in actions if not isinstance(action, Persist))]
-        if records
-        else actions
-    )
+    if records:
+        return [
+            Persist(records),
+            *(action for action in actions if not isinstance(action, Persist)),
+        ]
+    return actions

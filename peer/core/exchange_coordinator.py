@@ -75,14 +75,12 @@ class ExchangeCoordinator:
         random: Random,
         saved: Saved,
     ) -> None:
-        self._me, self._tasks, self._links, self._view, self._reputation, self._random = (
-            me,
-            tasks,
-            links,
-            view,
-            reputation,
-            random,
-        )
+        self._me = me
+        self._tasks = tasks
+        self._links = links
+        self._view = view
+        self._reputation = reputation
+        self._random = random
         self._gate = gate
         self._current_partner = me
         """Partner in the exchange or fetch currently being processed."""
@@ -464,11 +462,9 @@ class ExchangeCoordinator:
         averaging, or None if they are valid.
         """
         participation = self._tasks.get(TaskId(subject.task))
-        return (
-            participation.check_state(subject.part, arrays, weight)
-            if participation
-            else "unknown-task"
-        )
+        if participation:
+            return participation.check_state(subject.part, arrays, weight)
+        return "unknown-task"
 
     def _part(self, subject: Subject) -> Part | None:
         participation = self._tasks.get(TaskId(subject.task))

@@ -116,11 +116,9 @@ class ExtensionRouter:
         It is ignored unless the sender is a confirmed member that supports that extension.
         """
         extension = self._by_message.get(type(message))
-        return (
-            extension.on_message(link, message, now)
-            if extension is not None and link.id in extension.links
-            else []
-        )
+        if extension is not None and link.id in extension.links:
+            return extension.on_message(link, message, now)
+        return []
 
     def find_receiver(self, link: Link, xid: bytes, size: int) -> Extension | None:
         """Return the protocol extension that is downloading the payload `xid`, and count `size`
@@ -168,14 +166,10 @@ class ExtensionRouter:
         ]
         actions: list[Action] = []
         for extension in self._all:
-            before, after = (
-                extension.links,
-                {
-                    link.id: link
-                    for link, capabilities in confirmed
-                    if extension.name in capabilities
-                },
-            )
+            before = extension.links
+            after = {
+                link.id: link for link, capabilities in confirmed if extension.name in capabilities
+            }
             extension.links = after
             extension.expected_bytes = {
                 key: size for key, size in extension.expected_bytes.items() if key[0] in after

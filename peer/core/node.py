@@ -435,14 +435,12 @@ class Node:
                 messages = (
                     self._gate.publish(participation, part, facts, now) if participation else None
                 )
-                return (
-                    [
+                if isinstance(messages, dict):
+                    return [
                         ev.PublishToBroker(task, topic, message)
                         for topic, message in messages.items()
                     ]
-                    if isinstance(messages, dict)
-                    else []
-                )
+                return []
             case ev.OpenInvite(token, expires, may_invite, is_compared, devices):
                 return self._membership.open_invite(
                     token, expires, may_invite=may_invite, is_compared=is_compared, devices=devices
@@ -507,13 +505,12 @@ class Node:
                         )
                 case ChunkReceived(xid, piece):
                     link.credit_bytes -= len(piece)
-                    actions += (
-                        self._exchanges.receive_chunk(link, xid, piece, now)
-                        if link.credit_bytes >= 0
-                        else self._connections.refuse_frame(
+                    if link.credit_bytes >= 0:
+                        actions += self._exchanges.receive_chunk(link, xid, piece, now)
+                    else:
+                        actions += self._connections.refuse_frame(
                             link, CloseCode.LIMIT, "CHUNK: more data than was agreed", now
                         )
-                    )
                 case Closed(code, by_us, reason):
                     if by_us:
                         self.reputation.record_close(link.peer, link.host, code, now)
@@ -578,11 +575,9 @@ class Node:
                     answer: list[Action] = (
                         [self._links.send_message(link, renewed)] if renewed else []
                     )
-                    return (
-                        [*answer, *self._connections.close(link, CloseCode.NORMAL, now)]
-                        if has_ended
-                        else answer
-                    )
+                    if has_ended:
+                        return [*answer, *self._connections.close(link, CloseCode.NORMAL, now)]
+                    return answer
                 case Renewed():
                     return self._membership.accept_renewal(message, now)
                 case Witness(card):

@@ -41,13 +41,11 @@ class OwnerCommands:
         exchanges: ExchangeCoordinator,
         cards: CardSync,
     ) -> None:
-        self._membership, self._view, self._links, self._table, self._gate = (
-            membership,
-            view,
-            links,
-            table,
-            gate,
-        )
+        self._membership = membership
+        self._view = view
+        self._links = links
+        self._table = table
+        self._gate = gate
         self._connections, self._exchanges, self._cards = connections, exchanges, cards
         self._me = membership.identity.peer
 
@@ -62,8 +60,8 @@ class OwnerCommands:
         participation = self._table.supported.get(task)
         if participation is None:
             later = self._table.unsupported.get(task)
-            return (
-                [
+            if later:
+                return [
                     Notify(
                         "command.refused",
                         {
@@ -71,9 +69,7 @@ class OwnerCommands:
                         },
                     )
                 ]
-                if later
-                else []
-            )
+            return []
         if participation.is_closed:
             newest = self._table.supported[self._table.lineage.find_newest(task)]
             if newest.is_closed or newest.task.amends != (participation.task.amends or task):
@@ -150,11 +146,8 @@ class OwnerCommands:
         self._gate.paused_since = None
         actions: list[Action] = [Persist((KeepPause(None),)), Notify("sharing.resumed", {})]
         for known in self._table.list_gossiped():
-            actions += (
-                self._links.broadcast_card(TASK, known.card)
-                if known.task.author == self._me
-                else []
-            )
+            if known.task.author == self._me:
+                actions += self._links.broadcast_card(TASK, known.card)
         return actions + self.enforce_grants(now)
 
     def set_grant(self, task: TaskId, grant: Grant, now: Seconds) -> list[Action]:

@@ -71,19 +71,15 @@ class CardSync:
         dissemination: Dissemination,
         deferred: DeferredWrites,
     ) -> None:
-        self._membership, self._view, self._links, self._table, self._gate = (
-            membership,
-            view,
-            links,
-            table,
-            gate,
-        )
-        self._connections, self._reputation, self._dissemination, self._deferred = (
-            connections,
-            reputation,
-            dissemination,
-            deferred,
-        )
+        self._membership = membership
+        self._view = view
+        self._links = links
+        self._table = table
+        self._gate = gate
+        self._connections = connections
+        self._reputation = reputation
+        self._dissemination = dissemination
+        self._deferred = deferred
         self._me = membership.identity.peer
         self._key = raw_public_key(membership.identity.key)
         self._orphans: dict[TaskId, bytes] = {}
@@ -208,11 +204,14 @@ class CardSync:
         actions.append(
             Notify("identity.copied", {**clone, "addresses": " ".join(clone["addresses"])})
         )
-        return actions + (
-            [a for k in self._links for a in self._connections.close(k, CloseCode.NORMAL, now)]
-            if self._membership.is_silent(now)
-            else []
-        )
+        if not self._membership.is_silent(now):
+            return actions
+        closings = [
+            action
+            for link in self._links
+            for action in self._connections.close(link, CloseCode.NORMAL, now)
+        ]
+        return actions + closings
 
     def adopt_task(self, task_id: TaskId, now: Seconds) -> list[Action]:
         """Add the task of a revoked author because a member has taken it over. Neighbours send its

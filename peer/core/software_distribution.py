@@ -192,10 +192,8 @@ class Releases(Extension):
         if now < failed_at + RETRY_S:
             self._due = failed_at + RETRY_S
             return []
-        self._request, self._due = (
-            (self.links[source], WheelRequest(digest, self._offsets.get(digest, 0))),
-            now + REPLY_TIMEOUT_S,
-        )
+        self._request = (self.links[source], WheelRequest(digest, self._offsets.get(digest, 0)))
+        self._due = now + REPLY_TIMEOUT_S
         return [self.send(*self._request)]
 
     def _receive_status(self, link: Link, status: SoftwareStatus) -> list[Action]:
@@ -220,18 +218,14 @@ class Releases(Extension):
             return []
         offered = verify_release(cards, self._roots[link.id] or b"")
         is_newer = known is None or offered.manifest.rank > known.manifest.rank
-        return (
-            self._start_job("accept", link, cards=cards)
-            if is_newer and now < offered.expires
-            else []
-        )
+        if is_newer and now < offered.expires:
+            return self._start_job("accept", link, cards=cards)
+        return []
 
     def _send_cards(self, link: Link) -> list[Action]:
-        return (
-            [self.send(link, self._inventory.release.cards)]
-            if self._inventory.release and self._shares_root(link)
-            else []
-        )
+        if self._inventory.release and self._shares_root(link):
+            return [self.send(link, self._inventory.release.cards)]
+        return []
 
     def _start_job(self, verb: str, link: Link, **settings: Any) -> list[Action]:
         """Start the background job `verb` for a software update transfer, or return [] if it is

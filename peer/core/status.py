@@ -43,13 +43,11 @@ class StatusReporter:
         exchanges: ExchangeCoordinator,
         name: str,
     ) -> None:
-        self._membership, self._view, self._links, self._table, self._gate = (
-            membership,
-            view,
-            links,
-            table,
-            gate,
-        )
+        self._membership = membership
+        self._view = view
+        self._links = links
+        self._table = table
+        self._gate = gate
         self._connections, self._exchanges, self._name = connections, exchanges, name
         self._me = membership.identity.peer
         self.is_forwarding: Callable[[], bool] = lambda: True
@@ -80,15 +78,14 @@ class StatusReporter:
         ]
         tasks += [empty_fields | offer.status() for offer in self._table.unsupported.values()]
         last = self._exchanges.last
+        is_alone = self._connections.alone_since is not None
         return {
             "name": self._name,
             "peer": self._me.hex(),
             "short": format_short_id(self._me),
             "network": self._membership.identity.network.hex(),
             "alone_since": self._connections.alone_since,
-            "why_alone": self._connections.last_error
-            if self._connections.alone_since is not None
-            else None,
+            "why_alone": self._connections.last_error if is_alone else None,
             "live_peers": len({k.peer for k in self._links.get_established()}),
             "summing_peers": len(
                 {k.peer for k in self._links.get_established() if supports_secagg(k)}

@@ -161,12 +161,10 @@ class Driver:
     ) -> None:
         self._core, self._transport = core, transport
         self._commit, self._writer = commit, writer
-        self._train, self._publish, self._on_persisted, self._on_prediction = (
-            train,
-            publish,
-            on_persisted,
-            on_prediction,
-        )
+        self._train = train
+        self._publish = publish
+        self._on_persisted = on_persisted
+        self._on_prediction = on_prediction
         self._clock = clock
         self._to_stream_end = to_stream_end
         self._admits_joiners: dict[bool, bool] = {}

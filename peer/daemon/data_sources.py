@@ -66,11 +66,9 @@ class DataSources:
         config = self._load()
         self.config = msgspec.structs.replace(self.config, rows=config.rows, tasks=config.tasks)
         table = self.config.tasks.get(self._find_id_key(config, task) or name) or TaskTable()
-        return (
-            table
-            if table.source
-            else msgspec.structs.replace(table, source=self.config.rows.source)
-        )
+        if table.source:
+            return table
+        return msgspec.structs.replace(table, source=self.config.rows.source)
 
     def has_table(self, task: TaskId, name: str) -> bool:
         """Return True if config.toml has data settings for a task or for an earlier revision of

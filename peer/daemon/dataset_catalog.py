@@ -234,11 +234,10 @@ class DatasetCatalog:
         )
         if not table.source or is_unchanged:
             return
-        deleted = (
-            dict.fromkeys(before.map.keys() - table.map.keys(), "")
-            if before.source == table.source
-            else {}
-        )
+        if before.source == table.source:
+            deleted = dict.fromkeys(before.map.keys() - table.map.keys(), "")
+        else:
+            deleted = {}
         with self.registry.edit() as datasets:
             dataset = find_by_source(
                 [each for each in datasets if not each.is_removed], table.source
@@ -473,6 +472,7 @@ def describe_datasets(
     described = []
     for dataset in current:
         sharing = find_by_reference(current, dataset.budget)
+        budget_owner = sharing.name if sharing is not None and sharing is not dataset else None
         described.append(
             {
                 "id": dataset.id,
@@ -486,9 +486,7 @@ def describe_datasets(
                 "split_by": dataset.split_by,
                 "split_time": dataset.split_time,
                 "budget": dataset.budget,
-                "shares_budget_with": sharing.name
-                if sharing is not None and sharing is not dataset
-                else None,
+                "shares_budget_with": budget_owner,
                 "used_by": [_describe_use(use) for read, use in readers if read is dataset],
             }
         )

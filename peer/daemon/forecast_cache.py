@@ -161,11 +161,10 @@ class ForecastCache:
             if status["model"] == FORECAST_MODEL:
                 entry = self._entries.get(TaskId(bytes.fromhex(status["id"]))) or _Entry()
                 report = entry.report
-                status = status | {
-                    "forecast": None
-                    if report is None
-                    else msgspec.to_builtins(report.summary.as_of(now))
-                }
+                forecast = None
+                if report is not None:
+                    forecast = msgspec.to_builtins(report.summary.as_of(now))
+                status = status | {"forecast": forecast}
                 if entry.error is not None:
                     status["forecast_problem"] = entry.error.sentence
             completed.append(status)

@@ -141,11 +141,10 @@ def configure_logging(
 
     If `file` is given, it is the file behind the stream, and it is rotated when it grows too large.
     """
-    handler = (
-        logging.StreamHandler(stream or sys.stdout)
-        if file is None
-        else _CopyTruncateHandler(stream or sys.stdout, file)
-    )
+    if file is None:
+        handler = logging.StreamHandler(stream or sys.stdout)
+    else:
+        handler = _CopyTruncateHandler(stream or sys.stdout, file)
     handler.setFormatter(JsonLinesFormatter() if is_json else TextFormatter())
     root = logging.getLogger()
     for old in root.handlers[:]:

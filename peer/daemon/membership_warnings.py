@@ -136,9 +136,8 @@ def _warn_of_single_inviter(inviters: Sequence[str], is_founder: bool) -> Member
         )
     inviter = "this device" if is_founder else inviters[0]
     message = f"Only {inviter} can invite devices and renew memberships. Without it, the network stops within 90 days."
-    hint = (
-        "lets a second device do so"
-        if is_founder
-        else "on the network's founder; if that is lost, chinwag recover"
-    )
+    if is_founder:
+        hint = "lets a second device do so"
+    else:
+        hint = "on the network's founder; if that is lost, chinwag recover"
     return MembershipWarning("single-inviter", message, "chinwag promote DEVICE", hint)

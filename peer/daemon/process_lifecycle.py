@@ -239,11 +239,11 @@ class Daemon:
         return self._active_runtime.model_updates.get(task_id)
 
     def _format_status_line(self) -> str:
-        return (
-            f"{self._sources.config.peer.name} at {', '.join(self.addresses()) or 'no address'}"
-            if self._runtime is not None
-            else ""
-        )
+        if self._runtime is not None:
+            return (
+                f"{self._sources.config.peer.name} at {', '.join(self.addresses()) or 'no address'}"
+            )
+        return ""
 
     @property
     def node(self) -> Node:

@@ -113,13 +113,11 @@ class PeerRuntime:
     ) -> None:
         self._is_isolated = is_isolated
         self.updates = UpdateAgent(home.path, publish)
-        self._home, self._sources, self._clock, self._publish, self._agent = (
-            home,
-            rows,
-            clock,
-            publish,
-            agent,
-        )
+        self._home = home
+        self._sources = rows
+        self._clock = clock
+        self._publish = publish
+        self._agent = agent
         self._exit_stack = AsyncExitStack()
         self._components: list[tuple[Callable[[], Awaitable[None]], str]] = []
         self._tried: dict[TaskId, tuple[TaskTable, Trained]] = {}
@@ -325,11 +323,10 @@ class PeerRuntime:
 
         self._transport = Transport(self.identity, lambda event: self._driver.enqueue(event))
         self._components.append((self._transport.close, "sockets"))
-        self.port = await (
-            self._transport.listen("127.0.0.1", port)
-            if self._is_isolated
-            else listen(self._transport, port, self._home)
-        )
+        if self._is_isolated:
+            self.port = await self._transport.listen("127.0.0.1", port)
+        else:
+            self.port = await listen(self._transport, port, self._home)
         for text in config.peer.listen:
             await _listen_on_extra_address(self._transport, text)
         limits = self._sources.config.peer
@@ -341,11 +338,12 @@ class PeerRuntime:
         self._components.append((self._trainer.close, "trainer"))
         self._components.append((self.forecasts.close, "forecasts"))
 
-        statics = (
-            tuple(_parse_configured_address("static", text) for text in config.peer.static)
-            if "static" in config.peer.discovery
-            else ()
-        )
+        if "static" in config.peer.discovery:
+            statics = tuple(
+                _parse_configured_address("static", text) for text in config.peer.static
+            )
+        else:
+            statics = ()
         grants = [
             stored.grant(task) if isinstance(stored, SignedGrant) else stored
             for task, stored in saved.grants.items()
@@ -612,11 +610,10 @@ class PeerRuntime:
         while True:
             table = self._sources.table(job.task, self._name(job.task))
             tried = self._tried.pop(job.task, None)
-            result = (
-                tried[1]
-                if tried is not None and tried[0] == table
-                else await self._open_rows(job.task, table)
-            )
+            if tried is not None and tried[0] == table:
+                result = tried[1]
+            else:
+                result = await self._open_rows(job.task, table)
             if table == self._sources.table(job.task, self._name(job.task)):
                 return result
 

@@ -36,9 +36,9 @@ class SystemdNotifier:
         """Create a client from the systemd environment variables, and remove them so that child
         processes cannot send notifications.
         """
-        address, timeout_us, pid = (
-            environment.pop(name, "") for name in ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
-        )
+        address = environment.pop("NOTIFY_SOCKET", "")
+        timeout_us = environment.pop("WATCHDOG_USEC", "")
+        pid = environment.pop("WATCHDOG_PID", "")
         is_watched = (
             timeout_us.isdecimal() and int(timeout_us) > 0 and pid in ("", str(os.getpid()))
         )

@@ -512,10 +512,8 @@ def _run_job(runner: Any, header: Mapping[str, Any], arrays: Arrays) -> bytes:
         facts, message = dict(OUT_OF_MEMORY_FACTS), NO_MEMORY
     except Exception as error:
         detail = f"{type(error).__name__}: {error}".replace("\n", " ")[:300]
-        facts, message = (
-            {"next": None, "exit": 1},
-            f"The job {header['job']!r} failed because of a bug in Chinwag, not because of the data ({detail}).",
-        )
+        facts = {"next": None, "exit": 1}
+        message = f"The job {header['job']!r} failed because of a bug in Chinwag, not because of the data ({detail})."
     return pack({"facts": facts, "error": message}, {})
 
 

@@ -93,11 +93,10 @@ def demo(
             if is_shown:  # Open the page before training, so that the user sees the scores rise.
                 is_shown = open_browser(page.link())
             rows = _start(network)
-        out.note(
-            "The page is open in your browser: draw a digit."
-            if is_shown
-            else f"Draw a digit in a browser: {page.link()}"
-        )
+        if is_shown:
+            out.note("The page is open in your browser: draw a digit.")
+        else:
+            out.note(f"Draw a digit in a browser: {page.link()}")
         title = f"{plural(count, 'peer')} on this computer, {rows['rows']:,} real handwritten digits, nothing leaves it"
         if out.is_terminal:
             _run_dashboard(out, network, title, seconds)
@@ -165,11 +164,10 @@ def _log_progress(out: CommandOutput, network: DemoNetwork, title: str, seconds:
             scores = "   ".join(
                 f"{p.name} {format_score(p.task.get('now'), 'accuracy')}" for p in network.peers
             )
-            pooled = (
-                f"   all rows in one place {format_score(network.pooled, 'accuracy')}"
-                if network.pooled is not None
-                else ""
-            )
+            if network.pooled is not None:
+                pooled = f"   all rows in one place {format_score(network.pooled, 'accuracy')}"
+            else:
+                pooled = ""
             out.note(f"{now - started_at:4.0f} s   {scores}{pooled}")
         time.sleep(min(POLL_INTERVAL_S, max(started_at + seconds - time.monotonic(), 0.01)))
     network.poll_final()

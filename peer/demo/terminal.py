@@ -45,11 +45,9 @@ def build_rows(network: DemoNetwork) -> list[list[str]]:
 
 def format_baseline(network: DemoNetwork) -> str:
     """Format the accuracy of the centralized baseline, or return "" if it is not available yet."""
-    return (
-        f"all rows in one place would give {format_score(network.pooled, 'accuracy')}"
-        if network.pooled is not None
-        else ""
-    )
+    if network.pooled is not None:
+        return f"all rows in one place would give {format_score(network.pooled, 'accuracy')}"
+    return ""
 
 
 def format_dashboard(network: DemoNetwork) -> list[str]:

@@ -126,11 +126,10 @@ def read_interfaces() -> list[Interface]:
             text = ip.ip if isinstance(ip.ip, str) else ip.ip[0].partition("%")[0]
             networks.append(ipaddress.ip_interface(f"{text}/{ip.network_prefix}"))
         if networks:
-            name = (
-                adapter.name.decode(errors="replace")
-                if isinstance(adapter.name, bytes)
-                else adapter.name
-            )
+            if isinstance(adapter.name, bytes):
+                name = adapter.name.decode(errors="replace")
+            else:
+                name = adapter.name
             has_default_route = any(str(network.ip) in route_addresses for network in networks)
             # ifaddr stores the Windows display name on each address, not on the adapter.
             found.append(
@@ -200,19 +199,15 @@ def choose_interfaces(
     With "auto", loopback is used only if no other interface is usable, so that peers on this
     computer still find each other.
     """
-    choices = [
-        _choose_automatically(interface)
-        if configured == "auto"
-        else _choose_from_config(interface, configured)
-        for interface in interfaces
-    ]
+    if configured == "auto":
+        choices = [_choose_automatically(interface) for interface in interfaces]
+    else:
+        choices = [_choose_from_config(interface, configured) for interface in interfaces]
     if configured == "auto" and not any(choice.is_used for choice in choices):
-        return [
-            InterfaceChoice(choice.interface, _loopback(choice.interface), LOOPBACK_ONLY_REASON)
-            if _loopback(choice.interface)
-            else choice
-            for choice in choices
-        ]
+        for index, choice in enumerate(choices):
+            loopback = _loopback(choice.interface)
+            if loopback:
+                choices[index] = InterfaceChoice(choice.interface, loopback, LOOPBACK_ONLY_REASON)
     return choices
 
 

@@ -145,13 +145,11 @@ class Discovery:
     ) -> None:
         self.instance = generate_instance_name()
         self.disabled_reason: str | None = "Discovery has not been started."
-        self._tag, self._port, self._deliver, self._wanted, self._on_change = (
-            tag,
-            port,
-            deliver,
-            interfaces,
-            on_change,
-        )
+        self._tag = tag
+        self._port = port
+        self._deliver = deliver
+        self._wanted = interfaces
+        self._on_change = on_change
         self._candidates = Candidates()
         self._choices: Sequence[InterfaceChoice] = ()
         self._multicast: Multicast | None = None

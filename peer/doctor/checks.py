@@ -291,11 +291,10 @@ def check_folder(home: Path) -> Check:
         home / "identity",
         *sorted((home / "identity").glob("*")),
     ]
-    readable = (
-        [path for path in (home, *inside) if _is_readable_by_others(path)]
-        if _is_readable_by_others(home)
-        else []
-    )
+    if _is_readable_by_others(home):
+        readable = [path for path in (home, *inside) if _is_readable_by_others(path)]
+    else:
+        readable = []
     if readable:
         names = ", ".join(str(path) for path in readable[:3])
         return Check(
@@ -361,16 +360,11 @@ def check_clock(
             f"It is {message}: this peer's certificate expired {past} ago, or the clock is ahead.",
             f"{remedy}; if the time is right, {remedy_if_right}; if every device that may invite is lost: chinwag recover",
         )
-    return Check(
-        "clock",
-        True,
-        f"It is {message}"
-        + (
-            "."
-            if validity is None
-            else f", and the certificate is valid for another {format_duration(validity[1] - now)}."
-        ),
-    )
+    if validity is not None:
+        message += (
+            f", and the certificate is valid for another {format_duration(validity[1] - now)}"
+        )
+    return Check("clock", True, f"It is {message}.")
 
 
 def check_interfaces(choices: Sequence[InterfaceChoice], missing: Sequence[str]) -> list[Check]:
@@ -384,11 +378,10 @@ def check_interfaces(choices: Sequence[InterfaceChoice], missing: Sequence[str])
         networks = ", ".join(
             str(network) for network in choice.networks or choice.interface.networks
         )
-        title = (
-            ""
-            if choice.interface.title == choice.interface.name
-            else f" ({choice.interface.title})"
-        )
+        if choice.interface.title == choice.interface.name:
+            title = ""
+        else:
+            title = f" ({choice.interface.title})"
         checks.append(
             Check(f"interface {choice.interface.name}{title}", True, f"{networks}: {choice.why}.")
         )

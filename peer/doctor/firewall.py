@@ -142,11 +142,10 @@ def inspect_netfilter(port: int, interfaces: frozenset[str], run: CommandRunner)
         (f"TCP {port}", Packet("tcp", port, interfaces)),
         (f"UDP {MDNS_PORT}", Packet("udp", MDNS_PORT, interfaces)),
     ):
-        outcomes = (
-            evaluate_nft(ruleset, packet, is_iptables_read=tables is not None)
-            if ruleset is not None
-            else {}
-        )
+        if ruleset is not None:
+            outcomes = evaluate_nft(ruleset, packet, is_iptables_read=tables is not None)
+        else:
+            outcomes = {}
         if tables is not None and evaluate_iptables(tables, packet) != "open":
             outcomes |= {"iptables": evaluate_iptables(tables, packet)}
         if "shut" in outcomes.values():
@@ -217,10 +216,8 @@ def inspect_ufw(
         )
         if rule is None or rule[3] in ("OUT", "FWD") or "(v6)" in rule[1]:
             continue
-        matches, is_allowed = (
-            _match_ufw_rule(rule[1], rule[4], packet),
-            rule[2] in ("ALLOW", "LIMIT"),
-        )
+        matches = _match_ufw_rule(rule[1], rule[4], packet)
+        is_allowed = rule[2] in ("ALLOW", "LIMIT")
         rules.append(Rule(matches, "accept" if is_allowed else "drop"))
         if matches is None and is_allowed:
             sources.append(rule[4])
@@ -274,11 +271,9 @@ def inspect_firewalld(port: int, interfaces: frozenset[str], run: CommandRunner)
                 if not _find_blocked_ports(run, other, port)
             ]
             command = firewalld_command(port, zone)
-            return (
-                _make_restricted_verdict("firewalld", sources, command)
-                if sources
-                else _make_verdict(f"firewalld's zone {zone}", blocked, command)
-            )
+            if sources:
+                return _make_restricted_verdict("firewalld", sources, command)
+            return _make_verdict(f"firewalld's zone {zone}", blocked, command)
     return _make_verdict("firewalld", [], None)
 
 

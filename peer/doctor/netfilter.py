@@ -166,11 +166,9 @@ def _match_nft_expression(
 ) -> bool | None:
     left, right, operator = body["left"], body["right"], body.get("op", "==")
     selector: Mapping[str, Any] = left if isinstance(left, dict) else {}
-    payload, meta, ct = (
-        selector.get("payload", {}),
-        selector.get("meta", {}),
-        selector.get("ct", {}),
-    )
+    payload = selector.get("payload", {})
+    meta = selector.get("meta", {})
+    ct = selector.get("ct", {})
     is_match: bool | None = None
     if payload.get("field") == "dport":
         protocol = payload.get("protocol")
@@ -187,22 +185,19 @@ def _match_nft_expression(
     elif ct.get("key") == "state":
         is_match = _is_element(right, "new", sets)
     elif meta.get("key") in ("iifname", "iif"):
-        is_match = (
-            any(_is_element(right, name, sets) for name in packet.interfaces)
-            if packet.interfaces
-            else None
-        )
+        if packet.interfaces:
+            is_match = any(_is_element(right, name, sets) for name in packet.interfaces)
+        else:
+            is_match = None
         if right == "lo":
             is_match = False
     elif meta.get("key") in ("nfproto", "protocol"):
         is_match = _is_element(right, "ipv4", sets) or _is_element(right, "ip", sets)
-    return (
-        is_match
-        if operator in ("==", "in") or is_match is None
-        else not is_match
-        if operator == "!="
-        else None
-    )
+    if operator in ("==", "in") or is_match is None:
+        return is_match
+    if operator == "!=":
+        return not is_match
+    return None
 
 
 def _is_element(right: Any, value: int | str, sets: Mapping[str, list[Any]]) -> bool:

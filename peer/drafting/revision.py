@@ -128,10 +128,8 @@ def warn_of_older_members(status: Mapping[str, Any], card: Mapping[str, Any]) ->
         for member in status["members"]
         if not member["is_current"] and not card["updates"]
     ]
-    return (
-        [
+    if older:
+        return [
             f"An older Chinwag keeps running {card['id'][:8]} until its owner leaves it: {', '.join(older)}."
         ]
-        if older
-        else []
-    )
+    return []

@@ -150,10 +150,8 @@ def add_derived_columns(frame: Frame, names: Iterable[str]) -> Frame:
     as "year(admitted)".
     """
     derivations = find_derivations(frame.schema, names)
-    schema, values = (
-        {d.name: d.describe() for d in derivations},
-        {d.name: d.evaluate(frame.values) for d in derivations},
-    )
+    schema = {d.name: d.describe() for d in derivations}
+    values = {d.name: d.evaluate(frame.values) for d in derivations}
     return replace(frame, schema={**frame.schema, **schema}, values={**frame.values, **values})
 
 

@@ -285,9 +285,8 @@ class ExpressionParser:
         if name not in self.scope.populations:
             return self.build(Node("column", column=name))
         self.scope.used_populations.append(name)
-        result, *others = (
-            self.build(Node("test", test=test)) for test in self.scope.populations[name]
-        )
+        tests = self.scope.populations[name]
+        result, *others = [self.build(Node("test", test=test)) for test in tests]
         for other in others:
             result = self.apply("and", result, other)
         return result
@@ -340,11 +339,10 @@ class ExpressionParser:
         columns = self.scope.columns
         dates = {operand.name for operand in operands if operand.is_date}
         if len(dates) < len(operands) or not dates & columns.keys():
-            needed = (
-                "two different date columns, or one and a date such as 2024-12-31"
-                if operands[1:]
-                else "a date column"
-            )
+            if operands[1:]:
+                needed = "two different date columns, or one and a date such as 2024-12-31"
+            else:
+                needed = "a date column"
             raise StudyError(f"{function}() takes {needed}.")
         derived = Derivation(function, tuple(operands)).describe()
         columns.setdefault(derived.name, derived)
@@ -391,11 +389,10 @@ class ExpressionParser:
             if scanner.take(r"else *[=:]"):
                 default = self.read_expression()
                 continue
-            constants = (
-                scanner.read_list(operand.type)
-                if scanner.sees(r"c?\(|\[")
-                else [scanner.read_constant(operand.type)]
-            )
+            if scanner.sees(r"c?\(|\["):
+                constants = scanner.read_list(operand.type)
+            else:
+                constants = [scanner.read_constant(operand.type)]
             scanner.read("[=:]", "'=' and the new value")
             listed += constants
             tests.append(self.build_test(name, "in", constants))

@@ -72,11 +72,9 @@ class Frame:
         return len(next(iter(self.values.values())))
 
     def select(self, rows: Mask) -> Frame:
-        return (
-            self
-            if rows.all()
-            else replace(self, values={name: values[rows] for name, values in self.values.items()})
-        )
+        if rows.all():
+            return self
+        return replace(self, values={name: values[rows] for name, values in self.values.items()})
 
     def filter(self, where: tuple[Comparison, ...]) -> Frame:
         return replace(self.select(self.match(where)), where=where)
@@ -94,11 +92,10 @@ class Frame:
             return np.asarray(np.isnan(values) == (test.operator == "is missing"))
         if test.operator in ORDERINGS:
             return np.asarray(ORDERINGS[test.operator](values, test.numbers[0]))
-        is_listed = (
-            np.isin(values, test.numbers)
-            if test.numbers
-            else self._look_up(test.column, test.labels) >= 0
-        )
+        if test.numbers:
+            is_listed = np.isin(values, test.numbers)
+        else:
+            is_listed = self._look_up(test.column, test.labels) >= 0
         return np.asarray((is_listed == (test.operator == "in")) & ~np.isnan(values))
 
     def get_withheld(self, variable: Variable | None, size: int) -> Mask:
@@ -120,11 +117,9 @@ class Frame:
         return variable.transform == "indicator" or len(variable.cuts or ()) == 1
 
     def is_missing(self, variable: Variable) -> Mask:
-        return (
-            self.encode(variable) < 0
-            if self.is_categorical(variable)
-            else np.isnan(self.evaluate(variable))
-        )
+        if self.is_categorical(variable):
+            return self.encode(variable) < 0
+        return np.isnan(self.evaluate(variable))
 
     def find_complete(self, variables: Sequence[Variable], identifiers: Sequence[str] = ()) -> Mask:
         """Return a mask of the rows that have a value for every variable and for every column in
@@ -191,11 +186,10 @@ class Frame:
             )
         unfiltered = replace(self, where=())
         codes = unfiltered.encode(variable)
-        event = (
-            format_comparison(variable.test)
-            if variable.test
-            else f"{name} = {unfiltered.list_levels(variable)[1]}"
-        )
+        if variable.test:
+            event = format_comparison(variable.test)
+        else:
+            event = f"{name} = {unfiltered.list_levels(variable)[1]}"
         return np.where(codes < 0, np.nan, codes), event
 
     def list_levels(self, variable: Variable) -> list[str]:
@@ -208,11 +202,10 @@ class Frame:
             return label_intervals(variable.cuts, variable.is_date)
         column = self.schema[variable.column]
         if column.levels is None or variable.transform not in (None, "category"):
-            advice = (
-                f"Group it into intervals: cut({column.name}, 10, 20)."
-                if column.is_numeric
-                else "It can still be used in a filter."
-            )
+            if column.is_numeric:
+                advice = f"Group it into intervals: cut({column.name}, 10, 20)."
+            else:
+                advice = "It can still be used in a filter."
             raise StudyError(
                 f"{format_variable(variable)} has no known categories: its values are too many or too rare. {advice}"
             )
@@ -220,11 +213,9 @@ class Frame:
         is_possible = Frame.of_levels(column).match(tests)
         levels = [level for level, keep in zip(column.levels, is_possible, strict=True) if keep]
         levels.sort(key=lambda level: category_key(level) != category_key(variable.reference or ""))
-        return (
-            [*levels, OTHER]
-            if not levels or (column.has_other and all(test.operator != "in" for test in tests))
-            else levels
-        )
+        if not levels or (column.has_other and all(test.operator != "in" for test in tests)):
+            return [*levels, OTHER]
+        return levels
 
     def encode(self, variable: Variable) -> Ints:
         """Return each row's category index for a grouping variable, in the order of `list_levels`,
@@ -276,11 +267,9 @@ class Frame:
 def label_intervals(cuts: Sequence[float], is_date: bool | None = None) -> list[str]:
     """Label the left-closed intervals that the cut points divide the real line into."""
     points = format_constants(cuts, is_date)
-    return (
-        [f"< {points[0]}", *(f"[{a}, {b})" for a, b in pairwise(points)), f">= {points[-1]}"]
-        if points
-        else ["all"]
-    )
+    if points:
+        return [f"< {points[0]}", *(f"[{a}, {b})" for a, b in pairwise(points)), f">= {points[-1]}"]
+    return ["all"]
 
 
 def count_cells(cells: Ints, size: int) -> Ints:

@@ -57,11 +57,10 @@ def _explain_failure(settings: MqttSettings, name: str, reason: str) -> ControlE
     advice = "check the address and that the broker is running"
     cause = get_cause(reason)
     if cause == "login":
-        advice = (
-            shlex.join(["chinwag", "data", "refresh", name, "--new-password"])
-            if name
-            else "check the user name and the password"
-        )
+        if name:
+            advice = shlex.join(["chinwag", "data", "refresh", name, "--new-password"])
+        else:
+            advice = "check the user name and the password"
     elif cause == "subscription":
         advice = "allow this user to read the topic at the broker"
     elif cause == "certificate":
@@ -177,11 +176,10 @@ class MqttFeed:
             )
         if time.monotonic() < self._flood_ends_at:
             problem = f"More than {self._rows.max_rate} messages arrive per second, so the feed pauses and readings are lost."
-            option = (
-                "a narrower --topic"
-                if self.settings.every_s
-                else "--every 1m or a narrower --topic"
-            )
+            if self.settings.every_s:
+                option = "a narrower --topic"
+            else:
+                option = "--every 1m or a narrower --topic"
             return ControlError(
                 problem, f"add the feed again with --replace and {option}", Exit.FAILED
             )

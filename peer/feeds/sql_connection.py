@@ -236,11 +236,10 @@ def _list_session_statements(connection: Connection, timeout_s: int) -> list[str
         ]
     if dialect.name in ("mysql", "mariadb"):
         is_mariadb = getattr(dialect, "is_mariadb", False)
-        limit = (
-            f"max_statement_time = {timeout_s}"
-            if is_mariadb
-            else f"max_execution_time = {timeout_s * 1000}"
-        )
+        if is_mariadb:
+            limit = f"max_statement_time = {timeout_s}"
+        else:
+            limit = f"max_execution_time = {timeout_s * 1000}"
         return [
             "SET SESSION TRANSACTION READ ONLY",
             f"SET SESSION {limit}",

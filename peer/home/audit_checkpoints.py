@@ -46,11 +46,9 @@ def load_checkpoints(database: sqlite3.Connection) -> Mapping[PeerId, bytes]:
     """Load the audit log checkpoints (line number and hash) that this device stores for other
     peers, most recently received last.
     """
-    return (
-        dict(database.execute("SELECT peer, card FROM heads ORDER BY rowid"))
-        if has_tables(database, "heads")
-        else {}
-    )
+    if has_tables(database, "heads"):
+        return dict(database.execute("SELECT peer, card FROM heads ORDER BY rowid"))
+    return {}
 
 
 def load_witnesses(database: sqlite3.Connection) -> tuple[WitnessReport, ...]:

@@ -76,10 +76,8 @@ def write(database: sqlite3.Connection, sent: AuditEntry) -> None:
         try:
             first, is_over = find_open_segment(last[1].decode(), sent.at)
             if is_over:
-                number, previous_hash = (
-                    number + 1,
-                    _append_summary(database, number + 1, first, previous_hash, sent.at),
-                )
+                number += 1
+                previous_hash = _append_summary(database, number, first, previous_hash, sent.at)
                 first = number + 1
         except (ValueError, KeyError, TypeError):
             first = number + 1
@@ -192,18 +190,14 @@ def verify_audit_log(folder: Path, noted: Checkpoint | None = None) -> Verificat
     verification fails, and StoreError if the log cannot be read.
     """
     with open_snapshot(folder) as database:
-        rows = (
-            database.execute(
-                f"{SELECT_ENTRIES.format('sent')} UNION ALL {SELECT_ENTRIES.format('sent_sums')} ORDER BY n"
-            )
-            if database is not None
-            else ()
+        if database is None:
+            return check((), noted, ())
+        rows = database.execute(
+            f"{SELECT_ENTRIES.format('sent')} UNION ALL {SELECT_ENTRIES.format('sent_sums')} ORDER BY n"
         )
-        witnessed = (
-            {Checkpoint.of(witness.number, witness.hash) for witness in load_witnesses(database)}
-            if database is not None
-            else ()
-        )
+        witnessed = {
+            Checkpoint.of(witness.number, witness.hash) for witness in load_witnesses(database)
+        }
         return check((Row(*row) for row in rows), noted, witnessed)
 
 

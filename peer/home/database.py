@@ -213,10 +213,8 @@ def check_format(database: sqlite3.Connection, path: Path) -> int:
     """Return the schema version, or 0 for an empty database. Raises StoreTooNew, or StoreDamaged
     for another program's database.
     """
-    version, application = (
-        _read_pragma(database, "user_version"),
-        _read_pragma(database, "application_id"),
-    )
+    version = _read_pragma(database, "user_version")
+    application = _read_pragma(database, "application_id")
     if application == APPLICATION_ID and version > SCHEMA_VERSION:
         sentence = f"{path} was written by a newer Chinwag (format {version}; this one knows {SCHEMA_VERSION})."
         raise StoreTooNew(

@@ -48,13 +48,11 @@ class DeclinedRequests:
         """
         if task["decision"] != "offered":
             return None
-        return (
-            "forever"
-            if task.get("author") in self.authors
-            else "later"
-            if task.get("original_id", task["id"]) in self.tasks
-            else None
-        )
+        if task.get("author") in self.authors:
+            return "forever"
+        if task.get("original_id", task["id"]) in self.tasks:
+            return "later"
+        return None
 
     def includes(self, task: str, author: str) -> bool:
         """Return True if the owner has postponed the task or blocked its author."""

@@ -102,10 +102,8 @@ def load_identity(home: Home) -> Identity:
     folder = _staged_identity(home) if _staged_identity(home).is_dir() else home.identity
     if not folder.is_dir():
         raise NoPeerHere(f"There is no peer in {home.path} yet.", INIT)
-    [root], [leaf, inviter] = (
-        _read_certificates(folder / ROOT, 1),
-        _read_certificates(folder / LEAF, 2),
-    )
+    [root] = _read_certificates(folder / ROOT, 1)
+    leaf, inviter = _read_certificates(folder / LEAF, 2)
     authority = (
         _read_certificates(folder / AUTHORITY, 1)[0] if (folder / AUTHORITY).exists() else None
     )

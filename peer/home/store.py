@@ -200,16 +200,13 @@ class Store:
             paused_since = get_value(self._database, PAUSED, None)
             for name, file, tables in (("network", ROOT, TABLES), ("key", KEY, PER_KEY_TABLES)):
                 path = self._home.identity / file
-                now, before = (
-                    sha256(path.read_bytes()).digest() if path.exists() else None,
-                    get_value(self._database, name, None),
-                )
+                now = sha256(path.read_bytes()).digest() if path.exists() else None
+                before = get_value(self._database, name, None)
                 has_changed = None not in (before, now) and before != now
-                former_network = (
-                    find_former_network(self._home, before)
-                    if has_changed and name == "network"
-                    else None
-                )
+                if has_changed and name == "network":
+                    former_network = find_former_network(self._home, before)
+                else:
+                    former_network = None
                 if former_network is not None:
                     carry_state_over(self._database, former_network)
                 elif has_changed:
@@ -472,10 +469,8 @@ def _read_all(database: sqlite3.Connection, tensors: Path) -> tuple[s.Saved, lis
         for values in cursor:
             row = dict(zip(names, values, strict=True))
             if table in WITH_ARRAYS:
-                location, row["epoch"] = (
-                    (row.pop("arrays"), row.pop("file")),
-                    Epoch(row.pop("number"), PeerId(row.pop("starter"))),
-                )
+                location = (row.pop("arrays"), row.pop("file"))
+                row["epoch"] = Epoch(row.pop("number"), PeerId(row.pop("starter")))
                 try:
                     row["delta" if table == "prepared" else "arrays"] = _unpack(location, tensors)
                 except _CorruptArrays as torn:

@@ -183,11 +183,9 @@ def format_header(path: Path) -> str:
     """Format a key path as a TOML table header, such as `[peer]` or `[task."pumps"]`, for an error
     message.
     """
-    return (
-        f"[{path[0]}]"
-        if len(path) == 1
-        else f"[{path[0]}.{json.dumps(path[1], ensure_ascii=False)}]"
-    )
+    if len(path) == 1:
+        return f"[{path[0]}]"
+    return f"[{path[0]}.{json.dumps(path[1], ensure_ascii=False)}]"
 
 
 def render_document(tables: Mapping[Path, Table]) -> str:
@@ -203,11 +201,10 @@ def render_document(tables: Mapping[Path, Table]) -> str:
             if field.name in explicit:
                 section[field.name] = _to_item(explicit[field.name])
             else:
-                default = (
-                    ""
-                    if field.default in (None, msgspec.NODEFAULT)
-                    else f" = {_to_item(field.default).as_string()} "
-                )
+                if field.default in (None, msgspec.NODEFAULT):
+                    default = ""
+                else:
+                    default = f" = {_to_item(field.default).as_string()} "
                 section.add(
                     tomlkit.comment(f"{field.name}{default}{_format_description(field.type)}")
                 )

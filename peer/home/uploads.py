@@ -114,10 +114,8 @@ class PendingUpload:
         """
         destination, count = self.destination, 2
         while destination in used:
-            destination, count = (
-                self._folder / f"{self.path.stem} ({count}){self.path.suffix}",
-                count + 1,
-            )
+            destination = self._folder / f"{self.path.stem} ({count}){self.path.suffix}"
+            count = count + 1
         try:
             replace_file(self.path, destination)
             sync_folder(self._folder)

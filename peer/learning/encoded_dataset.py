@@ -71,9 +71,8 @@ class Rows:
 
     def take(self, indices: NDArray[np.intp] | slice) -> Rows:
         """Return the rows at the given indices. A slice shares their memory."""
-        weight, targets = (
-            None if array is None else array[indices] for array in (self.weight, self.targets)
-        )
+        weight = None if self.weight is None else self.weight[indices]
+        targets = None if self.targets is None else self.targets[indices]
         positions = None if self.positions is None else self.positions[indices]
         return replace(
             self,

@@ -71,15 +71,10 @@ def compute_evaluation(task: Task, model: Model, rows: Rows) -> dict[str, Floats
     statistics["rows"] = np.array(float(weight.sum()))
     statistics["devices"][score_bin(model.score(rows))] = 1.0
     if not task.is_classification:
-        y, squared_error = (
-            scale_target(task, rows.y),
-            ((rows.y - predicted) / target_unit(task)[1]) ** 2,
-        )
-        squared_error = (
-            np.minimum(squared_error, MAX_SQUARED_ERROR)
-            if task.target.low is not None
-            else squared_error
-        )
+        y = scale_target(task, rows.y)
+        squared_error = ((rows.y - predicted) / target_unit(task)[1]) ** 2
+        if task.target.low is not None:
+            squared_error = np.minimum(squared_error, MAX_SQUARED_ERROR)
         for name, values in (("left", squared_error), ("values", y), ("squares", y**2)):
             statistics[name] = np.array(float(weight @ values))
         return statistics
@@ -152,9 +147,8 @@ def _calibration(bins: Floats, rows: float) -> dict[str, Any]:
     """
     n = bins[:, 0]
     is_used = n > 1e-9 * rows
-    confidence, accuracy = (
-        np.divide(bins[:, k], n, out=np.zeros(CALIBRATION_BINS), where=is_used) for k in (1, 2)
-    )
+    confidence = np.divide(bins[:, 1], n, out=np.zeros(CALIBRATION_BINS), where=is_used)
+    accuracy = np.divide(bins[:, 2], n, out=np.zeros(CALIBRATION_BINS), where=is_used)
     error = float(np.where(is_used, n * np.abs(confidence - accuracy), 0.0).sum() / rows)
     tenths = [
         {"share": float(n[t] / rows), "said": float(confidence[t]), "true": float(accuracy[t])}

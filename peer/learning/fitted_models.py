@@ -69,15 +69,16 @@ class Model(ABC):
             return float((self.predict(rows.X) == rows.y).mean())
         residual_squares = float(np.square(rows.y - self.predict(rows.X)).sum())
         total_squares = float(np.square(rows.y - rows.y.mean()).sum())
-        return (
-            1.0 - residual_squares / total_squares
-            if total_squares > 0.0
-            else float(residual_squares == 0.0)
-        )
+        if total_squares > 0.0:
+            return 1.0 - residual_squares / total_squares
+        return float(residual_squares == 0.0)
 
     def describe(self) -> dict[str, Any]:
         """Return the model card as JSON-compatible values."""
         columns, target = zip(self.task.columns, self.fill.tolist(), strict=True), self.task.target
+        privacy = {}
+        if self.task.has_private_sums:
+            privacy = {"privacy": self.task.privacy, "target_range": [target.low, target.high]}
         return {
             "task": self.task.name,
             "model": self.task.model,
@@ -87,11 +88,7 @@ class Model(ABC):
             "columns": [{**asdict(c), "fill": fill} for c, fill in columns],
             "target": self.task.target.name,
             "classes": list(self.task.target.classes),
-            **(
-                {"privacy": self.task.privacy, "target_range": [target.low, target.high]}
-                if self.task.has_private_sums
-                else {}
-            ),
+            **privacy,
             **({"updates": self.task.updates} if self.task.uses_ledger else {}),
             **_describe_definitions(self.task.definitions),
             **_describe_encoder(self.task),

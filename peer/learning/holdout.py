@@ -108,11 +108,10 @@ def choose_key(hashes: Hashes, labels: NDArray[Any] | None, fraction: float, fir
 
     Consecutive integer seeds are tried, starting at `first`.
     """
-    classes = (
-        np.zeros(len(hashes), dtype=np.intp)
-        if labels is None
-        else np.unique(labels, return_inverse=True)[1]
-    )
+    if labels is None:
+        classes = np.zeros(len(hashes), dtype=np.intp)
+    else:
+        classes = np.unique(labels, return_inverse=True)[1]
     sizes = np.bincount(classes)
 
     def measure_imbalance(key: int) -> tuple[int, float]:
@@ -152,11 +151,10 @@ def select_latest(
         np.maximum.at(latest, index, times)
         times = latest[index]
     values, counts = np.unique(times, return_counts=True)
-    last = (
-        int(np.abs(np.cumsum(counts)[:-1] - (1.0 - fraction) * len(times)).argmin())
-        if len(values) > 1
-        else 0
-    )
+    if len(values) > 1:
+        last = int(np.abs(np.cumsum(counts)[:-1] - (1.0 - fraction) * len(times)).argmin())
+    else:
+        last = 0
     return np.asarray(times > values[last])
 
 

@@ -79,15 +79,9 @@ def secagg_layout(task: Task, part: str) -> Manifest:
 
     Arrays whose values all peers already know are omitted.
     """
-    known = {
-        "starter",
-        MOMENTS,
-        *(
-            kind_of(task).given(task)
-            if part == "statistics" and KINDS[task.model].is_stepwise
-            else ()
-        ),
-    }
+    known = {"starter", MOMENTS}
+    if part == "statistics" and KINDS[task.model].is_stepwise:
+        known.update(kind_of(task).given(task))
     return Manifest(tuple(spec for spec in layout(task, part).tensors if spec.name not in known))
 
 
@@ -186,11 +180,9 @@ def validate(task: Task, part: str, arrays: Arrays) -> None:
         )
     nullable = nullable_columns(task)
     if "second" in arrays and len(nullable):
-        d, second = (
-            len(task.columns),
-            unpack_triangle(
-                arrays["second"].sum(0) if arrays["second"].ndim == 2 else arrays["second"]
-            ),
+        d = len(task.columns)
+        second = unpack_triangle(
+            arrays["second"].sum(0) if arrays["second"].ndim == 2 else arrays["second"]
         )
         sums = arrays["sums"].sum(0) if arrays["sums"].ndim == 2 else arrays["sums"]
         presence = d + np.arange(len(nullable))

@@ -282,10 +282,8 @@ def suggest_factor(column: str, given: str, wanted: str) -> float | None:
     """
     if unit_key(given) in PERIOD_DAYS and unit_key(wanted) in PERIOD_DAYS:
         return PERIOD_DAYS[unit_key(given)] / PERIOD_DAYS[unit_key(wanted)]
-    source, target = (
-        CONCENTRATION.fullmatch(unit_key(given)),
-        CONCENTRATION.fullmatch(unit_key(wanted)),
-    )
+    source = CONCENTRATION.fullmatch(unit_key(given))
+    target = CONCENTRATION.fullmatch(unit_key(wanted))
     if source is None or target is None:
         return None
     factor = PREFIXES[source[1]] / PREFIXES[source[3]] / PREFIXES[target[1]] * PREFIXES[target[3]]

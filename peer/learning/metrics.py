@@ -90,10 +90,8 @@ def compute_weighted_metrics(
     with np.errstate(divide="ignore", invalid="ignore", over="ignore"):
         if predictions.probabilities is not None:
             return _score_classifier(predictions, predictions.probabilities, weights, positive)
-        errors, centred = (
-            predictions.truth - predictions.predicted,
-            predictions.truth - predictions.truth[0],
-        )
+        errors = predictions.truth - predictions.predicted
+        centred = predictions.truth - predictions.truth[0]
         squared_error, second_moment = weights @ errors**2, weights @ centred**2
         variance = second_moment - (weights @ centred) ** 2
         r2 = np.where(
@@ -173,11 +171,9 @@ def compute_diagnostics(
     predicted one. `roc` lists (false, true) positive rates, and `residuals` lists (prediction,
     truth minus prediction).
     """
-    truth, predicted, probabilities = (
-        predictions.truth,
-        predictions.predicted,
-        predictions.probabilities,
-    )
+    truth = predictions.truth
+    predicted = predictions.predicted
+    probabilities = predictions.probabilities
     result: dict[str, Any] = {"confusion": [], "calibration": [], "roc": [], "residuals": []}
     if probabilities is None:
         return result | {
@@ -195,10 +191,9 @@ def compute_diagnostics(
         [float(scores[mask].mean()), float(is_hit[mask].mean()), int(mask.sum())] for mask in masks
     ]
     if k == 2 and 0 < is_hit.sum() < len(truth):
-        true, false = (
-            np.append(0.0, counts.cumsum())
-            for counts in _sum_by_score(is_hit, scores, np.ones((1, len(truth))))
-        )
+        hit_counts, miss_counts = _sum_by_score(is_hit, scores, np.ones((1, len(truth))))
+        true = np.append(0.0, hit_counts.cumsum())
+        false = np.append(0.0, miss_counts.cumsum())
         result["roc"] = _thin(np.column_stack([false / false[-1], true / true[-1]]))
     return result
 

@@ -108,11 +108,12 @@ class Comparison:
         margin = (Z + 4.0 / n) * np.nanstd(deviations)  # The second term approximates Student's t.
         # This is a continuity correction.
         margin += 1.0 / len(self.predictions[name].truth) if metric == "accuracy" else 0.0
-        smallest = (
-            MIN_EFFECT * self.values[other][metric] + 1e-6 * self.values["baseline"][metric]
-            if metric == "rmse"
-            else MIN_EFFECT
-        )
+        if metric == "rmse":
+            smallest = (
+                MIN_EFFECT * self.values[other][metric] + 1e-6 * self.values["baseline"][metric]
+            )
+        else:
+            smallest = MIN_EFFECT
         if not abs(difference) > max(margin, smallest):
             return "unclear"
         return "better" if (difference > 0.0) != (metric == "rmse") else "worse"
@@ -156,10 +157,8 @@ class Comparison:
         rows = random.permutation(np.flatnonzero(units < size))[: 2 * limit]
         drawn, index = np.unique(units[rows], return_inverse=True)
         counts = random.multinomial(len(drawn), np.full(len(drawn), 1.0 / len(drawn)), RESAMPLES)
-        weights, scale = (
-            np.vstack([np.ones(len(rows)), counts[:, index]]),
-            (size / self._n_units) ** 0.5,
-        )
+        weights = np.vstack([np.ones(len(rows)), counts[:, index]])
+        scale = (size / self._n_units) ** 0.5
         resampled = {
             name: compute_weighted_metrics(each.take(rows), weights, self.positive)
             for name, each in self.predictions.items()
@@ -170,11 +169,9 @@ class Comparison:
         }
 
     def _compute_interval(self, name: str, metric: str) -> tuple[float, float]:
-        value, deviations, predictions = (
-            self.values[name][metric],
-            self._deviations[name][metric],
-            self.predictions[name],
-        )
+        value = self.values[name][metric]
+        deviations = self._deviations[name][metric]
+        predictions = self.predictions[name]
         trials = {
             "accuracy": len(predictions.truth),
             "recall": int((predictions.truth == self.positive).sum()),

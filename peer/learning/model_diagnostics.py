@@ -158,8 +158,6 @@ def _normalize(drops: dict[str, float]) -> dict[str, float] | None:
     is positive.
     """
     total = sum(max(drop, 0.0) for drop in drops.values())
-    return (
-        {name: max(drop, 0.0) / total for name, drop in drops.items()}
-        if 0.0 < total < np.inf
-        else None
-    )
+    if 0.0 < total < np.inf:
+        return {name: max(drop, 0.0) / total for name, drop in drops.items()}
+    return None

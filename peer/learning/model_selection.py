@@ -43,13 +43,11 @@ class ModelVariants:
         folds: NDArray[np.intp] | None = None,
         local: Model | None = None,
     ) -> None:
-        self.shared, self.train, self._fit_local, self._folds, self._local = (
-            shared,
-            train,
-            fit_local,
-            folds,
-            local,
-        )
+        self.shared = shared
+        self.train = train
+        self._fit_local = fit_local
+        self._folds = folds
+        self._local = local
         self._local_losses: Floats | None = None
 
     def with_shared(self, shared: Model) -> ModelVariants:

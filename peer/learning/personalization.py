@@ -171,10 +171,8 @@ def personalize(shared: Model, rows: Rows, validation: CrossValidation) -> tuple
     if isinstance(shared, Classifier):
         is_corrected = find_seen_classes(shared, rows)
         if len(is_corrected) == 2 and not is_corrected.all():
-            is_corrected, path = (
-                find_seen_classes(shared, rows, MIN_PREVALENCE_ROWS),
-                [pair for pair in path if np.isinf(pair[1])],
-            )
+            is_corrected = find_seen_classes(shared, rows, MIN_PREVALENCE_ROWS)
+            path = [pair for pair in path if np.isinf(pair[1])]
     if not validation.is_possible or is_corrected.sum() < min(len(is_corrected), 2):
         return shared, losses[0]
     fitter = _CorrectionFitter(shared, rows, is_corrected)

@@ -157,11 +157,10 @@ def list_odds_ratios(model: Model, positive: int) -> list[dict[str, object]]:
         for k in feature.columns:
             column = model.task.columns[k]
             if not column.is_other:
-                basis = (
-                    f"versus {feature.categories[0] or 'missing'}"
-                    if feature.categories
-                    else f"per {column.unit or 'unit'}"
-                )
+                if feature.categories:
+                    basis = f"versus {feature.categories[0] or 'missing'}"
+                else:
+                    basis = f"per {column.unit or 'unit'}"
                 ratios.append(
                     {
                         "name": column.name,

@@ -37,11 +37,9 @@ def describe_connection_error(error: BaseException) -> str:
         ):
             return "the remote device does not accept this peer as a member of its network"
         case ssl.SSLError():
-            return (
-                f"the TLS handshake failed ({error.reason})"
-                if error.reason
-                else "the TLS handshake failed"
-            )
+            if error.reason:
+                return f"the TLS handshake failed ({error.reason})"
+            return "the TLS handshake failed"
         case ConnectionRefusedError():
             return "nothing listens there"
         case ConnectionResetError() | BrokenPipeError():

@@ -225,10 +225,8 @@ class TlsLink(asyncio.BufferedProtocol):
     def pause_writing(self) -> None:
         assert self._transport is not None
         self._is_paused = True
-        self._paused_at, self._paused_bytes = (
-            self._loop.time(),
-            self._transport.get_write_buffer_size(),
-        )
+        self._paused_at = self._loop.time()
+        self._paused_bytes = self._transport.get_write_buffer_size()
         if not self._is_closing:
             timeout_s = self._limits.stall_s + STALL_FACTOR * self._limits.slice_bytes / self._rate
             self._set_timer(

@@ -131,13 +131,11 @@ class Control:
         try:
             fields = json.loads(path.read_bytes())
             url = urlsplit(fields["url"])
-            host, port, token, pid, mark = (
-                url.hostname,
-                url.port,
-                fields["token"],
-                fields["pid"],
-                str(fields.get("mark", "")),
-            )
+            host = url.hostname
+            port = url.port
+            token = fields["token"]
+            pid = fields["pid"]
+            mark = str(fields.get("mark", ""))
         except FileNotFoundError:
             raise make_not_running_error(home) from None
         except OSError as error:

@@ -197,10 +197,8 @@ class ScriptClient:
 
     def _attach(self, control: Control, tries: int = ATTACH_TRIES) -> None:
         self.close()
-        self._control, connection = (
-            control,
-            http.client.HTTPConnection(control.host, control.port, timeout=TIMEOUT_S),
-        )
+        connection = http.client.HTTPConnection(control.host, control.port, timeout=TIMEOUT_S)
+        self._control = control
         try:
             response = self._request(connection, "POST", "/script?buffer=true")
             card, _, address = _read_line(response).decode().rstrip().partition(" ")

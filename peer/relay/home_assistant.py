@@ -75,11 +75,10 @@ def build_discovery_messages(
         del configs["sensor", "score"]
         del configs["sensor", "prediction"]
         span = format_long_span(card["forecast"]["step"] * card["forecast"]["horizon"])
-        configs |= (
-            _build_series_entities(series, topic, span)
-            if series
-            else _build_forecast_entities(card["columns"][1], f"{topic}/prediction", span)
-        )
+        if series:
+            configs |= _build_series_entities(series, topic, span)
+        else:
+            configs |= _build_forecast_entities(card["columns"][1], f"{topic}/prediction", span)
     for number, target in enumerate(card.get("extra_targets", ()), 2):
         # Escapes keep the author's text from becoming template code.
         key = "".join(f"\\U{ord(character):08x}" for character in target)

@@ -25,11 +25,9 @@ async def connect_to_inviter(
     from .mqtt_client import MqttClient
     from .stream_multiplexer import StreamMultiplexer
 
-    broker, namespace, local_mailbox = (
-        MqttClient(settings),
-        derive_join_namespace(inviter),
-        secrets.token_bytes(MAILBOX_BYTES),
-    )
+    broker = MqttClient(settings)
+    namespace = derive_join_namespace(inviter)
+    local_mailbox = secrets.token_bytes(MAILBOX_BYTES)
     pipes = StreamMultiplexer(broker, lambda sock, namespace, mailbox: sock.close())
     broker.on_message = lambda topic, message: pipes.handle_message(
         namespace, local_mailbox, message

@@ -118,12 +118,10 @@ class RelayCarrier:
         wall: Callable[[], float] = time.time,
     ) -> None:
         self._me, self._network = identity.peer, identity.network
-        self._record, self._on_discovered, self._is_linked, self._wall = (
-            record,
-            on_discovered,
-            is_linked,
-            wall,
-        )
+        self._record = record
+        self._on_discovered = on_discovered
+        self._is_linked = is_linked
+        self._wall = wall
         self._sessions: list[_BrokerSession] = []
         self._incoming: asyncio.Queue[tuple[socket.socket, Address]] = asyncio.Queue(MAX_WAITING)
         self._tasks: list[asyncio.Task[None]] = []
@@ -134,10 +132,8 @@ class RelayCarrier:
         for settings in brokers:
             broker = MqttClient(settings, self._make_will)
             session = _BrokerSession(broker, StreamMultiplexer(broker, self._on_stream, names))
-            broker.on_connect, broker.on_disconnect = (
-                lambda p=session: self._on_connect(p),  # type: ignore[misc]
-                session.pipes.close,
-            )
+            broker.on_connect = lambda p=session: self._on_connect(p)  # type: ignore[misc]
+            broker.on_disconnect = session.pipes.close
             broker.on_message = lambda topic, message, p=session: self._on_message(
                 p, topic, message
             )  # type: ignore[misc]

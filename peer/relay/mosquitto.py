@@ -85,10 +85,8 @@ def create_broker_credentials(home: Path, port: int) -> BrokerSettings:
     """
     folder = home / FOLDER
     make_private_folder(folder)
-    key, name = (
-        ec.generate_private_key(ec.SECP256R1()),
-        x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "chinwag")]),
-    )
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "chinwag")])
     since = datetime.now(UTC) - timedelta(days=1)
     builder = x509.CertificateBuilder(
         name,
@@ -168,11 +166,9 @@ async def _wait_for_exit(process: asyncio.subprocess.Process) -> str:
     """
     try:
         _, stderr = await process.communicate()
-        return (
-            stderr.decode(errors="replace").strip().splitlines()[-1]
-            if stderr.strip()
-            else f"exit {process.returncode}"
-        )
+        if stderr.strip():
+            return stderr.decode(errors="replace").strip().splitlines()[-1]
+        return f"exit {process.returncode}"
     finally:
         with suppress(ProcessLookupError):
             process.terminate()

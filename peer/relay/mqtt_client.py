@@ -123,11 +123,9 @@ class MqttClient:
         except (OSError, ValueError, aiomqtt.MqttError) as error:
             self.error = _describe_failure(error)
             return False
-        self._ended, self.error, self.is_connected = (
-            self._spawn(self._session.wait_closed()),
-            None,
-            True,
-        )
+        self._ended = self._spawn(self._session.wait_closed())
+        self.error = None
+        self.is_connected = True
         self.on_connect()
         return True
 

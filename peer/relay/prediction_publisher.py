@@ -90,13 +90,11 @@ class PredictionPublishers:
         get_forecast: Callable[[TaskId], EncodedReport | None] = lambda task: None,
     ) -> None:
         self.get_forecast = get_forecast
-        self.device, self.submit, self.run_job, self.state, self.rows = (
-            device,
-            submit,
-            run_job,
-            state,
-            rows,
-        )
+        self.device = device
+        self.submit = submit
+        self.run_job = run_job
+        self.state = state
+        self.rows = rows
         self._publishers: dict[TaskId, _TaskPublisher] = {}
         self._lock = asyncio.Lock()
         self.device_name, self._retained = device_name, RetainedTopics(home)
@@ -443,11 +441,10 @@ class _TaskPublisher:
             payload: dict[str, Any] = {"answer": None, "error": INVALID_ROW_ERROR}
         else:
             result = await self._owner.run_job(self._task, "ask", {"values": values})
-            payload = (
-                _format_prediction(result)
-                if result is not None
-                else {"answer": None, "error": "there is no model yet"}
-            )
+            if result is not None:
+                payload = _format_prediction(result)
+            else:
+                payload = {"answer": None, "error": "there is no model yet"}
         await self._submit("prediction", {self._topic("prediction"): payload})
 
 

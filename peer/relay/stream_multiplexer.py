@@ -197,13 +197,11 @@ class _Stream:
         on_close: Callable[[], object],
     ) -> None:
         self.namespace, self.remote_mailbox = namespace, remote_mailbox
-        self._broker, self._name, self._local_mailbox, self._socket, self._ended = (
-            broker,
-            stream_id,
-            local_mailbox,
-            sock,
-            on_close,
-        )
+        self._broker = broker
+        self._name = stream_id
+        self._local_mailbox = local_mailbox
+        self._socket = sock
+        self._ended = on_close
         self._loop = asyncio.get_running_loop()
         self.answered: asyncio.Future[None] = self._loop.create_future()
         """Completes when the remote peer accepts the stream, and fails if the stream closes

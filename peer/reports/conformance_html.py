@@ -66,11 +66,10 @@ def render_conformance_page(runs: Mapping[str, Sequence[CaseOutcome]]) -> str:
             f'<p class="soft">{requirement}</p>{_render_table("case", targets, rows)}</details>'
         )
     failed = [sum(o.is_failed for o in outcomes) for outcomes in runs.values()]
-    where = (
-        f", at {sum(map(bool, failed))} of {plural(len(targets), 'target')}"
-        if len(targets) > 1 and any(failed)
-        else ""
-    )
+    if len(targets) > 1 and any(failed):
+        where = f", at {sum(map(bool, failed))} of {plural(len(targets), 'target')}"
+    else:
+        where = ""
     headline = f"{plural(sum(failed), 'case') if any(failed) else 'No case'} failed{where}."
     head = (
         f'<p class="note">Conformance with the Chinwag protocol</p><h1>{headline}</h1>'

@@ -43,11 +43,9 @@ def format_journal_table(answer: Answer, labels: Labels) -> Table:
     if is_table_one(answer):
         return _format_table_one(answer, labels)
     if answer.kind in ("glm", "cox"):
-        return (
-            _format_model(answer, labels)
-            if answer.keys == 1
-            else _format_meta_analysis(answer, labels)
-        )
+        if answer.keys == 1:
+            return _format_model(answer, labels)
+        return _format_meta_analysis(answer, labels)
     if answer.kind == "km":
         return _format_survival(answer, labels) if answer.has_stated_times else []
     if answer.kind == "crosstab":
@@ -253,11 +251,9 @@ def _format_measurement(records: Sequence[Record]) -> Table:
 
 def _format_frequency(record: Record) -> str:
     count = format_count(record.get("n"))
-    return (
-        count
-        if record.get("percent") is None
-        else f"{count} ({format_fixed(record['percent'], 1)})"
-    )
+    if record.get("percent") is None:
+        return count
+    return f"{count} ({format_fixed(record['percent'], 1)})"
 
 
 # Models

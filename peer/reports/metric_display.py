@@ -31,13 +31,11 @@ def format_number(value: float | None) -> str:
     """Format a metric with three decimals, or with about four digits if it is large or tiny."""
     if value is None:
         return "–"
-    return (
-        f"{value:,.0f}"
-        if abs(value) >= 1000
-        else f"{value:.3f}"
-        if value == 0 or 0.001 <= abs(value) < 10
-        else f"{value:.4g}"
-    )
+    if abs(value) >= 1000:
+        return f"{value:,.0f}"
+    if value == 0 or 0.001 <= abs(value) < 10:
+        return f"{value:.3f}"
+    return f"{value:.4g}"
 
 
 def format_estimate(estimate: Mapping[str, float | None]) -> str:

@@ -86,9 +86,11 @@ def find_x_range(plot: Plot) -> tuple[float, float]:
     if plot.axis.startswith("standardized mean difference"):
         # Without the conventional limits, negligible differences would look large.
         values += [-0.1, 0.1]
-    return min(values), max(values) if max(values) > min(values) else min(values) + max(
-        abs(values[0]), 1.0
-    )
+    low = min(values)
+    high = max(values)
+    if high > low:
+        return low, high
+    return low, low + max(abs(values[0]), 1.0)
 
 
 def find_top(plot: Plot) -> float:

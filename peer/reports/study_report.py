@@ -146,11 +146,9 @@ def embed_image(svg: str, title: str) -> str:
 
 
 def format_time(seconds: float | None) -> str:
-    return (
-        ""
-        if seconds is None
-        else datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")
-    )
+    if seconds is None:
+        return ""
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")
 
 
 def _render_snapshots(entries: Iterable[Entry]) -> str:

@@ -30,11 +30,9 @@ def build_service_plan(home: Path, *, is_system: bool) -> ServicePlan:
     if sys.platform == "win32":
         return windows.build_system_plan(peer)
     if sys.platform == "darwin":
-        return (
-            launchd.build_system_plan(peer)
-            if is_system
-            else launchd.build_user_plan(peer, os.getuid())
-        )
+        if is_system:
+            return launchd.build_system_plan(peer)
+        return launchd.build_user_plan(peer, os.getuid())
     return systemd.build_system_plan(peer) if is_system else systemd.build_user_plan(peer)
 
 

@@ -132,10 +132,8 @@ def _render_unit(
     peer: ServiceTarget, target: str, *, after: str = "", account: str = "", limits: str = ""
 ) -> str:
     # --quiet keeps individual exchanges out of the journal; `chinwag watch` shows them.
-    start, reload = (
-        _format_command(peer.build_command("start", "--quiet")),
-        _format_command(peer.build_command("reload")),
-    )
+    start = _format_command(peer.build_command("start", "--quiet"))
+    reload = _format_command(peer.build_command("reload"))
     return UNIT_TEMPLATE.format(
         start=start, reload=reload, target=target, after=after, account=account, limits=limits
     )

@@ -144,11 +144,9 @@ class ReleaseCache:
         """
         path = self.get_path(wheel.digest)
         try:
-            return (
-                wheel.size
-                if path.exists()
-                else min(path.with_suffix(".part").stat().st_size, wheel.size - 1)
-            )
+            if path.exists():
+                return wheel.size
+            return min(path.with_suffix(".part").stat().st_size, wheel.size - 1)
         except FileNotFoundError:
             return 0
 

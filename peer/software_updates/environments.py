@@ -89,11 +89,9 @@ def _create_environment(cache: ReleaseCache, version: str, wheels: Sequence[Whee
 
     It is built at its final path, because virtual environments cannot be moved.
     """
-    folder, python, base = (
-        cache.installation.environments / version,
-        cache.installation.get_python(version),
-        get_base_python(),
-    )
+    folder = cache.installation.environments / version
+    python = cache.installation.get_python(version)
+    base = get_base_python()
     check_free_space(cache.installation.path, EXPANSION * sum(wheel.size for wheel in wheels))
     # Borrowing the base installation's pip saves several seconds and 20 MB per environment.
     has_pip = (

@@ -169,11 +169,9 @@ class Installation:
         """
         current = self.load_selection().current
         is_newer = parse_version(current) > parse_version(__version__)
-        return (
-            self.get_python(current)
-            if current and is_newer and Path(self.get_python(current)).exists()
-            else sys.executable
-        )
+        if current and is_newer and Path(self.get_python(current)).exists():
+            return self.get_python(current)
+        return sys.executable
 
     @contextmanager
     def lock(self, name: str, wait_s: float = 30.0) -> Iterator[None]:

@@ -105,11 +105,10 @@ def _classify_release(cache: ReleaseCache, release: VerifiedRelease) -> tuple[st
             "update the container image or the system package",
         )
     if not wheels or manifest.store_format < SCHEMA_VERSION:
-        needs = (
-            f"store format {SCHEMA_VERSION}"
-            if wheels
-            else f"{detect_platform()} with Python {PYTHON}"
-        )
+        if wheels:
+            needs = f"store format {SCHEMA_VERSION}"
+        else:
+            needs = f"{detect_platform()} with Python {PYTHON}"
         return (
             "unsupported",
             f"{name} was not built for {needs}.",

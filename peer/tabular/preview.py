@@ -84,18 +84,16 @@ def inspect_source(
     profile = replace(profile, units={**profile.units, **(units or {})})
     card, obstacle = None, _describe_empty_target(profile)
     try:
-        card = (
-            propose_card(derive_card_fields(profile))
-            if chosen is not None and obstacle is None
-            else None
-        )
+        if chosen is not None and obstacle is None:
+            card = propose_card(derive_card_fields(profile))
+        else:
+            card = None
     except DataError as error:
         obstacle = error.sentence
-    private = (
-        with_secure_aggregation({"thresholds": {}} | card, profile, {})
-        if card and KINDS[card["model"]].is_summed
-        else None
-    )
+    if card and KINDS[card["model"]].is_summed:
+        private = with_secure_aggregation({"thresholds": {}} | card, profile, {})
+    else:
+        private = None
     used_columns = (
         {column.get("source") or column["name"] for column in card["columns"]} if card else set()
     )
@@ -153,11 +151,11 @@ def _list_tree_columns(profile: DataReport, model: str) -> list[dict[str, Any]]:
 def _describe_empty_target(found: DataReport) -> str | None:
     """Return an error message if the target is missing in every row, or else None."""
     n_missing = next((column.missing for column in found.columns if column.name == found.target), 0)
-    return (
-        f"{found.target} is missing in every row. Fill in some values, then add the file again."
-        if n_missing and n_missing == found.rows
-        else None
-    )
+    if n_missing and n_missing == found.rows:
+        return (
+            f"{found.target} is missing in every row. Fill in some values, then add the file again."
+        )
+    return None
 
 
 def _group_notes(notes: Iterable[str], overrides: UserOverrides) -> dict[str, list[Any]]:
@@ -304,11 +302,9 @@ def _find_newest_rows(
     first = list(islice(rows, PREVIEW_ROWS))
     last = deque(first, PREVIEW_ROWS)
     last.extend(rows)
-    return (
-        first
-        if _has_descending_dates([cells for _, cells in (*first, *last)])
-        else list(last)[::-1]
-    )
+    if _has_descending_dates([cells for _, cells in (*first, *last)]):
+        return first
+    return list(last)[::-1]
 
 
 def _has_descending_dates(rows: Sequence[Sequence[str]]) -> bool:

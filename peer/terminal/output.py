@@ -279,11 +279,10 @@ def sparkline(values: Sequence[float], cells: int, floor: float | None = None) -
     """
     if not values:
         return ""
-    chosen = (
-        [values[i * len(values) // cells] for i in range(cells - 1)] + [values[-1]]
-        if len(values) > cells
-        else list(values)
-    )
+    if len(values) > cells:
+        chosen = [values[i * len(values) // cells] for i in range(cells - 1)] + [values[-1]]
+    else:
+        chosen = list(values)
     high = max(chosen)
     low = min(*chosen, high - 0.1, high if floor is None else floor)
     return "".join(

@@ -37,11 +37,10 @@ def format_vertical_card(
     """Format a vertical federated learning task's purpose, columns, estimated time and traffic, and
     disclosures as lines of text.
     """
-    rule = (
-        f"in buckets of {task.bucket_s / 60:g} min"
-        if task.bucket_s
-        else f"compared as {task.id_kind}"
-    )
+    if task.bucket_s:
+        rule = f"in buckets of {task.bucket_s / 60:g} min"
+    else:
+        rule = f"compared as {task.id_kind}"
     return [
         f"vertical task {out.strong(task.name)} by {task.parties[0].name}",
         *([f"  {task.about}"] if task.about else []),

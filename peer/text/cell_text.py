@@ -32,11 +32,9 @@ def unwrap_cell(cell: str) -> str:
     """Remove the wrappers that make a spreadsheet treat a value as text, as in ="007" and '007."""
     if cell.startswith('="') and cell.endswith('"') and cell.count('"') == 2:
         return cell[2:-1].strip()
-    return (
-        cell[1:].removesuffix("'")
-        if cell.startswith("'") and WRAPPED_NUMBER.fullmatch(cell)
-        else cell
-    )
+    if cell.startswith("'") and WRAPPED_NUMBER.fullmatch(cell):
+        return cell[1:].removesuffix("'")
+    return cell
 
 
 def find_similar_name(name: str, known: Iterable[str]) -> str | None:
@@ -92,11 +90,9 @@ def canonicalize_label(text: str, has_decimal_comma: bool = False) -> str:
     text keep their spelling.
     """
     text = remove_controls(unicodedata.normalize("NFC", unwrap_cell(text.strip())))
-    return (
-        text
-        if SPELLED_CODE.fullmatch(text)
-        else canonicalize_number(text, text.replace(",", ".") if has_decimal_comma else text)
-    )
+    if SPELLED_CODE.fullmatch(text):
+        return text
+    return canonicalize_number(text, text.replace(",", ".") if has_decimal_comma else text)
 
 
 def canonicalize_number(text: str, number: str) -> str:

@@ -181,10 +181,8 @@ class Multiplier:
         self._scheme = scheme = get_scheme()
         self._matrix, self._holder_width, self._absorbed = matrix, holder_width, 0
         self.block_count = count_blocks(len(matrix), holder_width)
-        key, masks = (
-            scheme.load(scheme.seal.PublicKey(), public_key),
-            [_draw_mask() for _ in matrix.T],
-        )
+        key = scheme.load(scheme.seal.PublicKey(), public_key)
+        masks = [_draw_mask() for _ in matrix.T]
         self.share = np.column_stack([_sum_slots(-mask, holder_width) for mask in masks])
         self.totals = [scheme.encrypt(key, mask) for mask in masks]
         for total in self.totals:
@@ -195,10 +193,8 @@ class Multiplier:
         the results to encrypted running sums.
         """
         scheme, evaluator = self._scheme, self._scheme.evaluator
-        ciphertext, term = (
-            scheme.load_ciphertext(block, scheme.context.first_parms_id()),
-            scheme.seal.Ciphertext(),
-        )
+        ciphertext = scheme.load_ciphertext(block, scheme.context.first_parms_id())
+        term = scheme.seal.Ciphertext()
         evaluator.transform_to_ntt_inplace(ciphertext)
         for column, total in zip(
             _get_block(self._matrix, self._holder_width, self._absorbed).T, self.totals, strict=True

@@ -141,11 +141,9 @@ class Partner(Party):
             if count % psi.PAGE_SIZE == 0:
                 yield Progress("blinding identifiers")
         self._identifiers = {known[identifier]: identifier for identifier in table.identifiers}
-        self._table, self._table_version, self._tokens = (
-            table,
-            version,
-            b"".join(sorted(self._identifiers)),
-        )
+        self._table = table
+        self._table_version = version
+        self._tokens = b"".join(sorted(self._identifiers))
 
     def _strip_session(self, payload: bytes) -> bytes:
         if not payload.startswith(self._key.session):

@@ -174,10 +174,9 @@ def split_holdout(identifiers: Collection[str], join: JoinRule) -> tuple[list[st
     """Split row identifiers into (training, held-out) lists, holding out the last 20% by time for
     timestamps and by hash otherwise.
     """
-    ordered = (
-        sorted(identifiers, key=int)
-        if join.kind == "time"
-        else sorted(identifiers, key=hash_identifier)
-    )
+    if join.kind == "time":
+        ordered = sorted(identifiers, key=int)
+    else:
+        ordered = sorted(identifiers, key=hash_identifier)
     boundary = len(ordered) - len(ordered) // 5
     return ordered[:boundary], ordered[boundary:]

@@ -74,11 +74,10 @@ class VerticalWorker:
                 step = next(run := self._run(party, settings))
             elif job in self._runs:
                 run, status = self._runs.pop(job), settings["status"]
-                step = (
-                    run.send(settings.get("payload", b""))
-                    if status == "ok"
-                    else run.throw(StepError(status))
-                )
+                if status == "ok":
+                    step = run.send(settings.get("payload", b""))
+                else:
+                    step = run.throw(StepError(status))
             else:
                 return {}, {
                     "status": "interrupted",
@@ -153,10 +152,8 @@ def _read_table(job: str, settings: Mapping[str, Any]) -> object:
     If `job` is "vertical.check", only verify that the table loads, and return its settings.
     """
     import_seal()
-    table, join = (
-        msgspec.convert(settings["table"], TableSettings),
-        decode(JoinRule, settings["join"]),
-    )
+    table = msgspec.convert(settings["table"], TableSettings)
+    join = decode(JoinRule, settings["join"])
     dataset = DatasetRegistry(Path(settings["home"])).find(table.source)
     budget = source_id(table.source) if dataset is None else dataset.budget
     table = msgspec.structs.replace(table, dataset=budget, label=source_label(table.source))

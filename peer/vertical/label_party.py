@@ -204,10 +204,8 @@ class Lead(Party):
             yield Progress(f"waiting for {self.names[party]} to read its table")
             openings.append((yield from self._call(party, "open", number=int(is_prediction))))
         for party, opening in zip(self._partners, openings, strict=True):
-            key, digest = (
-                psi.BlindingKey(opening[: psi.SESSION_BYTES]),
-                opening[psi.SESSION_BYTES :],
-            )
+            key = psi.BlindingKey(opening[: psi.SESSION_BYTES])
+            digest = opening[psi.SESSION_BYTES :]
             if party not in self._token_sets or self._token_sets[party][0] != digest:
                 listed = yield from self._call(party, "tokens")
                 self._token_sets[party] = (
@@ -295,17 +293,15 @@ class Lead(Party):
         """
         table = self.task.table
         for index, column in enumerate(snapshot.train.T[: self.card.target_width]):
-            count = (
-                int(np.count_nonzero(column))
-                if table.classes
-                else privacy_checks.count_support(column)
-            )
+            if table.classes:
+                count = int(np.count_nonzero(column))
+            else:
+                count = privacy_checks.count_support(column)
             if count < minimum and (count or not batch):
-                subject = (
-                    f"The class {table.classes[index]!r} occurs"
-                    if table.classes
-                    else "The target varies"
-                )
+                if table.classes:
+                    subject = f"The class {table.classes[index]!r} occurs"
+                else:
+                    subject = "The target varies"
                 message = f"{subject} in {count} training rows, but at least {minimum} are needed to hide them from the partners."
                 raise StepError(
                     "rare-features",
@@ -453,10 +449,8 @@ class Lead(Party):
             return
         if model.evaluation is None:
             targets, features = np.hsplit(self.read_holdout(model.batch), [self.card.target_width])
-            alone, joint = (
-                _score_locally(model.local, features),
-                _score_locally(model.joint, features),
-            )
+            alone = _score_locally(model.local, features)
+            joint = _score_locally(model.joint, features)
             try:
                 for party in self._partners:
                     joint += self._decode_scores(
@@ -524,16 +518,12 @@ class Lead(Party):
         try:
             partial = yield from self._collect_scores(model.batch, table.identifiers, notes)
         except StepError as error:
-            partial, notes, remedy = (
-                np.full((len(features), self.card.outputs), np.nan),
-                [*notes, error.message],
-                error.remedy,
-            )
+            partial = np.full((len(features), self.card.outputs), np.nan)
+            notes = [*notes, error.message]
+            remedy = error.remedy
         is_joint = np.isfinite(partial.sum(axis=1))
-        joint, alone = (
-            _score_locally(model.joint, features) + np.nan_to_num(partial),
-            _score_locally(model.local, features),
-        )
+        joint = _score_locally(model.joint, features) + np.nan_to_num(partial)
+        alone = _score_locally(model.local, features)
         if self.task.table.classes:
             joint = models.compute_probabilities(joint, model.joint.calibration)
             alone = models.compute_probabilities(alone, model.local.calibration)
@@ -572,10 +562,8 @@ class Lead(Party):
                 notes.append(
                     f"The daily quota of {self.names[party]} is used up; it is renewed at midnight UTC."
                 )
-        by_identifier, missing = (
-            dict(zip(shared, totals, strict=True)),
-            np.full(self.card.outputs, np.nan),
-        )
+        by_identifier = dict(zip(shared, totals, strict=True))
+        missing = np.full(self.card.outputs, np.nan)
         return np.array([by_identifier.get(identifier, missing) for identifier in identifiers])
 
 

@@ -173,9 +173,9 @@ def compute_score(scores: Floats, targets: Floats) -> tuple[str, float]:
     A binary target with only one class present also gets accuracy.
     """
     if targets.shape[1] == 1:
-        return "r2", float(
-            1 - np.square(scores - targets).mean() / targets.var()
-        ) if targets.var() > 0 else 0.0
+        if targets.var() > 0:
+            return "r2", float(1 - np.square(scores - targets).mean() / targets.var())
+        return "r2", 0.0
     if targets.shape[1] == 2 and targets.any(axis=0).all():
         negatives, positives = (np.sort(scores[column > 0, 0]) for column in targets.T)
         below = np.searchsorted(negatives, positives, "left") + np.searchsorted(

@@ -112,14 +112,10 @@ class Party:
         for privacy. Dropping rare features alternates with replacing rows, because a replacement
         can make further features rare.
         """
-        targets, proposed = (
-            self._fit_targets(columns),
-            propose_features(columns, self.task.table.columns, self.card.splines),
-        )
-        features, kept = (
-            proposed,
-            privacy_checks.find_supported(encode_features(proposed, columns, rows), minimum),
-        )
+        targets = self._fit_targets(columns)
+        proposed = propose_features(columns, self.task.table.columns, self.card.splines)
+        features = proposed
+        kept = privacy_checks.find_supported(encode_features(proposed, columns, rows), minimum)
         while True:
             features = [features[index] for index in kept]
             if not targets and not features:
@@ -143,10 +139,8 @@ class Party:
     def _encode_later_batch(
         self, columns: Columns, rows: int, minimum: int
     ) -> tuple[list[Feature], Floats, int]:
-        features, first = (
-            self.read_encoding().features,
-            self.card.target_width if self.task.is_lead else 0,
-        )
+        features = self.read_encoding().features
+        first = self.card.target_width if self.task.is_lead else 0
         matrix = encode_features(features, columns, rows)
         replaced = privacy_checks.replace_isolated_rows(matrix)
         kept = privacy_checks.find_supported(matrix[:, first:], minimum)

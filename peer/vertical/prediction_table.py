@@ -25,10 +25,8 @@ def append_predictions(
     """
     cells: Iterator[Sequence[str]]
     if (identifiers := read_identifier_list(source, join_on)) is not None:
-        table, cells = (
-            Table(Source.parse(source), (join_on,), (), False, None),
-            ([identifier] for identifier in identifiers),
-        )
+        table = Table(Source.parse(source), (join_on,), (), False, None)
+        cells = ([identifier] for identifier in identifiers)
     else:
         table = process_table(source, infer_column_formats)
         cells = (row for block in table.blocks() for row in zip(*block.columns, strict=True))

@@ -111,21 +111,20 @@ def inspect_table(
             f"{source_label(settings.source)} has {len(table.identifiers)} identifiers, but a vertical task needs at least {MIN_MATCHES}.",
             remedy,
         )
-    width, spline_width = (
-        sum(
-            count_support(feature.encode(table.columns)) >= MIN_SUPPORT
-            for feature in propose_features(table.columns, settings.columns, splines)
-        )
-        for splines in (False, True)
-    )
+
+    def count_features(splines: bool) -> int:
+        proposed = propose_features(table.columns, settings.columns, splines)
+        return sum(count_support(each.encode(table.columns)) >= MIN_SUPPORT for each in proposed)
+
+    width = count_features(splines=False)
+    spline_width = count_features(splines=True)
     unused = [f"{name} ({kind})" for name, kind in types.items() if kind not in usable]
-    notes = (
-        [
+    if unused:
+        notes = [
             f"Only numbers and categories are used, so these columns are left out: {', '.join(unused)}."
         ]
-        if unused
-        else []
-    )
+    else:
+        notes = []
     is_padded = join.kind == "text" and are_padded_integers(table.identifiers)
     return TableInspection(
         settings, len(table.identifiers), width, spline_width, (*table.notes, *notes), is_padded
@@ -142,11 +141,10 @@ def load_table(settings: TableSettings, join: JoinRule) -> KeyedTable:
     is_usable = np.array([bool(identifier) for identifier in table.identifiers], bool)
     if settings.target is not None:
         target = table.columns[settings.target]
-        is_usable &= (
-            np.isin(target, [category_key(label) for label in settings.classes])
-            if settings.classes
-            else np.isfinite(target)
-        )
+        if settings.classes:
+            is_usable &= np.isin(target, [category_key(label) for label in settings.classes])
+        else:
+            is_usable &= np.isfinite(target)
     groups: dict[str, list[int]] = {}
     for row in np.flatnonzero(is_usable).tolist():
         groups.setdefault(table.identifiers[row], []).append(row)
@@ -156,11 +154,10 @@ def load_table(settings: TableSettings, join: JoinRule) -> KeyedTable:
         for name, values in table.columns.items()
     }
     lacking = "an identifier or a known target" if settings.target else "an identifier"
-    notes = (
-        []
-        if is_usable.all()
-        else [f"Rows without {lacking} were skipped: {np.count_nonzero(~is_usable):,}."]
-    )
+    if is_usable.all():
+        notes = []
+    else:
+        notes = [f"Rows without {lacking} were skipped: {np.count_nonzero(~is_usable):,}."]
     notes += describe_partial_matches(settings.join_on, groups, join)
     return KeyedTable(list(groups), columns, (*table.notes, *notes))
 
@@ -202,11 +199,9 @@ def read_identifier_list(source: str, name: str) -> list[str] | None:
             return None
         with Path(source).open(encoding="utf-8-sig") as file:
             header = file.readline(1024).strip().strip('"')
-            return (
-                [line.strip().strip('"') for line in file if line.strip()]
-                if header.casefold() == name.casefold()
-                else None
-            )
+            if header.casefold() == name.casefold():
+                return [line.strip().strip('"') for line in file if line.strip()]
+            return None
     except (OSError, ValueError):
         return None
 
@@ -227,11 +222,10 @@ def _locate_column(table: Table, name: str, *, ignores_case: bool = True) -> int
         == 1
     ):
         return places[0]
-    hint = (
-        f" Did you mean {quote_cell(similar)}?"
-        if (similar := suggest([name], table.names).get(name))
-        else ""
-    )
+    if similar := suggest([name], table.names).get(name):
+        hint = f" Did you mean {quote_cell(similar)}?"
+    else:
+        hint = ""
     problem = f"{source_label(table.source)} has no column {quote_cell(name)}; it has {', '.join(table.names[:12])}.{hint}"
     raise DataError(problem, f"chinwag data check {quote(str(table.source))}")
 

@@ -361,12 +361,10 @@ class Api:
             task, summary = resolve_task(self._daemon, request)
             table = params.apply(table, summary)
         self._daemon.tables.save(task, summary["name"], table)
-        await submit_command(
-            self._daemon,
-            RowsChanged(task)
-            if summary["decision"] == "accepted" and not params.at_once
-            else AcceptTask(task, params.at_once),
-        )
+        if summary["decision"] == "accepted" and not params.at_once:
+            await submit_command(self._daemon, RowsChanged(task))
+        else:
+            await submit_command(self._daemon, AcceptTask(task, params.at_once))
         return {"id": task.hex(), "report": report}
 
     async def leave_task(self, request: Request) -> Mapping[str, Any]:
@@ -390,14 +388,13 @@ class Api:
         """
         params = await read_json_body(request, Terms)
         task, _ = resolve_task(self._daemon, request)
-        peers = (
-            [
+        if params.only is not None:
+            peers = [
                 parse_full_id(reference) or devices.resolve_peer(self._daemon, reference)
                 for reference in params.only
             ]
-            if params.only is not None
-            else None
-        )
+        else:
+            peers = None
         await submit_command(self._daemon, SetGrant(task, params.to_grant(peers)))
         return {"id": task.hex()}
 

@@ -113,8 +113,6 @@ def _build_operation_id(route: ApiRoute) -> str:
 
 
 def _build_content(declared: type | str, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
-    return (
-        {declared: {}}
-        if isinstance(declared, str)
-        else {"application/json": {"schema": schema_of[declared]}}
-    )
+    if isinstance(declared, str):
+        return {declared: {}}
+    return {"application/json": {"schema": schema_of[declared]}}

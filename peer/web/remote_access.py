@@ -107,9 +107,8 @@ class RemoteAccessConfig:
             raise _make_config_error(
                 f"The password in {file} is too short: use at least {MIN_PASSWORD_LENGTH} characters."
             )
-        certificate, key = (
-            home / Path(name).expanduser() for name in (settings.certificate, settings.key)
-        )
+        certificate = home / Path(settings.certificate).expanduser()
+        key = home / Path(settings.key).expanduser()
         return cls(
             parse_address(settings.address, DEFAULT_PAGE_PORT), certificate, key, Password(text)
         )

@@ -129,10 +129,9 @@ def resolve_task(daemon: Daemon, request: Request) -> tuple[TaskId, Mapping[str,
     reference = request.path_params["id"]
     result = match_tasks(daemon.tasks(), reference)
     if len(result) != 1:
-        message = (
-            f"There are {len(result)} tasks {reference[:64]!r}; name one by its id."
-            if result
-            else f"There is no task {reference[:64]!r}."
-        )
+        if result:
+            message = f"There are {len(result)} tasks {reference[:64]!r}; name one by its id."
+        else:
+            message = f"There is no task {reference[:64]!r}."
         raise RequestRefused(404, message, "chinwag task list", Exit.USAGE)
     return TaskId(bytes.fromhex(result[0]["id"])), result[0]

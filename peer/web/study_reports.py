@@ -70,11 +70,9 @@ class StudyReporter:
         devices seem to be offline.
         """
         self._list_relays = list_relays
-        self.member, self.analyst, self._now = (
-            studies.members[study],
-            studies.analysts.get(study),
-            now,
-        )
+        self.member = studies.members[study]
+        self.analyst = studies.analysts.get(study)
+        self._now = now
         self.log, self._context = self.member.log, studies.context
         name = self.log.card.name
         is_ambiguous = (
@@ -84,11 +82,10 @@ class StudyReporter:
             )
             > 1
         )
-        self.reference = (
-            study.hex()[:16]
-            if is_ambiguous or name.startswith("-") or "/" in name
-            else shlex.quote(name)
-        )
+        if is_ambiguous or name.startswith("-") or "/" in name:
+            self.reference = study.hex()[:16]
+        else:
+            self.reference = shlex.quote(name)
 
     @property
     def disclosure(self) -> list[str]:
@@ -193,6 +190,10 @@ class StudyReporter:
         card = log.card
         record = log.record
         spent, enrolment = self.get_spent_share(), record.enrolment
+        needs_warning = not (card.epsilon or card.is_per_site or card.is_large)
+        epsilon_spent = None
+        if card.epsilon:
+            epsilon_spent = round(rho_to_epsilon(spent * epsilon_to_rho(card.epsilon)), 4)
         return {
             "id": log.id.hex(),
             "name": card.name,
@@ -214,9 +215,7 @@ class StudyReporter:
             ],
             "updates": card.update_policy,
             "notes": [],
-            "optional_warning": None
-            if card.epsilon or card.is_per_site or card.is_large
-            else OPTIONAL_WARNING,
+            "optional_warning": OPTIONAL_WARNING if needs_warning else None,
             "devices": self._list_devices(),
             "unreadable": self._list_unreadable(),
             "asked": log.asked,
@@ -225,9 +224,7 @@ class StudyReporter:
             "held": self._list_held(),
             "epsilon": card.epsilon,
             "privacy_unit": card.person,
-            "epsilon_spent": round(rho_to_epsilon(spent * epsilon_to_rho(card.epsilon)), 4)
-            if card.epsilon
-            else None,
+            "epsilon_spent": epsilon_spent,
             "budget_left": round(1 - spent, 9) if card.epsilon else None,
             "approval": self._describe_approval(),
             **self._advise(),
@@ -239,15 +236,14 @@ class StudyReporter:
         answer, error = self.get_answer(number) if with_answer else None, entry.error
         if with_answer and entry.answer and answer is None:
             error = "The answer that the analyst sent cannot be read."
-        state = (
-            "refused"
-            if error
-            else "answered"
-            if entry.answer
-            else "running"
-            if attempt and attempt.number == number
-            else "waiting"
-        )
+        if error:
+            state = "refused"
+        elif entry.answer:
+            state = "answered"
+        elif attempt and attempt.number == number:
+            state = "running"
+        else:
+            state = "waiting"
         advice = self._describe_wait(None if entry.is_finished else self._explain_wait(number))
         title = format_title(self.log.questions[number].query, _read_event(entry.answer or b""))
         fields = {
@@ -311,11 +307,10 @@ class StudyReporter:
 
     def _list_devices(self) -> list[dict[str, Any]]:
         log, view, me = self.log, self._context.view, self._context.me
-        decisions = (
-            dict.fromkeys(self.analyst.reports, "offered")
-            if self.analyst
-            else dict.fromkeys(log.cohort, "accepted")
-        )
+        if self.analyst:
+            decisions = dict.fromkeys(self.analyst.reports, "offered")
+        else:
+            decisions = dict.fromkeys(log.cohort, "accepted")
         decisions |= log.record.decisions | {me: log.record.decision}
         devices = [
             {
@@ -456,22 +451,19 @@ class StudyReporter:
         session = self.member.session
         held = self._find_wait(number)
         if session is not None and not session.is_over:
-            missing = (
-                self.member.sums.get_missing(session.id)
-                if self._now > session.progress_at + PATIENCE_S
-                else []
-            )
+            if self._now > session.progress_at + PATIENCE_S:
+                missing = self.member.sums.get_missing(session.id)
+            else:
+                missing = []
             if missing:
                 return self._convert_wait(QuestionWait("slow", tuple(missing)))
             if session.attempt.number == number:
                 return None
         if held is not None and held.cause == "loading":
             # A sleeping device stays in this state until its connection times out.
-            return (
-                self._convert_wait(held)
-                if self._now > self.log.entries[number].at + PATIENCE_S
-                else None
-            )
+            if self._now > self.log.entries[number].at + PATIENCE_S:
+                return self._convert_wait(held)
+            return None
         wait: Wait | None = None
         if held is not None and held.cause in SITE_WAITS:
             wait = self._convert_wait(held)

@@ -28,9 +28,7 @@ def run_job(
     mapping = settings["map"]
     proposal = find_proposal(task, source, mapping, is_forced=settings["is_forced"])
     extended = extend_task(task, proposal.classes, proposal.categories)
-    rows: dict[str, Any] | None = (
-        preview(extended, source, mapping, None) | {"unmatched": []}
-        if settings["with_preview"] and extended != task
-        else None
-    )
+    rows: dict[str, Any] | None = None
+    if settings["with_preview"] and extended != task:
+        rows = preview(extended, source, mapping, None) | {"unmatched": []}
     return {}, asdict(proposal) | {"preview": rows}

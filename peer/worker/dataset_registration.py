@@ -447,11 +447,9 @@ def _repoint(
     )
 
     def move(source: str | None) -> str | None:
-        return (
-            inspection.source
-            if source is not None and find_by_source([dataset], source)
-            else source
-        )
+        if source is not None and find_by_source([dataset], source):
+            return inspection.source
+        return source
 
     # The configuration is written first. If the process is killed in between, repeating the command
     # completes the change.

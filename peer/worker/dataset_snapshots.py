@@ -446,10 +446,8 @@ class SnapshotFolder(SnapshotStore):
             shutil.rmtree(staging, ignore_errors=True)
             make_private_folder(staging)
             own.update({key: _copy_source(settings[key], staging, key) for key in keys})
-            snapshot, has_changed = (
-                _hash_snapshot(staging, own),
-                stamps != [stat_source(settings[key]) for key in keys],
-            )
+            snapshot = _hash_snapshot(staging, own)
+            has_changed = stamps != [stat_source(settings[key]) for key in keys]
             if (
                 not has_changed
                 and snapshot not in self.copies
@@ -545,10 +543,10 @@ def _copy_source(source: str, folder: Path, stem: str) -> str:
     original = Source.parse(source)
     path = original.path
     if (files := list_files(path)) is not None:
-        name, copies = (
-            f"{stem}-*",
-            {f"{stem}-{index:05}{_get_extension(file)}": file for index, file in enumerate(files)},
-        )
+        name = f"{stem}-*"
+        copies = {
+            f"{stem}-{index:05}{_get_extension(file)}": file for index, file in enumerate(files)
+        }
     else:
         # SQLite keeps its newest rows in this log.
         name, log = stem + _get_extension(path), Path(f"{path}-wal")

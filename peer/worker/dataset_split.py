@@ -89,14 +89,13 @@ class DatasetSplit:
         if self.train.targets is None or self.test.targets is None:
             return self
         folds = None if self.folds is None else self.folds[~np.isnan(self.train.targets[:, index])]
-        groups = (
-            None
-            if self.test_groups is None
-            else self.test_groups[~np.isnan(self.test.targets[:, index])]
-        )
-        rows, train, test = (
-            select_target(task, each, index) for each in (self.rows, self.train, self.test)
-        )
+        if self.test_groups is None:
+            groups = None
+        else:
+            groups = self.test_groups[~np.isnan(self.test.targets[:, index])]
+        rows = select_target(task, self.rows, index)
+        train = select_target(task, self.train, index)
+        test = select_target(task, self.test, index)
         return replace(self, rows=rows, train=train, test=test, folds=folds, test_groups=groups)
 
 
@@ -126,20 +125,17 @@ def load_split(
         )
         suggested, folds, groups = {}, None, None
     else:
-        path, by, time = (
-            Path(settings["plans"]),
-            settings.get("split_by"),
-            settings.get("split_time"),
-        )
+        path = Path(settings["plans"])
+        by = settings.get("split_by")
+        time = settings.get("split_time")
         fraction = 0.0 if settings.get("test") else fraction
         plan = _find_plan(_load_plans(path), table.names, by)
-        hashed = (
-            [by]
-            if by
-            else plan.columns
-            if plan
-            else choose_hashed_columns(task, rows, table, mapping)
-        )
+        if by:
+            hashed = [by]
+        elif plan:
+            hashed = plan.columns
+        else:
+            hashed = choose_hashed_columns(task, rows, table, mapping)
         columns = read_split_columns(
             table, is_kept, hashed if fraction and not (by or time) else [], by, time
         )
@@ -277,11 +273,10 @@ def _select_by_hash(
 
     The seed and threshold are saved to `path`, so rows keep their assignment as the data changes.
     """
-    hashes = (
-        columns.groups
-        if columns.groups is not None
-        else holdout.distinguish_duplicates(columns.hashes)
-    )
+    if columns.groups is not None:
+        hashes = columns.groups
+    else:
+        hashes = holdout.distinguish_duplicates(columns.hashes)
     if plan is None:
         key = holdout.choose_key(hashes, labels, fraction, secrets.randbits(KEY_BITS))
         plan = SplitPlan(hashed, columns.groups is not None, key, {})

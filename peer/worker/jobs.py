@@ -195,11 +195,9 @@ class TaskDataset:
         """
         if not self.train:
             return {}
-        return (
-            select_models(self.task, self._get_local_statistics(own), None)
-            if self.task.extra_targets
-            else {0: self.fit_baseline(own)}
-        )
+        if self.task.extra_targets:
+            return select_models(self.task, self._get_local_statistics(own), None)
+        return {0: self.fit_baseline(own)}
 
     def _get_local_statistics(self, own: Arrays | None) -> Arrays:
         if self.task.has_submodels and self.task.is_stepwise:
@@ -208,10 +206,8 @@ class TaskDataset:
 
     def _score(self, settings: Mapping[str, Any], arrays: Arrays) -> JobOutput:
         if self.task.has_submodels:
-            statistics, is_explained = (
-                select_prefixed("statistics/", arrays),
-                bool(settings.get("is_explained")),
-            )
+            statistics = select_prefixed("statistics/", arrays)
+            is_explained = bool(settings.get("is_explained"))
             scores = score_submodels(
                 self.task, statistics, self.train, self.test, is_explained=is_explained
             )
@@ -235,9 +231,9 @@ class TaskDataset:
         return dict(compute_evaluation(self.task, model, self.test)), facts
 
     def _update_locally(self, settings: Mapping[str, Any], arrays: Arrays) -> dict[str, Any]:
-        statistics, weights, control = (
-            select_prefixed(f"{part}/", arrays) for part in ("statistics", "weights", "control")
-        )
+        statistics = select_prefixed("statistics/", arrays)
+        weights = select_prefixed("weights/", arrays)
+        control = select_prefixed("control/", arrays)
         seed = int(settings["seed"])
         after = gossip_sgd.train(
             self.task,
@@ -292,17 +288,14 @@ class JobRunner:
                 key: (open_built_in_task(entry["card"]), entry["map"])
                 for key, entry in settings.get("tasks", {}).items()
             }
-            source, target, is_meant = (
-                settings["source"],
-                settings["target"],
-                bool(settings.get("is_target_meant")),
-            )
+            source = settings["source"]
+            target = settings["target"]
+            is_meant = bool(settings.get("is_target_meant"))
             overrides = add_saved_recodes(settings.get("home"), source, settings["said"])
-            units = (
-                load_saved_mapping(Path(settings["home"]), source).units
-                if settings.get("home")
-                else {}
-            )
+            if settings.get("home"):
+                units = load_saved_mapping(Path(settings["home"]), source).units
+            else:
+                units = {}
             expressions = {"define": settings.get("define", ()), "where": settings.get("where", ())}
             profile = inspect_source(
                 source,
@@ -330,18 +323,14 @@ class JobRunner:
                 self._predictors[task] = _create_predictor(
                     open_built_in_task(settings["card"]), None, {}
                 )
-            statistics, weights = (
-                select_prefixed("statistics/", arrays),
-                select_prefixed("weights/", arrays) or None,
-            )
+            statistics = select_prefixed("statistics/", arrays)
+            weights = select_prefixed("weights/", arrays) or None
             return {}, self._predictors[task].run_job(job, statistics, weights, settings)
         if task not in self._datasets:
             raise DataError("The rows of this task have not been opened.")
         if job == "aggregate":
-            dataset, runs = (
-                self._datasets[task],
-                self._runs.setdefault(task, AlgorithmRuns(max_runs=1)),
-            )
+            dataset = self._datasets[task]
+            runs = self._runs.setdefault(task, AlgorithmRuns(max_runs=1))
             select_rows = partial(
                 self._snapshots.select_training_rows,
                 task,
@@ -365,18 +354,15 @@ class JobRunner:
             settings.get("is_evaluated")
             and (test := self._snapshots.released_test.get(task, dataset.test)) is not dataset.test
         ):
-            outputs = (
-                TaskDataset(dataset.task, dataset.train, test).run(
+            if len(test):
+                outputs = TaskDataset(dataset.task, dataset.train, test).run(
                     job, {"is_evaluated": True}, arrays
                 )[0]
-                if len(test)
-                else {}
-            )
+            else:
+                outputs = {}
         if job == "score":
-            statistics, weights = (
-                select_prefixed("statistics/", arrays),
-                select_prefixed("weights/", arrays) or None,
-            )
+            statistics = select_prefixed("statistics/", arrays)
+            weights = select_prefixed("weights/", arrays) or None
             facts["assessment"] = self._predictors[task].assess(
                 statistics, weights, is_settled=bool(settings.get("is_explained"))
             )
@@ -481,15 +467,12 @@ def _create_predictor(
     def create(served: Task, index: int) -> RowPredictor:
         if split is None:
             return RowPredictor(served)
-        labelled, fit_local = (
-            split.select_target(task, index),
-            partial(fit_local_model, list_target_tasks(task)[index]),
-        )
-        server = (
-            ModelServer(labelled, fit_local, baselines.get(index))
-            if task.has_target and labelled.train
-            else None
-        )
+        labelled = split.select_target(task, index)
+        fit_local = partial(fit_local_model, list_target_tasks(task)[index])
+        if task.has_target and labelled.train:
+            server = ModelServer(labelled, fit_local, baselines.get(index))
+        else:
+            server = None
         return RowPredictor(
             served, labelled.train, labelled.test or None, baselines.get(index), server
         )

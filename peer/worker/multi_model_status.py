@@ -39,10 +39,8 @@ def score_submodels(
 
     If `is_explained` is true, include feature importances.
     """
-    models, (overall, *clusters) = (
-        select_models(task, statistics, train),
-        group_submodels(task, statistics),
-    )
+    models = select_models(task, statistics, train)
+    (overall, *clusters) = group_submodels(task, statistics)
     scores = score_targets(task, models, test)
     targets = [
         {
@@ -114,11 +112,10 @@ def _describe_cluster(
 
 def _describe_target(task: Task, target: dict[str, Any], submodel: Submodel) -> str:
     metric = "R²" if target["metric"] == "r2" else target["metric"]
-    score = (
-        "no labelled test rows here"
-        if target["score"] is None
-        else f"{metric} {target['score']:.3f}"
-    )
+    if target["score"] is None:
+        score = "no labelled test rows here"
+    else:
+        score = f"{metric} {target['score']:.3f}"
     if submodel.parts is not None:
         return f"{target['name']}: {score}; trained by {submodel.devices} device{'' if submodel.devices == 1 else 's'}."
     if not task.has_private_sums:
@@ -155,11 +152,10 @@ def _describe_columns(task: Task, model: Model, statistics: Arrays, train: Rows)
             "Those devices can include them with chinwag task accept --share-rare-columns, which exposes their sums."
         )
     if absent := list_sources(task, is_common & ~find_observed_columns(task, train)):
-        treatment = (
-            "is refitted without"
-            if "refitted_without" in model.about
-            else "gets missing values for"
-        )
+        if "refitted_without" in model.about:
+            treatment = "is refitted without"
+        else:
+            treatment = "gets missing values for"
         lines.append(
             f"The model {treatment} the columns that this device lacks: {', '.join(absent)}."
         )

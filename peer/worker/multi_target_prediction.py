@@ -81,16 +81,12 @@ class MultiTargetPredictor:
         model or no test rows.
         """
         model, server = self._fit_models(statistics).get(0), self._predictors[0].server
-        return (
-            server.assess(model, is_settled=is_settled)
-            if model is not None and server is not None
-            else None
-        )
+        if model is not None and server is not None:
+            return server.assess(model, is_settled=is_settled)
+        return None
 
     def _fit_models(self, statistics: Arrays) -> dict[int, Model]:
         if not are_arrays_equal(self._statistics, statistics):
-            self._statistics, self._models = (
-                statistics,
-                select_models(self._task, statistics, self._train),
-            )
+            self._models = select_models(self._task, statistics, self._train)
+            self._statistics = statistics
         return self._models

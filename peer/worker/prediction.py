@@ -148,11 +148,9 @@ class RowPredictor:
         """Summarize the shared model's scores for status output, or return None without labelled
         test rows.
         """
-        return (
-            self.server.assess(self.fit_model(statistics, weights), is_settled=is_settled)
-            if self.server is not None
-            else None
-        )
+        if self.server is not None:
+            return self.server.assess(self.fit_model(statistics, weights), is_settled=is_settled)
+        return None
 
     def predict_values(self, model: Model, values: Values) -> dict[str, Any]:
         """Predict one entered row with the served model and the local baseline. Raises DataError
@@ -203,29 +201,24 @@ class RowPredictor:
         """
         inputs = statistics, weights or {}
         if self._federated is None or not all(map(are_arrays_equal, self._model_inputs, inputs)):
-            self._model_inputs, self._federated = (
-                inputs,
-                fit(self._task, statistics, weights, self._train),
-            )
+            self._federated = fit(self._task, statistics, weights, self._train)
+            self._model_inputs = inputs
         return self._federated
 
     def _describe_field(
         self, name: str, features: list[int], categories: Sequence[Sequence[str]]
     ) -> dict[str, Any]:
         columns = [self._task.columns[k] for k in features]
-        column, local_rows = (
-            columns[0],
-            self._local_rows[:, features] if self._local_rows is not None else None,
-        )
+        column = columns[0]
+        local_rows = self._local_rows[:, features] if self._local_rows is not None else None
         result: dict[str, Any]
         if column.is_category:
             result = {"kind": "text", "texts": list(categories[features[0]])}
         elif column.texts is not None:
             result = {"kind": "text", **_describe_categorical(columns, local_rows)}
         elif column.part is not None:
-            has_hour, has_day = (
-                any((c.part in HOURS) == is_hour for c in columns) for is_hour in (True, False)
-            )
+            has_hour = any(column.part in HOURS for column in columns)
+            has_day = any(column.part not in HOURS for column in columns)
             result = {"kind": "date" if not has_hour else "moment" if has_day else "time"}
         else:
             result = {"kind": "number", **_describe_numeric(column, local_rows)}

@@ -135,6 +135,9 @@ class ModelServer:
         self, comparison: Comparison, subject: str, names: tuple[str, ...]
     ) -> dict[str, Any]:
         baseline, classes = comparison.predictions["baseline"], comparison.classes
+        baseline_error = None
+        if not classes:
+            baseline_error = float(np.median(np.abs(baseline.truth - baseline.predicted)))
         return {
             "test_rows": len(self.split.test),
             "metric": comparison.metric,
@@ -143,9 +146,7 @@ class ModelServer:
             "scores": {name: comparison.describe(name) for name in names},
             "versus_baseline": comparison.judge(subject, "baseline"),
             "versus_local": comparison.judge(subject, "local"),
-            "baseline_error": None
-            if classes
-            else float(np.median(np.abs(baseline.truth - baseline.predicted))),
+            "baseline_error": baseline_error,
         }
 
 
@@ -176,8 +177,6 @@ def find_rare_class(classes: tuple[str, ...], rows: Rows) -> dict[str, Any] | No
         return None
     present, counts = np.unique(rows.y, return_counts=True)
     share = float(counts.min() / len(rows))
-    return (
-        {"name": classes[present[counts.argmin()]], "share": share}
-        if share < RARE_SHARE / len(present)
-        else None
-    )
+    if share < RARE_SHARE / len(present):
+        return {"name": classes[present[counts.argmin()]], "share": share}
+    return None

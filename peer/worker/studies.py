@@ -191,11 +191,10 @@ def _answer(study: bytes, folder: Path, settings: Mapping[str, Any]) -> Algorith
         _write_copy(
             folder / settings["copy"], _open_view(study, card, settings)[0], settings["keep"]
         )
-    rows = (
-        _read_copy(folder / settings["copy"])
-        if "copy" in settings
-        else Frame.without_rows(card.columns)
-    )
+    if "copy" in settings:
+        rows = _read_copy(folder / settings["copy"])
+    else:
+        rows = Frame.without_rows(card.columns)
     return run_question(card, rows, settings, os.urandom)
 
 
@@ -218,9 +217,9 @@ def run_question(
         answer = msgspec.json.encode((yield from explain_local_rule(algorithm, suppressor)))
     except StudyError as error:
         return {}, {"error": str(error)}
-    return {}, {"answer": answer} if len(answer) <= MAX_ANSWER_BYTES else {
-        "error": "The answer is too large. Use fewer groups or bins."
-    }
+    if len(answer) > MAX_ANSWER_BYTES:
+        return {}, {"error": "The answer is too large. Use fewer groups or bins."}
+    return {}, {"answer": answer}
 
 
 def _open_view(study: bytes, card: StudyCard, settings: Mapping[str, Any]) -> tuple[Frame, str]:

@@ -71,13 +71,12 @@ def check_submodels(task: TaskRecord) -> None:
         raise OutOfBounds("prunes_clusters requires clusters")
     if not task.has_submodels:
         return
-    feature = (
-        "clusters"
-        if task.clusters
-        else "several targets"
-        if task.extra_targets
-        else "optional columns"
-    )
+    if task.clusters:
+        feature = "clusters"
+    elif task.extra_targets:
+        feature = "several targets"
+    else:
+        feature = "optional columns"
     if task.epsilon is not None or task.protocol == "robust":
         raise OutOfBounds(
             f"{feature} cannot be combined with differential privacy or the robust protocol"

@@ -493,8 +493,6 @@ def is_at_least_as_strict(policy: str | None, other: str | None) -> bool:
 
 def settings_of(task: Task) -> dict[str, Any]:
     """Return the hyperparameters that a task sets explicitly, as a dictionary."""
-    return (
-        {}
-        if task.settings is None
-        else {name: value for name, value in asdict(task.settings).items() if value is not None}
-    )
+    if task.settings is None:
+        return {}
+    return {name: value for name, value in asdict(task.settings).items() if value is not None}

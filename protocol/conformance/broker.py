@@ -199,15 +199,15 @@ class Mailbox:
         """
         name = secrets.token_bytes(NAME_BYTES)
         self.send_envelope(EnvelopeType.OPEN, name)
-        return (
-            name
-            if self.receive_matching(
+        if (
+            self.receive_matching(
                 timeout_s,
                 lambda envelope: (envelope.kind, envelope.stream) == (EnvelopeType.TAKEN, name),
             )
             is not None
-            else None
-        )
+        ):
+            return name
+        return None
 
 
 class RelayedTlsStream:

@@ -95,10 +95,8 @@ def format_junit(outcomes: Sequence[CaseOutcome], target: str) -> str:
     suites = []
     for profile in dict.fromkeys(o.case.profile for o in outcomes):
         of_profile = [o for o in outcomes if o.case.profile == profile]
-        failed, skipped = (
-            sum(o.behaviour is b for o in of_profile)
-            for b in (Behaviour.FAILED, Behaviour.UNIMPLEMENTED)
-        )
+        failed = sum(outcome.behaviour is Behaviour.FAILED for outcome in of_profile)
+        skipped = sum(outcome.behaviour is Behaviour.UNIMPLEMENTED for outcome in of_profile)
         lines = [_testcase(o, target) for o in of_profile]
         errors = sum(o.behaviour is Behaviour.ERROR for o in of_profile)
         head = f'<testsuite name="{profile}" tests="{len(of_profile)}" failures="{failed}" skipped="{skipped}" errors="{errors}">'

@@ -200,20 +200,16 @@ def _run_case(case: Case, trial: Trial, is_strict: bool) -> CaseOutcome:
     began = trial.clock()
     try:
         case.run(trial)
-        behaviour, ending, message = (
-            Behaviour.OK,
-            Ending.CLEAN if trial.has_ended_cleanly else Ending.NONE,
-            "",
-        )
+        behaviour = Behaviour.OK
+        ending = Ending.CLEAN if trial.has_ended_cleanly else Ending.NONE
+        message = ""
     except Verdict as verdict:
         is_lenient = (
             case.level is Level.SHOULD and not is_strict and verdict.behaviour is Behaviour.FAILED
         )
-        behaviour, ending, message = (
-            Behaviour.NON_STRICT if is_lenient else verdict.behaviour,
-            verdict.ending,
-            str(verdict),
-        )
+        behaviour = Behaviour.NON_STRICT if is_lenient else verdict.behaviour
+        ending = verdict.ending
+        message = str(verdict)
     finally:
         trial.end()
     frames = tuple(trial.trace.lines) if trial.trace is not None else ()

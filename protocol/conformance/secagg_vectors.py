@@ -59,10 +59,8 @@ def iter_aggregation_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
     }
     public = {peer: key.public_key().public_bytes_raw() for peer, key in keys.items()}
     roster, point = Cohort(812, peers[1], peers), masking.hash_arrays({})
-    cohort_digest, n_bits = (
-        roster.digest(kit.task_id),
-        masking.fractional_bits("statistics", len(peers), MAX_ROWS),
-    )
+    cohort_digest = roster.digest(kit.task_id)
+    n_bits = masking.fractional_bits("statistics", len(peers), MAX_ROWS)
     aggregation_id = derive_round_id(cohort_digest, "statistics", 0, point)
 
     def secret(one: bytes, other: bytes) -> bytes:

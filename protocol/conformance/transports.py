@@ -500,11 +500,9 @@ class OwnerCommand:
             raise SetupFailed(
                 f"the owner's program crashed on {action} with status {done.returncode}. {done.stderr[-300:]}".strip()
             )
-        return (
-            None
-            if done.returncode == 0
-            else f"the owner's program cannot {action}: {(done.stderr or done.stdout).strip()}"
-        )
+        if done.returncode == 0:
+            return None
+        return f"the owner's program cannot {action}: {(done.stderr or done.stdout).strip()}"
 
 
 def write_accept_args(folder: str, task: str, rows: str, share: str) -> tuple[str, str, str]:

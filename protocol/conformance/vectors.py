@@ -175,11 +175,9 @@ def _malformed_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
 
 
 def _connection_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
-    hello, ping, done = (
-        message_frame(kit.hello()),
-        message_frame(Ping()),
-        message_frame(Done(xid=b"x" * 16)),
-    )
+    hello = message_frame(kit.hello())
+    ping = message_frame(Ping())
+    done = message_frame(Done(xid=b"x" * 16))
     join = message_frame(sample_messages(kit)[Join])
     joined = message_frame(sample_messages(kit)[Joined])
     other = message_frame(kit.hello(versions=(9,)))

@@ -168,11 +168,10 @@ class ReduceScatter:
         """
         stripe = (self._totals if is_total else self._inputs)[sender]
         start, stop = self._locate(stripe, sender if is_total else self._me)
-        limit = (
-            self._inputs[self._me]
-            if is_total
-            else min(self._totals[self._me] + self._window, self._n_stripes)
-        )
+        if is_total:
+            limit = self._inputs[self._me]
+        else:
+            limit = min(self._totals[self._me] + self._window, self._n_stripes)
         if stripe >= limit or len(payload) != (stop - start + CHECK_WORDS) * self._words.itemsize:
             raise ReductionFailed("a member sent an unexpected chunk")
         chunk = np.frombuffer(payload, self._words.dtype)
@@ -182,10 +181,8 @@ class ReduceScatter:
         return self._fill_window()
 
     def _locate(self, stripe: int, owner: PeerId) -> tuple[int, int]:
-        index, count = (
-            stripe * len(self._members) + self._members.index(owner),
-            self._n_stripes * len(self._members),
-        )
+        index = stripe * len(self._members) + self._members.index(owner)
+        count = self._n_stripes * len(self._members)
         return index * len(self._words) // count, (index + 1) * len(self._words) // count
 
     def _fill_window(self) -> list[OutgoingChunk]:

@@ -115,6 +115,7 @@ def draft_custom_task(
     if protocol == "gossip" and has_control_variates:
         chosen.setdefault("bits", 8)
     is_adam = chosen.setdefault("optimizer", "fedavg") == "fedadam"
+    is_minimized = any(word in chosen.get("monitor", "").lower() for word in MINIMIZED_METRICS)
     defaults: dict[str, Any] = {
         "rounds": 10,
         "min_devices": max(quorum, 2),
@@ -126,9 +127,7 @@ def draft_custom_task(
         "decay": 0.0,
         "bits": 32 if sum(tensor.size for tensor in tensors) < SMALL_MODEL_SIZE else 16,
         "fixed_roster": False,
-        "mode": "min"
-        if any(word in chosen.get("monitor", "").lower() for word in MINIMIZED_METRICS)
-        else "max",
+        "mode": "min" if is_minimized else "max",
     }
     unsigned: dict[str, Any] = dict.fromkeys(
         ("initial", "frozen", "network", "author"), bytes(32)

@@ -232,11 +232,9 @@ def _issue(
     """Build and sign a certificate. `path_length` is the CA path length constraint, or None for a
     leaf.
     """
-    begin, subject, issuer = (
-        now - CLOCK_SKEW_S,
-        key_id(peer_id(public)),
-        key_id(peer_id(issuer_key)),
-    )
+    begin = now - CLOCK_SKEW_S
+    subject = key_id(peer_id(public))
+    issuer = key_id(peer_id(issuer_key))
     # Serial numbers must be unique per issuer. Hashing the distinguishing fields achieves that
     # without a random source.
     unique_fields = (
@@ -318,10 +316,8 @@ def _parse(der: bytes) -> _ParsedCertificate:
             or b""
         )
         name, issuer = _parse_name(certificate.subject), _parse_name(certificate.issuer)
-        begin, end = (
-            _seconds(certificate.not_valid_before_utc),
-            _seconds(certificate.not_valid_after_utc),
-        )
+        begin = _seconds(certificate.not_valid_before_utc)
+        end = _seconds(certificate.not_valid_after_utc)
         matches_profile = [(e.value, e.critical) for e in extensions] == _extensions(
             key_id(peer), issuer_key, path_length
         )

@@ -198,11 +198,10 @@ class _AbsencePlanner:
         decision = self._decide_on_update(total, holders, offers, offline | restored)
         if decision.cause == Cause.OFFLINE and not restored.isdisjoint(decision.peers):
             # The others are too few for an update without the restored devices.
-            decision = (
-                self._plan_among(offers)
-                if overdue
-                else Decision(cause=Cause.ABSENT, peers=tuple(sorted(offline)))
-            )
+            if overdue:
+                decision = self._plan_among(offers)
+            else:
+                decision = Decision(cause=Cause.ABSENT, peers=tuple(sorted(offline)))
         elif any(offers[peer].is_fresh or self._terms.policy.reveals_edits for peer in overdue):
             decision = self._plan_among(offers)
         return replace(decision, restored=tuple(sorted(restored)))

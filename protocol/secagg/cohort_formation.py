@@ -76,20 +76,17 @@ class CohortFormation:
         if state.collector is not None and state.is_running:
             return state.collector.deadline
         participant = state.participant
-        is_wanted = (
-            participant.permit is not None
-            if participant.needs_permit
-            else participant.is_owed or state.is_restart_requested
-        )
+        if participant.needs_permit:
+            is_wanted = participant.permit is not None
+        else:
+            is_wanted = participant.is_owed or state.is_restart_requested
         if not is_wanted or len(participant.members) < participant.least:
             return None
         if state.joined is not None and state.is_waiting:
             is_complete = len(state.entries[state.joined.roster]) == len(participant.members)
-            return (
-                None
-                if is_complete and not participant.needs_permit
-                else state.joined.sent_at + RESEND_S
-            )
+            if is_complete and not participant.needs_permit:
+                return None
+            return state.joined.sent_at + RESEND_S
         return state.since + min(
             START_DELAY_S * (1 + participant.members.index(self._me)) * 2.0**state.tries,
             MAX_START_DELAY_S,
@@ -109,11 +106,9 @@ class CohortFormation:
             and state.is_waiting
             and joined.resends < MAX_RESENDS
         ):
-            entries, joined.sent_at, joined.resends = (
-                state.entries[joined.roster],
-                now,
-                joined.resends + 1,
-            )
+            entries = state.entries[joined.roster]
+            joined.sent_at = now
+            joined.resends += 1
             return self.broadcast_entry(
                 task, [m for m in joined.roster.members if m not in entries], entries[self._me]
             )
@@ -188,11 +183,9 @@ class CohortFormation:
             participant.at_once,
             participant.permit,
         )
-        return (
-            []
-            if has_same_terms and advertised.last in (None, participant.last)
-            else self._advertise_key(task, state, now)
-        )
+        if has_same_terms and advertised.last in (None, participant.last):
+            return []
+        return self._advertise_key(task, state, now)
 
     def resend_key_after_start(
         self, task: bytes, state: TaskState, peers: Collection[PeerId]
@@ -212,11 +205,11 @@ class CohortFormation:
         ):
             return []
         entry = state.entries.get(collector.roster, {}).get(self._me)
-        return (
-            self.broadcast_entry(task, [peer for peer in peers if peer in entry.members], entry)
-            if entry is not None
-            else []
-        )
+        if entry is not None:
+            return self.broadcast_entry(
+                task, [peer for peer in peers if peer in entry.members], entry
+            )
+        return []
 
     def _buffer_entry(self, partner: PeerId, entry: Entry) -> None:
         """Save a peer's secure aggregation join message that arrived before this peer was ready for
@@ -257,11 +250,9 @@ class CohortFormation:
         has_rejoined = (
             cohort == state.joined.roster and partner in entries and entries[partner].key != key
         )
-        return (
-            self.broadcast_entry(task, [partner], entries[self._me])
-            if has_rejoined or cohort < state.joined.roster
-            else []
-        )
+        if has_rejoined or cohort < state.joined.roster:
+            return self.broadcast_entry(task, [partner], entries[self._me])
+        return []
 
     def handle_entry(self, partner: PeerId, entry: Entry, now: float) -> list[Effect]:
         """Process a message in which a peer joins a secure aggregation session with its public key,
@@ -361,24 +352,24 @@ class CohortFormation:
         valid_secrets = {m: secret for m, secret in secrets.items() if secret is not None}
         if len(valid_secrets) < len(secrets):
             return []  # A malformed or low-order key would give a mask that is not secret.
-        state.previous_collector, state.collector = (
-            state.collector,
-            MaskedInputCollector(
-                self._me,
-                cohort,
-                cohort.digest(task),
-                valid_secrets,
-                now,
-                prefers_blocks=state.participant.needs_permit,
-            ),
+        collector = MaskedInputCollector(
+            self._me,
+            cohort,
+            cohort.digest(task),
+            valid_secrets,
+            now,
+            prefers_blocks=state.participant.needs_permit,
         )
+        state.previous_collector = state.collector
+        state.collector = collector
         is_new = entries[self._me].last is None
         starts_version = basis is ReleaseBasis.NEW or (basis is ReleaseBasis.AGAIN and is_new)
-        fresh = (
-            tuple(sorted(m for m, entry in entries.items() if entry.last is None or entry.is_again))
-            if starts_version
-            else ()
-        )
+        if starts_version:
+            fresh = tuple(
+                sorted(m for m, entry in entries.items() if entry.last is None or entry.is_again)
+            )
+        else:
+            fresh = ()
         exposed = None
         if basis is ReleaseBasis.AGREED:
             exposed = LEGACY.find_consenting_difference(entries, leavers, state.participant)

@@ -85,11 +85,9 @@ def select_disjoint_groups(
     if (parent := totals.get(group)) is None:
         return subgroups
     are_newer = all(totals[part].epoch > parent.epoch for part in subgroups)
-    return (
-        subgroups
-        if are_newer and sum(totals[part].peers for part in subgroups) >= parent.peers
-        else [group]
-    )
+    if are_newer and sum(totals[part].peers for part in subgroups) >= parent.peers:
+        return subgroups
+    return [group]
 
 
 def find_current_groups(epochs: Mapping[str, tuple[int, PeerId]]) -> set[str]:

@@ -154,11 +154,10 @@ class MaskedInputCollector:
         masked_input = masking.mask_input(values, round_id, self.me, self.secrets)
         is_large = len(masked_input) * (len(members) - 1) > MAX_DIRECT_BYTES
         is_large |= self.prefers_blocks and len(members) >= MIN_MEMBERS_FOR_BLOCKS
-        pieces = (
-            plan_block_requests(members, self.me)
-            if is_large and may_ask_blocks
-            else plan_direct_requests(members, self.me)
-        )
+        if is_large and may_ask_blocks:
+            pieces = plan_block_requests(members, self.me)
+        else:
+            pieces = plan_direct_requests(members, self.me)
         self._rounds = [*self._rounds[-1:], _Round(round_id, masked_input, pieces)]
         self._requests = {}
 
@@ -236,11 +235,9 @@ class MaskedInputCollector:
             if block.issuperset(piece.members)
         }
         received = [state for state in others.values() if state is not None]
-        return (
-            masking.sum_masked_inputs([round_state.own, *received])
-            if len(received) == len(others)
-            else None
-        )
+        if len(received) == len(others):
+            return masking.sum_masked_inputs([round_state.own, *received])
+        return None
 
     @property
     def _missing(self) -> list[MemberBlock]:

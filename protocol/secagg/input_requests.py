@@ -58,11 +58,10 @@ class InputResponder:
         `collector` runs the session that the request names, and is None if that session has not
         started here. `is_upcoming` is True if this peer may still contribute to it.
         """
-        replies = (
-            _reply(link, partner, request, collector, check_egress)
-            if collector is not None
-            else None
-        )
+        if collector is not None:
+            replies = _reply(link, partner, request, collector, check_egress)
+        else:
+            replies = None
         if replies is not None:
             return replies
         if not is_upcoming:

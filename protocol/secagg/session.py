@@ -243,11 +243,9 @@ class SecureAggregation:
         session is running.
         """
         state = self._tasks.get(task)
-        return (
-            state.collector.roster
-            if state is not None and state.collector is not None and not state.collector.is_over
-            else None
-        )
+        if state is not None and state.collector is not None and not state.collector.is_over:
+            return state.collector.roster
+        return None
 
     def get_shortfall(self, task: bytes) -> tuple[int, list[PeerId]] | None:
         """Report why a task's secure aggregation has not started, as (number of further peers with

@@ -79,12 +79,12 @@ def _flip_sign(trainer: SimulatedTrainer, random: Random) -> None:
 def _add_noise(trainer: SimulatedTrainer, random: Random) -> None:
     def distort(arrays: Arrays, before: Arrays | None) -> Arrays:
         noise = np.random.Generator(np.random.PCG64(random.getrandbits(63)))
-        return {
-            n: a
-            if n in UNDISTORTED_ARRAYS
-            else a + noise.normal(size=np.shape(a)) * (np.abs(a).mean() + 1e-9)
-            for n, a in arrays.items()
-        }
+        noisy = dict(arrays)
+        for name, array in arrays.items():
+            if name not in UNDISTORTED_ARRAYS:
+                scale = np.abs(array).mean() + 1e-9
+                noisy[name] = array + noise.normal(size=np.shape(array)) * scale
+        return noisy
 
     trainer.distort = distort
 
@@ -105,11 +105,9 @@ def _replay(host: SimulatedHost, random: Random) -> None:
     def outgoing(data: bytes) -> list[bytes]:
         sent.append(data)
         del sent[:-REPLAY_BUFFER_SIZE]
-        return (
-            [data, random.choice(sent)]
-            if len(sent) > 10 and random.random() < ATTACK_PROBABILITY
-            else [data]
-        )
+        if len(sent) > 10 and random.random() < ATTACK_PROBABILITY:
+            return [data, random.choice(sent)]
+        return [data]
 
     host.outgoing = outgoing
 

@@ -178,11 +178,9 @@ class InvariantChecker:
         """
         if self._bounds:
             self._checked.add("narrowed")
-        self._secagg = (
-            secagg_invariants.SecAggChecker(task_id, hosts, self._record_violation)
-            if task.has_private_sums
-            else None
-        )
+        self._secagg = None
+        if task.has_private_sums:
+            self._secagg = secagg_invariants.SecAggChecker(task_id, hosts, self._record_violation)
 
     def record_change(self, rows_of: Iterable[int] = ()) -> None:
         """Record that a fault has just started or ended, which restarts the time allowed for
@@ -276,10 +274,8 @@ class InvariantChecker:
                 f"{self._name(host)} applied an exchange after {self._name(exchange.initiator)} aborted it",
             )
         else:
-            exchange.responder_update, exchange.responder = (
-                self._compute_weighted_update(host, record.part, after),
-                host,
-            )
+            exchange.responder_update = self._compute_weighted_update(host, record.part, after)
+            exchange.responder = host
             if exchange.is_settled:
                 del self._exchanges[record.xid]
 
@@ -294,10 +290,8 @@ class InvariantChecker:
         if (exchange := self._exchanges.get(xid)) is None:
             return False  # The exchange belongs to another task.
         after = states.get(exchange.part) or self._states.get((host, exchange.part))
-        exchange.is_settled, exchange.is_left = (
-            True,
-            is_left or after is None or after.epoch != exchange.epoch,
-        )
+        exchange.is_settled = True
+        exchange.is_left = is_left or after is None or after.epoch != exchange.epoch
         is_moved = exchange.part in states and not exchange.is_left
         if is_moved:
             if exchange.responder_update is None:
@@ -357,11 +351,12 @@ class InvariantChecker:
             residual = float(np.abs(change + exchange.responder_update[name]).max())
             if residual == 0.0:
                 continue
-            weight = (
-                max(len(self._hosts[h].trainer.rows or ()) for h in (host, exchange.responder))
-                if exchange.part == "weights"
-                else 1
-            )
+            if exchange.part == "weights":
+                weight = max(
+                    len(self._hosts[h].trainer.rows or ()) for h in (host, exchange.responder)
+                )
+            else:
+                weight = 1
             size = weight * max(float(np.abs(arrays[name]).max()) for arrays in states) + float(
                 np.abs(change).max()
             )
@@ -608,11 +603,13 @@ class InvariantChecker:
         earlier version.
         """
         result = self._hosts[participants[0]].disk.results.get((self._task_id, "statistics"))
-        listed = (
-            {self._numbers[PeerId(bytes.fromhex(peer))] for peer in result.facts.get("devices", ())}
-            if result is not None
-            else set()
-        )
+        if result is not None:
+            listed = {
+                self._numbers[PeerId(bytes.fromhex(peer))]
+                for peer in result.facts.get("devices", ())
+            }
+        else:
+            listed = set()
         reachable = next(
             component for component in self.components() if participants[0] in component
         )

@@ -123,11 +123,10 @@ class SimulatedNetwork:
         """Return the sorted hosts that `host` can reach directly or through the relay broker,
         ignoring injected partitions.
         """
-        candidates = (
-            [h.number for h in self._hosts if h.number != host]
-            if self._reach is None
-            else sorted(self._reach[host])
-        )
+        if self._reach is None:
+            candidates = [h.number for h in self._hosts if h.number != host]
+        else:
+            candidates = sorted(self._reach[host])
         return [
             other
             for other in candidates
@@ -172,11 +171,10 @@ class SimulatedNetwork:
             self._reach is None or other.number in self._reach[host.number] or other is host
         )
         if has_route and other is not None:
-            has_route = (
-                self.has_broker
-                if ev.is_relayed(address[0])
-                else self._are_on_same_network(host.number, other.number)
-            )
+            if ev.is_relayed(address[0]):
+                has_route = self.has_broker
+            else:
+                has_route = self._are_on_same_network(host.number, other.number)
         if other is None or not has_route:
             self._fail(host, address, "no route", MIN_LATENCY_S)
         elif self.is_stopped(host.number, other.number) or self.is_stopped(

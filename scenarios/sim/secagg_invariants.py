@@ -118,11 +118,10 @@ class SecAggChecker:
         """Check that a device's inputs to its last two secure aggregation sessions are masked
         without mask reuse, and record who took part.
         """
-        task_state = (
-            host.node._exchanges.secagg._sums._tasks.get(self._task)
-            if host.node is not None
-            else None
-        )
+        if host.node is not None:
+            task_state = host.node._exchanges.secagg._sums._tasks.get(self._task)
+        else:
+            task_state = None
         for run in (
             (task_state.collector, task_state.previous_collector) if task_state is not None else ()
         ):
@@ -130,10 +129,8 @@ class SecAggChecker:
                 continue
             self._members[run.digest] = {self._numbers[peer] for peer in run.roster.members}
             for sum_id, state in run.masked_inputs.items():
-                now, before = (
-                    np.frombuffer(state, WORD_DTYPE),
-                    self._masked_inputs[host.number].get(sum_id),
-                )
+                now = np.frombuffer(state, WORD_DTYPE)
+                before = self._masked_inputs[host.number].get(sum_id)
                 if before is None:
                     self._check_masked(host.number, sum_id, now)
                 elif not np.array_equal(before, now):
@@ -175,11 +172,10 @@ class SecAggChecker:
             return
         # An iterative model publishes its last iteration, so check only the arrays that all
         # iterations share.
-        names: Iterable[str] = (
-            ("rows", "squares")
-            if "step" in arrays
-            else (name for name in arrays if name != "starter")
-        )
+        if "step" in arrays:
+            names = ["rows", "squares"]
+        else:
+            names = [name for name in arrays if name != "starter"]
         if self._card.epsilon is not None:
             return  # The aggregate is noisy by design.
         if self._card.has_submodels:
@@ -195,11 +191,10 @@ class SecAggChecker:
             session = self._exposure.find_session(self._task, epoch)
             assert session is not None
             inputs = [compute_statistics(self._card, rows) for rows in session.rows.values()]
-            inputs, names = (
-                (convert_to_common_units(self._card, inputs), names)
-                if self._card.may_have_groups
-                else (inputs, ("rows",))
-            )
+            if self._card.may_have_groups:
+                inputs = convert_to_common_units(self._card, inputs)
+            else:
+                names = ["rows"]
         for name in (name for name in names if name != MOMENTS):
             expected = sum(own[name] for own in inputs) / len(inputs)
             if not float(np.abs(arrays[name] - expected).max()) <= ROUNDING_TOLERANCE * (

@@ -296,19 +296,15 @@ class Simulation:
         statistics = host.disk.results.get((self.task_id, "statistics"))
         if "weights" not in self.task.parts:
             return (statistics.arrays, {}) if statistics is not None else None
-        weights, state = (
-            host.disk.results.get((self.task_id, "weights")),
-            host.disk.states.get((self.task_id, "weights")),
-        )
+        weights = host.disk.results.get((self.task_id, "weights"))
+        state = host.disk.states.get((self.task_id, "weights"))
         if self.task.has_private_sums:
             is_consistent = (
                 statistics is not None and weights is not None and statistics.epoch == weights.epoch
             )
-            return (
-                (statistics.arrays, weights.arrays)
-                if is_consistent and statistics and weights
-                else None
-            )
+            if is_consistent and statistics and weights:
+                return (statistics.arrays, weights.arrays)
+            return None
         if weights is None or state is None:
             return None
         prefix = "preparation/"

@@ -208,10 +208,8 @@ class VerticalSimulation:
                 ),
             )
         self.run()
-        inspection, offers = (
-            inspect_table(tables[0], join, options.get("model")),
-            self.lead.coordinator.offers,
-        )
+        inspection = inspect_table(tables[0], join, options.get("model"))
+        offers = self.lead.coordinator.offers
         task = build_task(
             self.lead.identity.peer,
             inspection,

@@ -72,11 +72,10 @@ def _serve_requests(home: Path) -> None:
         response: dict[str, Any]
         try:
             control = Control.of(home)
-            response = {
-                "answer": control.get(path, timeout_s)
-                if method == "GET"
-                else control.post(path, body, timeout_s)
-            }
+            if method == "GET":
+                response = {"answer": control.get(path, timeout_s)}
+            else:
+                response = {"answer": control.post(path, body, timeout_s)}
         except ControlError as error:
             response = {"error": error.sentence, "next": error.next, "exit": error.exit}
         print(json.dumps(response), flush=True)

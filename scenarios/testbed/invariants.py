@@ -166,11 +166,9 @@ def check_finite(snapshot: NetworkSnapshot) -> str:
         for state in stored:
             if not all(np.isfinite(array).all() for array in state.arrays.values()):
                 return f"{state.part} of {snapshot.names[k]} contains non-finite values"
-    return (
-        HOLDS
-        if any(store.states for store in snapshot.stores)
-        else f"{NOT_OBSERVED}no store holds anything"
-    )
+    if any(store.states for store in snapshot.stores):
+        return HOLDS
+    return f"{NOT_OBSERVED}no store holds anything"
 
 
 def check_bounded(snapshot: NetworkSnapshot, peak_mib: Sequence[float | None]) -> str:
@@ -186,11 +184,9 @@ def check_bounded(snapshot: NetworkSnapshot, peak_mib: Sequence[float | None]) -
             return f"{snapshot.names[k]} is in doubt about {len(store.prepared)} exchanges; the bound is {limit}"
         if mib is not None and mib > MAX_DAEMON_MIB:
             return f"{snapshot.names[k]} took {mib:.0f} MiB; the bound is {MAX_DAEMON_MIB:.0f}"
-    return (
-        HOLDS
-        if any(mib is not None for mib in peak_mib)
-        else f"{NOT_OBSERVED}this system does not report peak memory use"
-    )
+    if any(mib is not None for mib in peak_mib):
+        return HOLDS
+    return f"{NOT_OBSERVED}this system does not report peak memory use"
 
 
 # Checks on exchanges

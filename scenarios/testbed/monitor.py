@@ -52,13 +52,11 @@ class RunMonitor:
         clients: Sequence[DeviceControl],
         reach: Callable[[], Mapping[int, list[int]]],
     ) -> None:
-        self._world, self._task, self._devices, self._clients, self._reach = (
-            world,
-            TaskId(bytes.fromhex(task)),
-            devices,
-            clients,
-            reach,
-        )
+        self._world = world
+        self._task = TaskId(bytes.fromhex(task))
+        self._devices = devices
+        self._clients = clients
+        self._reach = reach
         self._peers = tuple(device.identity().peer for device in devices)
         self._peak_mib: list[float | None] = [None] * len(devices)
         self._rows: list[Rows | None] = [plan.rows for plan in world.peers]
@@ -116,11 +114,9 @@ class RunMonitor:
             **liveness,
         }
         card = snapshot.card()
-        return verdicts | (
-            {"weights conserved": invariants.WEIGHTS_UNOBSERVED}
-            if card is not None and "weights" in card.parts
-            else {}
-        )
+        if card is not None and "weights" in card.parts:
+            return verdicts | {"weights conserved": invariants.WEIGHTS_UNOBSERVED}
+        return verdicts
 
     # Internals
 

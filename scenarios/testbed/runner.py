@@ -110,11 +110,9 @@ def find_unsupported_reason(world: World, on: Literal["processes", "lan"]) -> st
     for feature, is_required in unsupported.items():
         if is_required:
             return f"The scenario requires {feature}, which is not supported {where}."
-    return (
-        f"Cannot create a virtual LAN: {reason}."
-        if on == "lan" and (reason := Lan.why_not())
-        else None
-    )
+    if on == "lan" and (reason := Lan.why_not()):
+        return f"Cannot create a virtual LAN: {reason}."
+    return None
 
 
 class _Loopback:
@@ -398,11 +396,10 @@ class _Testbed:
                 self.statuses[k] = next(
                     (task for task in tasks if task["id"] == self.task), self.statuses[k]
                 )
-        sent = (
-            [status.get("bytes_sent", 0) for status in self.statuses]
-            if self.lan is None
-            else self.lan.bytes_sent()
-        )
+        if self.lan is None:
+            sent = [status.get("bytes_sent", 0) for status in self.statuses]
+        else:
+            sent = self.lan.bytes_sent()
         for k, status in enumerate(self.statuses):
             self.samples.append(
                 Sample(round(now, 3), k, status.get("exchanges", 0), sent[k], status.get("now"))
@@ -503,11 +500,9 @@ class _Testbed:
     # Log parsing
 
     def _read_log(self, k: int) -> Iterator[dict[str, Any]]:
-        for line in (
-            self.devices[k].log.read_text("utf-8", "replace").splitlines()
-            if self.devices[k].log.exists()
-            else ()
-        ):
+        log = self.devices[k].log
+        text = log.read_text("utf-8", "replace") if log.exists() else ""
+        for line in text.splitlines():
             try:
                 entry = json.loads(line)
             except ValueError:

@@ -49,11 +49,9 @@ class MultiTaskTrainer(SimulatedTrainer):
     def run(self, job: Train, now: float) -> Trained:
         self.task = self._find_task(job.task)
         result = super().run(job, now)
-        return (
-            replace(result, facts={**result.facts, "origin": "rows"})
-            if job.job == "open"
-            else result
-        )
+        if job.job == "open":
+            return replace(result, facts={**result.facts, "origin": "rows"})
+        return result
 
     def score(self, *_: Any, **__: Any) -> float:
         return 0.0

@@ -189,11 +189,9 @@ def _draw_initiators(due: NDArray[np.float64], end: float, random: np.random.Gen
         at.append(due[soon])
         initiators.append(soon)
         due[soon] += 1.0 + JITTER * (2.0 * random.random(len(soon)) - 1.0)
-    return (
-        np.concatenate(initiators)[np.argsort(np.concatenate(at), kind="stable")]
-        if initiators
-        else NO_PEERS
-    )
+    if initiators:
+        return np.concatenate(initiators)[np.argsort(np.concatenate(at), kind="stable")]
+    return NO_PEERS
 
 
 def _step_churn(

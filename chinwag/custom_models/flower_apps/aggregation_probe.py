@@ -97,11 +97,10 @@ class _Probe:
 
     def find_obstacle(self, mode: Mode) -> str | None:
         """Return the reason why the app cannot run in `mode`, or None."""
-        received = (
-            "the weighted mean of the replies"
-            if mode is Mode.MASKED
-            else "the weighted mean of the arrays"
-        )
+        if mode is Mode.MASKED:
+            received = "the weighted mean of the replies"
+        else:
+            received = "the weighted mean of the arrays"
         settings = replace(self._settings, mode=mode)
         masked = run_probe(self._project, settings)
         if masked.obstacle is not None:

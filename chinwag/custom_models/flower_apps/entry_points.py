@@ -134,10 +134,9 @@ def _register_empty_module(name: str) -> None:
 def _read_signature(module: ModuleType, name: str) -> inspect.Signature:
     if name not in KEYWORDS:
         return inspect.signature(getattr(module, name))
+    is_positional = name == "run_simulation"
     kind = (
-        inspect.Parameter.POSITIONAL_OR_KEYWORD
-        if name == "run_simulation"
-        else inspect.Parameter.KEYWORD_ONLY
+        inspect.Parameter.POSITIONAL_OR_KEYWORD if is_positional else inspect.Parameter.KEYWORD_ONLY
     )
     required_names, optional_names = KEYWORDS[name]
     required = [inspect.Parameter(keyword, kind) for keyword in required_names]

@@ -288,11 +288,10 @@ class ReplicatedGrid(BaseGrid):
         addressed = [message.metadata.dst_node_id for message in messages]
         # The mean metrics are divided among the nodes that the app has sampled, whereas open
         # metrics belong to their contributors.
-        node_ids = (
-            contributors
-            if self._task.has_open_metrics
-            else [node_id for node_id in addressed if node_id in contributors]
-        )
+        if self._task.has_open_metrics:
+            node_ids = contributors
+        else:
+            node_ids = [node_id for node_id in addressed if node_id in contributors]
         contents = dict(
             zip(
                 node_ids,

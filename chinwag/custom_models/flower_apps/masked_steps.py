@@ -102,11 +102,9 @@ def _build_layout(description: Description) -> Layout:
 
 
 def _choose_precision(description: Description) -> Any:
-    return (
-        np.float64
-        if any(np.dtype(entry.dtype) == np.float64 for entry in description.tensors)
-        else np.float32
-    )
+    if any(np.dtype(entry.dtype) == np.float64 for entry in description.tensors):
+        return np.float64
+    return np.float32
 
 
 def _find_base(entry: TensorEntry, bases: Mapping[str, Tensor]) -> Tensor | float:

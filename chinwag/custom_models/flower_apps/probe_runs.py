@@ -162,11 +162,10 @@ class _ProbingGrid(DryGrid):
             self._watchdog.cancel()
         self._is_in_exchange = True
         try:
-            contents = (
-                [self._get_template(messages[0])]
-                if is_initialization(messages)
-                else self._run_step(messages)
-            )
+            if is_initialization(messages):
+                contents = [self._get_template(messages[0])]
+            else:
+                contents = self._run_step(messages)
         finally:
             self._is_in_exchange = False
         error = Error(

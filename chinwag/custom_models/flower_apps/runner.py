@@ -316,11 +316,10 @@ def _compare_copies(
             grid.initial_arrays = reply.initial_arrays
         differences = manifest.list_differences(reply)
         if differences and contributor != peer:
-            name = (
-                "the author's device"
-                if contributor == author
-                else _find_name(session.home, contributor)
-            )
+            if contributor == author:
+                name = "the author's device"
+            else:
+                name = _find_name(session.home, contributor)
             session.reporter.warn(
                 f"the app differs between this device and {name}: {', '.join(differences)}"
             )

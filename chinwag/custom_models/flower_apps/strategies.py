@@ -105,11 +105,9 @@ class Driver:
 
     @property
     def weight_key(self) -> str:
-        return (
-            LEGACY_WEIGHT_KEY
-            if self.is_legacy
-            else getattr(self.layers[-1], "weighted_by_key", DEFAULT_WEIGHT_KEY)
-        )
+        if self.is_legacy:
+            return LEGACY_WEIGHT_KEY
+        return getattr(self.layers[-1], "weighted_by_key", DEFAULT_WEIGHT_KEY)
 
     @property
     def min_nodes(self) -> int:

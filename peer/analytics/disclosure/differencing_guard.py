@@ -114,11 +114,9 @@ class _Check(NamedTuple):
 
     @property
     def tested(self) -> Ints:
-        return (
-            self.counts
-            if self.confirmations is None
-            else np.append(self.counts, self.confirmations)
-        )
+        if self.confirmations is None:
+            return self.counts
+        return np.append(self.counts, self.confirmations)
 
 
 def get_filter(query: Query) -> tuple[Comparison, ...]:

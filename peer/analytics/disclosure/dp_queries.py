@@ -223,11 +223,9 @@ def _estimate_moments(
     Return (count, mean, standard deviation, standard deviation of the noise in the mean) for each
     group of the query.
     """
-    z, (low, high), (cells, groups) = (
-        _rescale(frame, variable),
-        get_bounds(frame, variable),
-        frame.group(query.by),
-    )
+    z = _rescale(frame, variable)
+    (low, high) = get_bounds(frame, variable)
+    (cells, groups) = frame.group(query.by)
     values = np.column_stack([np.ones(len(z)), z, z**2 - 0.5]) / MOMENT_NORM
     counts, first, second = (
         MOMENT_NORM
@@ -276,10 +274,8 @@ def estimate_means(frame: Frame, query: Query, allowance: Allowance) -> Algorith
                 ]
             )
             series.append(Series(", ".join(group), [[mean, mean - margin, mean + margin]]))
-    method, columns = (
-        "Noisy means with 95% intervals that include the noise",
-        ["n", "mean", "sd", "ci_low", "ci_high", "noise_sd"],
-    )
+    method = "Noisy means with 95% intervals that include the noise"
+    columns = ["n", "mean", "sd", "ci_low", "ci_high", "noise_sd"]
     answer = build_answer(method, ["variable", *list_group_names(query)], columns, rows)
     answer.notes += [TOO_NOISY] * any(row[-1] is None for row in answer.table)
     if query.by and len(query.values) == 1:
@@ -330,11 +326,10 @@ def _interpolate_quantiles(
     edges, counts = yield from _count_bins(frame, variable, query, allowance)
     rows = []
     for cumulative in np.cumsum(counts, axis=1):
-        n = (
-            cumulative[-1]
-            if cumulative[-1] > MIN_SIGNAL * allowance.deviation * math.sqrt(len(cumulative))
-            else np.nan
-        )
+        if cumulative[-1] > MIN_SIGNAL * allowance.deviation * math.sqrt(len(cumulative)):
+            n = cumulative[-1]
+        else:
+            n = np.nan
         quantiles = np.interp(
             n * np.array(query.probabilities or QUARTILES),
             np.maximum.accumulate(np.append(0, cumulative)),
@@ -367,10 +362,8 @@ def estimate_quantiles(frame: Frame, query: Query, allowance: Allowance) -> Algo
 
 
 def describe_variables(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[Answer]:
-    groups, part = (
-        list(product(*map(frame.list_levels, query.by))),
-        allowance.split(len(query.values)),
-    )
+    groups = list(product(*map(frame.list_levels, query.by)))
+    part = allowance.split(len(query.values))
     rows: list[list[Any]] = []
     for variable in query.values:
         name = format_variable(variable)
@@ -433,10 +426,8 @@ def correlate(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[Ans
 
 def estimate_survival(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[Answer]:
     frame = frame.drop_missing(query.variables)
-    time, (event, event_name) = (
-        frame.evaluate(query.values[0]),
-        frame.evaluate_event(query.values[1]),
-    )
+    time = frame.evaluate(query.values[0])
+    (event, event_name) = frame.evaluate_event(query.values[1])
     ends = make_bin_edges(0.0, get_bounds(frame, query.values[0])[1], query.bins or DEFAULT_BINS)[
         1:
     ]

@@ -334,11 +334,9 @@ class _PlanReader:
             return None
         if kind != VALIDATION:
             request = self._build_request(options, path)
-            return (
-                None
-                if request is None
-                else PlanItem(title, self._find_lines(path), request, show=show)
-            )
+            if request is None:
+                return None
+            return PlanItem(title, self._find_lines(path), request, show=show)
         if not isinstance(options.get("task"), str):
             self._report(path, 'A validation needs the name of its task, such as: task = "risk"')
             return None

@@ -94,25 +94,20 @@ def _mark_other_values(frame: Frame, suppressor: Suppressor) -> Algorithm[list[S
     A numeric column with one frequent value and many other values is treated as continuous rather
     than binary.
     """
-    columns, listed = (
-        dict(frame.schema),
-        [column for column in frame.schema.values() if column.levels],
-    )
+    columns = dict(frame.schema)
+    listed = [column for column in frame.schema.values() if column.levels]
     counts = [
         ((frame.encode(Variable(c.name)) < 0) & ~np.isnan(frame.values[c.name])).sum()
         for c in listed
     ]
-    has_some, has_many = (
-        (yield from suppressor.test_any(counts)),
-        (yield from suppressor.test_tails(counts)),
-    )
+    has_some = yield from suppressor.test_any(counts)
+    has_many = yield from suppressor.test_tails(counts)
     for column, some, many in zip(listed, has_some, has_many, strict=True):
         is_measurement = column.is_numeric and many and len(column.levels or ()) == 1
-        columns[column.name] = (
-            replace(column, levels=None)
-            if is_measurement
-            else replace(column, has_other=bool(some))
-        )
+        if is_measurement:
+            columns[column.name] = replace(column, levels=None)
+        else:
+            columns[column.name] = replace(column, has_other=bool(some))
     return list(columns.values())
 
 
@@ -147,11 +142,9 @@ def _count_labels(frame: Frame, name: str) -> dict[str, int] | None:
             frame.labels[name][int(value)]: int(count)
             for value, count in zip(values, counts, strict=True)
         }
-    return (
-        dict(zip(map(format_constant, values), counts.tolist(), strict=True))
-        if len(values) <= MAX_NUMERIC_LEVELS
-        else None
-    )
+    if len(values) <= MAX_NUMERIC_LEVELS:
+        return dict(zip(map(format_constant, values), counts.tolist(), strict=True))
+    return None
 
 
 def _hash_label(label: str) -> bytes:
@@ -172,10 +165,8 @@ def _descend_trie(
     """
     nodes = [(name, b"") for name in names]
     for depth in range(HASH_BYTES):
-        positions, counts = (
-            {node: index for index, node in enumerate(nodes)},
-            np.zeros((len(nodes), BRANCHES), np.int64),
-        )
+        positions = {node: index for index, node in enumerate(nodes)}
+        counts = np.zeros((len(nodes), BRANCHES), np.int64)
         for (name, hashed), count in rows.items():
             if (index := positions.get((name, hashed[:depth]))) is not None:
                 counts[index, hashed[depth]] += count

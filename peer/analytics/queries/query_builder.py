@@ -148,10 +148,8 @@ def _declare_column(column: StudyColumn, options: StudyOptions) -> StudyColumn:
     if levels and column.is_numeric:
         try:
             numbers = sorted(set(map(float, levels)))
-            levels, bounds = (
-                list(map(format_constant, numbers)),
-                bounds or ((numbers[0], numbers[-1]) if options.epsilon else None),
-            )
+            levels = list(map(format_constant, numbers))
+            bounds = bounds or ((numbers[0], numbers[-1]) if options.epsilon else None)
         except ValueError:
             column = replace(column, is_numeric=False)
     if options.epsilon and column.is_date and not levels:
@@ -245,23 +243,22 @@ def build_question(
             raise StudyError(
                 f"This question needs a newer Chinwag on {outdated}. Update and start it there, then ask again."
             )
-        compared = (
-            {}
-            if card.epsilon or revision == 1
-            else _list_compared(query, asked, Frame.without_rows(columns), revision)
-        )
+        if card.epsilon or revision == 1:
+            compared = {}
+        else:
+            compared = _list_compared(query, asked, Frame.without_rows(columns), revision)
         names = query.column_names.union(*(earlier.column_names for earlier in compared))
         derivations = find_derivations({column.name: column for column in schema}, names)
         names |= {column.name for derivation in derivations for column in derivation.operands}
         needs_sites = (has_site and SITE in names) or (card.is_per_site and revision >= 4)
+        has_filters = revision == 1 and not card.epsilon
+        filters = _list_earlier_filters(query, answered, has_site) if has_filters else ()
         question = Question(
             study,
             0,
             query,
             tuple(column for column in schema if column.name in names),
-            _list_earlier_filters(query, answered, has_site)
-            if revision == 1 and not card.epsilon
-            else (),
+            filters,
             request.partial,
             _choose_share(card, query, request.spend),
             revision=None if revision == 1 else revision,
@@ -357,11 +354,10 @@ def _reduce_query(query: Query, is_related: bool, revision: int) -> Query | None
     """Return the part of a query that a comparison needs, or None if its rows depend on a
     propensity score.
     """
-    selection = (
-        Query(query.kind, (), query.by, query.where, ())
-        if is_related
-        else Query("mean", (), (), query.where, ())
-    )
+    if is_related:
+        selection = Query(query.kind, (), query.by, query.where, ())
+    else:
+        selection = Query("mean", (), (), query.where, ())
     if _uses_score(query, selection.used_names):
         return None
     if is_related:
@@ -446,10 +442,8 @@ def predict_error(card: StudyCard, question: Question, devices: int) -> Answer:
                 )
     rows = [["count", *[noise * (MOMENT_NORM if query.kind == "mean" else 1)] * len(EXAMPLE_SIZES)]]
     if query.kind == "glm":
-        rows, per_row = (
-            [],
-            {"log odds ratio of a balanced binary term, at best": 8 * noise * size**0.5},
-        )
+        rows = []
+        per_row = {"log odds ratio of a balanced binary term, at best": 8 * noise * size**0.5}
     elif query.kind == "corr":
         rows, per_row = [], {"correlation of uniform variables": 3 * 4.5**0.5 * noise}
     elif query.kind in ("quantiles", "km"):  # Both accumulate the noise of about ten bins.

@@ -153,11 +153,10 @@ def _translate_question(
     by = _parse_variables(request.by, scope)
     if kind == "glm" and values:
         raise StudyError('glm takes a formula such as "death ~ age + sex" instead of columns.')
-    formula = (
-        Parser(request.formula, scope).parse_formula(has_outcome=kind == "glm")
-        if request.formula
-        else Formula()
-    )
+    if request.formula:
+        formula = Parser(request.formula, scope).parse_formula(has_outcome=kind == "glm")
+    else:
+        formula = Formula()
     values += formula.values
     if kind in ("count", "crosstab"):
         by = [*values, *by]

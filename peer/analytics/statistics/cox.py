@@ -218,10 +218,8 @@ def _fit_piecewise_exponential(
 
     def differentiate(beta: Floats) -> Derivatives:
         eta = Z @ beta[size:]
-        hazard, baseline = (
-            np.exp(np.minimum(eta, MAX_LOG_RATE / 2)),
-            np.exp(np.minimum(beta[:size], MAX_LOG_RATE / 2)),
-        )
+        hazard = np.exp(np.minimum(eta, MAX_LOG_RATE / 2))
+        baseline = np.exp(np.minimum(beta[:size], MAX_LOG_RATE / 2))
         by_row, by_interval = hazard * (exposure @ baseline), baseline * (hazard @ exposure)
         cross = Z.T * hazard @ exposure * baseline
         value = float(eta[rows.event].sum() + events @ beta[:size] - by_row.sum())

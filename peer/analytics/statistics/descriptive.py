@@ -133,11 +133,10 @@ def _release_samples(
         for sample in split_cells(frame.evaluate(variable), cells, len(groups))
     ]
     sizes = np.array(list(map(len, samples)), np.int64).reshape(-1, len(groups))
-    markers = (
-        (yield from suppressor.mark_suppressed(list(sizes))).reshape(sizes.shape)
-        if variables
-        else sizes
-    )
+    if variables:
+        markers = (yield from suppressor.mark_suppressed(list(sizes))).reshape(sizes.shape)
+    else:
+        markers = sizes
     for variable, marker, size in zip(variables, markers, sizes, strict=True):
         marker[(marker == 0) & frame.get_withheld(variable, len(groups))] = COMPLEMENT
         if frame.is_binary(variable):  # Its mean would reveal the counts of both values.
@@ -168,11 +167,10 @@ def _summarize(
     for labels, n in zip(
         product(map(format_variable, variables), *map(frame.list_levels, by)), counts, strict=True
     ):
-        values = (
-            [HIDDEN if math.isnan(value) else value for value in next(results)]
-            if n > 0
-            else [None] * (2 + len(probabilities))
-        )
+        if n > 0:
+            values = [HIDDEN if math.isnan(value) else value for value in next(results)]
+        else:
+            values = [None] * (2 + len(probabilities))
         rows.append((list(labels), [suppressor.format_count(n), *values]))
     return rows
 

@@ -374,10 +374,8 @@ def tabulate_exact_times(
     )
     n, d = at_risk.sum(axis=0), events.sum(axis=0)
     share, weight = at_risk / n, d * (n - d) / np.maximum(n - 1, 1)
-    excess, variance = (
-        (events - share * d).sum(axis=1),
-        np.diag(share @ weight) - share * weight @ share.T,
-    )
+    excess = (events - share * d).sum(axis=1)
+    variance = np.diag(share @ weight) - share * weight @ share.T
     chi2 = float(excess[1:] @ np.linalg.pinv(variance[1:, 1:]) @ excess[1:])
     return [
         LifeTable(times[e > 0], r[e > 0], e[e > 0], r[e > 0].astype(float))

@@ -100,10 +100,8 @@ def find_ranges(
         passes = yield from suppressor.test_tails([below, above])
         first = np.clip((~passes[0]).sum(axis=1) - 1, 0, RANGE_POINTS - 2)
         last = np.clip(passes[1].sum(axis=1), first + 1, RANGE_POINTS - 1)
-        low[active], high[active] = (
-            grids[range(len(active)), first],
-            grids[range(len(active)), last],
-        )
+        low[active] = grids[range(len(active)), first]
+        high[active] = grids[range(len(active)), last]
         active = active[
             (last - first < RANGE_POINTS // 4)
             & (moments.n[active] >= 2 * suppressor.min_cell)

@@ -122,11 +122,10 @@ def prepare_model(frame: Frame, query: Query, suppressor: Suppressor) -> Algorit
     family = MODELS[query.effect or query.family or "gaussian"][0]
     design = yield from build_model_design(frame, query, [outcome], suppressor)
     frame = design.frame
-    y, event = (
-        frame.evaluate_event(outcome)
-        if query.family == "binomial"
-        else (frame.evaluate(outcome), None)
-    )
+    if query.family == "binomial":
+        y, event = frame.evaluate_event(outcome)
+    else:
+        y, event = (frame.evaluate(outcome), None)
     offset = frame.evaluate(query.values[1]) if len(query.values) > 1 else np.zeros(len(frame))
     if family == "poisson" and (yield from suppressor.test_any([(y < 0).any()])).any():
         raise StudyError(
@@ -225,11 +224,9 @@ def _answer_fixed_effects(model: Model, query: Query, suppressor: Suppressor) ->
         reduced = yield from model.fit(kept if query.has_no_intercept else np.append(True, kept))
         if model.family != "gaussian":
             return 2 * (fit.log_likelihood - reduced.log_likelihood)
-        return (
-            design.n * math.log(reduced.log_likelihood / fit.log_likelihood)
-            if fit.log_likelihood
-            else math.nan
-        )
+        if fit.log_likelihood:
+            return design.n * math.log(reduced.log_likelihood / fit.log_likelihood)
+        return math.nan
 
     yield from add_joint_tests(answer, query, design, None if query.cov_type else compare)
     return answer

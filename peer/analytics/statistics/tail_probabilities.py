@@ -79,11 +79,10 @@ def tabulate_coefficients(
     answer.covariance = [
         [value if math.isfinite(value) else None for value in row] for row in covariance.tolist()
     ]
-    points = (
-        [columns[ratio], columns["ratio_low"], columns["ratio_high"]]
-        if ratio
-        else [beta, low, high]
-    )
+    if ratio:
+        points = [columns[ratio], columns["ratio_low"], columns["ratio_high"]]
+    else:
+        points = [beta, low, high]
     series = [
         Series(name, [point])
         for name, *point in zip(names, *points, strict=True)

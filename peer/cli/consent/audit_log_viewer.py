@@ -176,11 +176,10 @@ def _format_totals(
 
 
 def _format_entry(line: dict[str, Any]) -> list[str]:
-    description = (
-        "a result combined from several devices"
-        if line.get("is_result")
-        else describe_part(line["part"])
-    )
+    if line.get("is_result"):
+        description = "a result combined from several devices"
+    else:
+        description = describe_part(line["part"])
     grant = line.get("grant", "")[:GRANT_ID_DIGITS]
     return [
         format_time(line["at"]),

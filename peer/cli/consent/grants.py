@@ -47,11 +47,10 @@ def grants(details: bool) -> None:
     control = Control.of(out.home)
     response = control.get("/grants")
     activities = list_sharing(fetch_activities(control))
-    forms = (
-        {}
-        if details
-        else {activity.id: activity.description.get("form") for activity in activities}
-    )
+    if details:
+        forms = {}
+    else:
+        forms = {activity.id: activity.description.get("form") for activity in activities}
     mappings = fetch_mappings(control)
     lines = []
     for grant in response["grants"]:
@@ -129,11 +128,12 @@ def describe_terms(grant: dict[str, Any]) -> str:
     if not grant.get("is_whole", True):
         command = shlex.join(["chinwag", "grant", grant["name"], "--no-terms"])
         return f"nothing leaves: the stored grant differs from the one you approved; renew it: {command}"
-    recipients = (
-        "with " + " and ".join(p["name"] or p["id"][:8] for p in grant["only"]) + " only"
-        if grant["only"]
-        else "with all participants"
-    )
+    if grant["only"]:
+        recipients = (
+            "with " + " and ".join(p["name"] or p["id"][:8] for p in grant["only"]) + " only"
+        )
+    else:
+        recipients = "with all participants"
     when = "at any time" if grant["hours"] is None else "between {} and {}".format(*grant["hours"])
     limits = f", every {format_duration(grant['every_s'])} at most" if grant["every_s"] else ""
     limits += ", not on battery" * bool(

@@ -36,11 +36,10 @@ def budget(dataset: str | None, cap: float | None) -> None:
     selected = (
         _identify_dataset(out.home, dataset) if dataset is not None or cap is not None else {}
     )
-    response = (
-        control.get("/budgets")
-        if cap is None
-        else control.post("/budgets", {**selected, "cap": cap})
-    )
+    if cap is None:
+        response = control.get("/budgets")
+    else:
+        response = control.post("/budgets", {**selected, "cap": cap})
     budgets = [
         entry
         for entry in response["budgets"]

@@ -194,10 +194,8 @@ def map_columns(
     updates |= _parse_kinds(readings, task_info)
     if readings and not texts and source is None:
         _check_series(control, task_info, readings)
-    mapping, fields = (
-        _merge_mappings(load_mapping(out.home, task_info), updates),
-        build_dataset_fields(source, test, holdout),
-    )
+    mapping = _merge_mappings(load_mapping(out.home, task_info), updates)
+    fields = build_dataset_fields(source, test, holdout)
     fields |= {} if cluster is None else {"cluster": cluster}
     if task_info["decision"] != "accepted":
         proposal = find_proposal(control, view_response(task_info), fields.get("source"), mapping)

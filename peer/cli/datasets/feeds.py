@@ -98,11 +98,11 @@ def add_feed(
             "A feed reads from a database or an MQTT broker. Download the file, and give its path."
         )
     is_mqtt = url.lower().startswith(("mqtt:", "mqtts:", "wss:"))
-    settings = (
-        _build_mqtt_settings(out, url, options)
-        if is_mqtt
-        else _build_sql_settings(out, url, options)
-    )
+    settings: MqttSettings | SqlSettings
+    if is_mqtt:
+        settings = _build_mqtt_settings(out, url, options)
+    else:
+        settings = _build_sql_settings(out, url, options)
     name = name or _derive_name(settings)
     if len(name) > MAX_NAME_CHARS or not NAME_PATTERN.fullmatch(name):
         raise click.UsageError(

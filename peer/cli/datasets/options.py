@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import wraps
 from pathlib import Path
 from threading import Thread
@@ -205,11 +205,10 @@ def accept_task(
     before = load_mapping(out.home, task)
     body = fields if mapping is None else fields | {"map": mapping}
     try:
-        with (
-            _show_read_progress(out, control, source)
-            if source and is_large(source)
-            else nullcontext()
-        ):
+        progress: AbstractContextManager[object] = nullcontext()
+        if source and is_large(source):
+            progress = _show_read_progress(out, control, source)
+        with progress:
             answer = control.post(f"/tasks/{task_id}/accept", body, timeout_s=READ_TIMEOUT_S)
     except ControlError as error:
         error.next = extend_map_suggestion(error.next, name, fields, new)
@@ -284,11 +283,9 @@ def _format_map_argument(theirs: str, ours: str, rest: str) -> str:
     column = theirs.removesuffix(UNIT_KEY_SUFFIX)
     if column == theirs:
         return f"{theirs}={ours}"
-    return (
-        ""
-        if any(f"--unit {mark}{column}=" in rest for mark in ("", "'"))
-        else f"--unit={column}={ours}"
-    )
+    if any(f"--unit {mark}{column}=" in rest for mark in ("", "'")):
+        return ""
+    return f"--unit={column}={ours}"
 
 
 def parse_mapping(texts: Iterable[str], task: Mapping[str, Any] | None = None) -> dict[str, str]:

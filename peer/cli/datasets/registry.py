@@ -158,11 +158,10 @@ def list_datasets() -> None:
 
     out = get_output()
     control = _connect(out.home)
-    datasets = (
-        _describe_offline(out.home)
-        if control is None
-        else control.get("/datasets", timeout_s=READ_TIMEOUT_S)["datasets"]
-    )
+    if control is None:
+        datasets = _describe_offline(out.home)
+    else:
+        datasets = control.get("/datasets", timeout_s=READ_TIMEOUT_S)["datasets"]
     lines = []
     for dataset in datasets:
         lines.append(

@@ -50,11 +50,10 @@ def format_row_preview(
     origins = list(dict.fromkeys(column.origin for column in task.columns))
     names = [*origins[:MAX_COLUMNS_SHOWN], *([task.target.name] if task.has_target else [])]
     lines = [[name, *(row[name] for row in samples)] for name in names]
-    more = (
-        [f"  and {len(origins) - MAX_COLUMNS_SHOWN} more columns"]
-        if len(origins) > MAX_COLUMNS_SHOWN
-        else []
-    )
+    if len(origins) > MAX_COLUMNS_SHOWN:
+        more = [f"  and {len(origins) - MAX_COLUMNS_SHOWN} more columns"]
+    else:
+        more = []
     return [
         f"{len(indices)} of your rows, as the task sees them:",
         *(f"  {line}" for line in align_columns(lines)),
@@ -113,11 +112,10 @@ def _build_secagg_fields(card: Mapping[str, Any]) -> dict[str, Any]:
     if card.get("epsilon"):
         # The summary fills in a default, which a card with noise may not have.
         limits.pop("max_rows", None)
-    fields = (
-        {"privacy": "sums", "thresholds": Thresholds(**limits)}
-        if card.get("privacy") == "sums"
-        else {}
-    )
+    if card.get("privacy") == "sums":
+        fields = {"privacy": "sums", "thresholds": Thresholds(**limits)}
+    else:
+        fields = {}
     return fields | {
         name: card[name] for name in ("updates", "is_extensible", "epsilon") if card.get(name)
     }

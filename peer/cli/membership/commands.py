@@ -168,11 +168,11 @@ def format_verification_words(words: Sequence[str] | None) -> list[str]:
 
     Return no lines if an older daemon supplied none.
     """
-    return (
-        [f"If the device that invited it asks for three words, they are:  {'  '.join(words)}"]
-        if words
-        else []
-    )
+    if words:
+        return [
+            f"If the device that invited it asks for three words, they are:  {'  '.join(words)}"
+        ]
+    return []
 
 
 @click.command(cls=Command)
@@ -233,11 +233,10 @@ def admit(device: str | None, is_same: bool | None, is_sure: bool) -> None:
             f"{member['name']} shows  {'  '.join(member['words'])} ", default=None
         )
     answer = control.post(f"/pending/{member['id']}", {"yes": is_same})
-    message = (
-        f"{member['name']} was admitted."
-        if is_same
-        else f"{member['name']} is no longer a member. Send the next invite another way."
-    )
+    if is_same:
+        message = f"{member['name']} was admitted."
+    else:
+        message = f"{member['name']} is no longer a member. Send the next invite another way."
     out.print_result(answer | {"is_same": is_same}, message)
 
 

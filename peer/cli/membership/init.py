@@ -90,12 +90,11 @@ def init(
             "It is the only member of its network until it invites another device or joins another network.",
         )
     out.print_result(result, *lines)
-    out.next(
-        remedy or ("chinwag status" if Home(out.home).control.exists() else "chinwag start"),
-        "then, in another terminal: chinwag invite, or chinwag join LINK"
-        if result["is_new"]
-        else "",
-    )
+    command = remedy or ("chinwag status" if Home(out.home).control.exists() else "chinwag start")
+    if result["is_new"]:
+        out.next(command, "then, in another terminal: chinwag invite, or chinwag join LINK")
+    else:
+        out.next(command, "")
 
 
 def initialize(
@@ -118,11 +117,10 @@ def initialize(
     home = Home(out.home)
     before, config = prepare_config(home, source, target, name)
     # Read the file first, so that nothing is created if it is unusable.
-    profile = (
-        load_profile(out, config.rows.source, target)
-        if source is not None and config.rows.source is not None
-        else None
-    )
+    if source is not None and config.rows.source is not None:
+        profile = load_profile(out, config.rows.source, target)
+    else:
+        profile = None
     if updates is None and needs_update_policy(out):
         updates = ask_for_update_policy(out)
     if updates is not None:

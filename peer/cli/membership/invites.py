@@ -104,11 +104,10 @@ def invite(
         request["devices"] = devices
     response = control.post("/invites", request)
     command = f"chinwag {'join' if devices == 1 else 'setup'} {response['link']}"
-    code = (
-        _render_qr_code(out, response["link"])
-        if has_code or (has_code is None and out.is_terminal)
-        else []
-    )
+    if has_code or (has_code is None and out.is_terminal):
+        code = _render_qr_code(out, response["link"])
+    else:
+        code = []
     lines = [
         "On the other device run:" if devices == 1 else "On each of the other devices run:",
         "",
@@ -146,11 +145,10 @@ def _list_invites(out: CommandOutput, control: Control) -> None:
         return
     rows = [["id", "admits", "until"]]
     for entry in response["invites"]:
-        admits = (
-            "former members (recovery)"
-            if entry["devices"] is None
-            else plural(entry["devices"], "more device")
-        )
+        if entry["devices"] is None:
+            admits = "former members (recovery)"
+        else:
+            admits = plural(entry["devices"], "more device")
         if entry["may_invite"]:
             admits += ", which may invite"
         rows.append([entry["id"], admits, format_time(entry["expires"])])

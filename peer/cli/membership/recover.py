@@ -197,11 +197,10 @@ def _follow_link(
         out.print_info(message)
         answer["moved_grants"] = _move_grants(out, control, grants, answer["founder"], is_sure)
         datasets = ", ".join(grant["terms"]["dataset_name"] for grant in answer["moved_grants"])
-        message = (
-            f"{founder} has standing consent for {datasets}."
-            if datasets
-            else "No standing consent was moved."
-        )
+        if datasets:
+            message = f"{founder} has standing consent for {datasets}."
+        else:
+            message = "No standing consent was moved."
     elif grants:
         holder = grants[0]["terms"]["device_name"]
         command = shlex.join(["chinwag", "recover", link, "--move-consent", holder])

@@ -195,11 +195,10 @@ def setup(
     lines = []
     if invite is not None:
         result |= _join_once(out, control, text, invite, at)
-        lines.append(
-            format_membership(result)
-            if result["has_joined"]
-            else "This device is a member of that network already."
-        )
+        if result["has_joined"]:
+            lines.append(format_membership(result))
+        else:
+            lines.append("This device is a member of that network already.")
         lines += format_verification_words(result.get("words"))
     if is_mine:
         record_own_devices(Home(out.home))

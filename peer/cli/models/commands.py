@@ -94,10 +94,8 @@ def use_model(task: str, **choices: Any) -> None:
         print_forecast_method(out, card, table)
         return
     table = ServingChoice(**choices).apply(before, description)
-    lines, served = (
-        [f"{out.strong(card.name)}: this device serves {describe_serving(table.serving)}."],
-        None,
-    )
+    lines = [f"{out.strong(card.name)}: this device serves {describe_serving(table.serving)}."]
+    served = None
     if (
         table.serving != TaskTable().serving
         and find_published_result(saved, task_id, card) is not None
@@ -251,11 +249,12 @@ def export(
     )
     if not out.is_json:
         out.note(f"model: {stored.about()}")
-        warning = (
-            ""
-            if card["variant"] == "shared"
-            else " It is fitted to this device's rows, so it may reveal them to whoever receives it."
-        )
+        if card["variant"] == "shared":
+            warning = ""
+        else:
+            warning = (
+                " It is fitted to this device's rows, so it may reveal them to whoever receives it."
+            )
         out.note(f"This is the {card['variant']} model.{warning}")
         if encoded := list_encoded_inputs(stored.task, form):
             out.note(

@@ -130,16 +130,13 @@ def _build_reports(home: Path, reference: str, source: str | None) -> list[dict[
         for text, column in (("grouped by", table.split_by), ("latest by", table.split_time))
         if column
     ]
-    rules = (
-        [f"from {table.test}"]
-        if table.test
-        else rules or ([] if table.split == "dataset" else [f"drawn for {task.name}"])
-    )
+    if table.test:
+        rules = [f"from {table.test}"]
+    else:
+        rules = rules or ([] if table.split == "dataset" else [f"drawn for {task.name}"])
     for model, server, serving in [each for each in servers if each[1].split.test] or servers:
-        report, target = (
-            require_test_rows(server, task.name).report(model, serving),
-            model.task.target.name,
-        )
+        report = require_test_rows(server, task.name).report(model, serving)
+        target = model.task.target.name
         count = plural(report["test_rows"], "test row") + (
             f" labelled for {target}" if task.extra_targets else ""
         )

@@ -107,11 +107,10 @@ def publish(
     if (warning := _wait_for_delivery(control, before["name"])) is not None:
         out.note(f"warning: {warning}")
     where = f"{publisher['topic']} at {publisher['broker']}"
-    what = (
-        f"for rows that arrive under {publisher['topic']}/rows"
-        if listen
-        else "for the newest row of your file"
-    )
+    if listen:
+        what = f"for rows that arrive under {publisher['topic']}/rows"
+    else:
+        what = "for the newest row of your file"
     message = f"Publishing {before['name']} predictions {what} to {where}. Anyone with access to the broker can read them."
     if card.get("definitions", {}).get("where") and not listen:
         message += " This also covers rows that the task's --where excludes, and a prediction can reveal a row's values."

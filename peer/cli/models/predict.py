@@ -299,10 +299,8 @@ def evaluate(
         lines += align_columns(table)
     if loaded.task.has_target:
         fields, details = _evaluate_predictions(loaded.model, rows)
-        result, lines = (
-            result | fields | {"variant": loaded.model.about.get("variant", "shared")},
-            lines + details,
-        )
+        result = result | fields | {"variant": loaded.model.about.get("variant", "shared")}
+        lines = lines + details
     out.print_result(result, *lines)
     _note_model(out, loaded)
 
@@ -316,11 +314,9 @@ def _evaluate_predictions(model: Model, rows: Rows) -> tuple[dict[str, Any], lis
     from ...learning.validation import validate_risks
 
     comparison, classes = Comparison({"model": model}, rows, rows), model.task.target.classes
-    metrics, baseline, verdict = (
-        comparison.describe("model"),
-        comparison.describe("baseline"),
-        comparison.judge("model", "baseline"),
-    )
+    metrics = comparison.describe("model")
+    baseline = comparison.describe("baseline")
+    verdict = comparison.judge("model", "baseline")
     diagnostics = compute_diagnostics(comparison.predictions["model"], comparison.positive)
     positive = classes[comparison.positive] if len(classes) == 2 else None
     table = [
@@ -389,9 +385,8 @@ def _note_model(out: CommandOutput, loaded: StoredModel | ExportedModel) -> None
     if isinstance(loaded, StoredModel) and "variant" not in loaded.model.about:
         status = fetch_task_status(out.home, loaded)
         assessment = status and status.assessment
-        for advice in (
-            list_advice(loaded.task.name, unwrap_response(assessment), loaded.table.serving)
-            if assessment
-            else ()
-        ):
-            out.note(advice)
+        if assessment:
+            for advice in list_advice(
+                loaded.task.name, unwrap_response(assessment), loaded.table.serving
+            ):
+                out.note(advice)

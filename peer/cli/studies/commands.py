@@ -428,11 +428,10 @@ def log(name: str | None, number: int | None, answers: bool, outputs: tuple[Path
     for entry in entries:
         asked = "    –" if entry["at"] is None else format_time(entry["at"])
         lines.append(f"{entry['number']:>3}  {asked}  {entry['state']:8}  {entry['text']}")
-        table = (
-            [*align_columns(entry["display"]["table"]), entry["display"]["statistics"]]
-            if entry["display"]
-            else []
-        )
+        if entry["display"]:
+            table = [*align_columns(entry["display"]["table"]), entry["display"]["statistics"]]
+        else:
+            table = []
         lines += [f"     {line}" for line in (entry["error"], entry["why"], *table) if line]
     out.print_result({"questions": entries}, *(lines or ["No questions have been asked."]))
     if entries and not answers:
@@ -470,12 +469,11 @@ def review(name: str | None, numbers: tuple[int, ...], decline: bool, is_sure: b
     entries = [
         client.post(f"/questions/{number}/review", {"approve": not decline}) for number in chosen
     ]
-    out.print_result(
-        {"questions": entries},
-        f"{verb}d {plural(len(chosen), 'question')}."
-        if chosen
-        else "No question awaits your review.",
-    )
+    if chosen:
+        outcome = f"{verb}d {plural(len(chosen), 'question')}."
+    else:
+        outcome = "No question awaits your review."
+    out.print_result({"questions": entries}, outcome)
 
 
 @study.command(short_help="Remove a question from the queue.")

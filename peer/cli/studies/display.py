@@ -62,11 +62,8 @@ def wait_for_answer(
     out: CommandOutput, client: StudyClient, entry: dict[str, Any], timeout_s: float | None
 ) -> dict[str, Any]:
     default_s = math.inf if out.is_terminal else 120.0
-    with (
-        out.busy(f"question {entry['number']}: {entry['text']}")
-        if out.is_terminal
-        else nullcontext()
-    ):
+    label = f"question {entry['number']}: {entry['text']}"
+    with out.busy(label) if out.is_terminal else nullcontext():
         return client.wait(entry, default_s if timeout_s is None else timeout_s, out.note)
 
 
@@ -85,11 +82,10 @@ def format_columns(study: Mapping[str, Any]) -> list[str]:
         levels, kind = column["levels"], "number" if column["is_numeric"] else "category"
         values = ", ".join(levels[:MAX_LISTED_LEVELS])
         if len(levels) > MAX_LISTED_LEVELS:
-            values = (
-                ""
-                if column["is_numeric"]
-                else f"{values} and {len(levels) - MAX_LISTED_LEVELS} more"
-            )
+            if column["is_numeric"]:
+                values = ""
+            else:
+                values = f"{values} and {len(levels) - MAX_LISTED_LEVELS} more"
         if not values and column["low"] is not None:
             values = f"{column['low']:g} to {column['high']:g}"
         if unit := column["unit"]:
@@ -133,11 +129,10 @@ def print_answer(out: CommandOutput, entry: dict[str, Any], outputs: tuple[Path,
     out.print_info(*(["", *render_text(plot)] if plot else []), "", *display["footnotes"])
     for path in outputs:
         if path.suffix.lower() != ".svg":
-            path.write_bytes(
-                format_csv(answer).encode("utf-8-sig")
-                if path.suffix.lower() == ".csv"
-                else json.dumps(entry).encode()
-            )
+            if path.suffix.lower() == ".csv":
+                path.write_bytes(format_csv(answer).encode("utf-8-sig"))
+            else:
+                path.write_bytes(json.dumps(entry).encode())
         elif plot is not None:
             path.write_bytes(render_svg(plot).encode())
         else:

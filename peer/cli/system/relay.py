@@ -176,11 +176,10 @@ def serve(port: int) -> None:
                 ) from None
         others = tuple(broker for broker in before if not broker.is_own)
         # Reuse the certificate and password, so that existing clients only need the new port.
-        own = (
-            msgspec.structs.replace(own, url=f"mqtts://127.0.0.1:{port}")
-            if own is not None
-            else create_broker_credentials(out.home, port)
-        )
+        if own is not None:
+            own = msgspec.structs.replace(own, url=f"mqtts://127.0.0.1:{port}")
+        else:
+            own = create_broker_credentials(out.home, port)
         save_brokers(out.home, (*others, own))
         _reload_daemon(out.home)
     try:

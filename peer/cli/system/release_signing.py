@@ -164,11 +164,9 @@ def build(
     from ...software_updates.bundles import write_bundle
     from ...software_updates.publishing import collect_target, inspect_wheel, load_key
 
-    out, (version, store_format), (generation, keys_expire) = (
-        get_output(),
-        inspect_wheel(wheel),
-        _check_certified(key, keys),
-    )
+    out = get_output()
+    (version, store_format) = inspect_wheel(wheel)
+    (generation, keys_expire) = _check_certified(key, keys)
     _check_output(output := output or Path(f"{PRODUCT}-{version}.bundle"), wheel, key, keys)
     expires, targets, files = min(keys_expire, int(time.time()) + days * DAY_S), [], {}
     with TemporaryDirectory(prefix="chinwag-") as folder:

@@ -166,11 +166,10 @@ def show(is_system: bool) -> None:
             plan.text,
         )
         is_other = installer.has_service_file(_build_plan(out, not is_system))
-        out.next(
-            _format_command("show", not is_system)
-            if is_other
-            else _format_command("install", is_system)
-        )
+        if is_other:
+            out.next(_format_command("show", not is_system))
+        else:
+            out.next(_format_command("install", is_system))
         return
     starts = f"{plan.system} {'starts' if is_on else 'does not start'} this peer with the computer. {state} {plan.file} says:"
     out.print_result(result, starts, "", text)

@@ -82,11 +82,10 @@ def trust(fingerprint: str, auto: bool, all_platforms: bool, metered: bool, yes:
             "chinwag release keygen FILE",
             Exit.REFUSED,
         )
-    policy = (
-        "Releases are installed without asking."
-        if auto
-        else "Each installation needs your confirmation."
-    )
+    if auto:
+        policy = "Releases are installed without asking."
+    else:
+        policy = "Each installation needs your confirmation."
     _confirm(out, f"{CONSENT} {policy}", "Pin this key?", yes)
     installation = Installation(out.home)
     installation.delete("request")

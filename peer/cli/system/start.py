@@ -93,12 +93,10 @@ def reload() -> None:
 
     out = get_output()
     answer = Control.of(out.home).post("/reload")
-    out.print_result(
-        answer,
-        "The daemon applied the new settings."
-        if answer["changed"]
-        else "Nothing under [peer] in config.toml has changed.",
-    )
+    if answer["changed"]:
+        out.print_result(answer, "The daemon applied the new settings.")
+    else:
+        out.print_result(answer, "Nothing under [peer] in config.toml has changed.")
 
 
 def stop_daemon(control: Control) -> None:
@@ -131,13 +129,12 @@ def _run_in_foreground(
         from ...worker.free_memory import share_heap_between_threads
 
     share_heap_between_threads()
-    level = (
-        logging.DEBUG
-        if out.settings.verbosity
-        else logging.WARNING
-        if out.settings.is_quiet
-        else logging.INFO
-    )
+    if out.settings.verbosity:
+        level = logging.DEBUG
+    elif out.settings.is_quiet:
+        level = logging.WARNING
+    else:
+        level = logging.INFO
     configure_logging(is_json=out.is_json, level=level, file=home.log if own_log else None)
     out.print_info(*_format_banner(out, home, config))
     sys.stdout.flush()
@@ -159,11 +156,12 @@ def _format_banner(out: CommandOutput, home: Home, config: Config) -> list[str]:
     from ...home.store import read_saved
 
     identity = load_identity(home)
-    used = (
-        [c for c in choose_interfaces(read_interfaces(), config.peer.interfaces) if c.is_used]
-        if "mdns" in config.peer.discovery
-        else []
-    )
+    if "mdns" in config.peer.discovery:
+        used = [
+            c for c in choose_interfaces(read_interfaces(), config.peer.interfaces) if c.is_used
+        ]
+    else:
+        used = []
     where = (
         ", ".join(f"{c.interface.name} {c.networks[0].ip}" for c in used)
         or "no interface (see: chinwag doctor)"
@@ -172,11 +170,13 @@ def _format_banner(out: CommandOutput, home: Home, config: Config) -> list[str]:
         f"{open_task(stored.card)[1].name} ({stored.decision})"
         for stored in read_saved(home.path).tasks.values()
     ]
+    if "mdns" in config.peer.discovery:
+        discovery = f"looks for peers on: {where}"
+    else:
+        discovery = f"mDNS is off; dials {', '.join(config.peer.static) or 'nobody'}"
     return [
         f"{out.strong(config.peer.name)}  {format_short_id(identity.peer)}   home {home.path}",
-        f"  looks for peers on: {where}"
-        if "mdns" in config.peer.discovery
-        else f"  mDNS is off; dials {', '.join(config.peer.static) or 'nobody'}",
+        f"  {discovery}",
         f"  tasks: {', '.join(tasks) or 'none yet'}",
         *(f"  {line}" for line in _describe_interface_problems(config)),
         out.faint(

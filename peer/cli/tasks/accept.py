@@ -41,10 +41,8 @@ def accept_built_in(
         given = select_sheet(out, chosen["source"], chosen["sheet"])
         media = prepare_acceptance(out, card, given or _find_saved_source(out, card), chosen)
         chosen = media.options
-    mapping, source = (
-        parse_mapping(chosen["texts"], card),
-        select_sheet(out, chosen["source"], chosen["sheet"]),
-    )
+    mapping = parse_mapping(chosen["texts"], card)
+    source = select_sheet(out, chosen["source"], chosen["sheet"])
     fields = build_dataset_fields(source, chosen["test"], chosen["holdout"])
     fields |= {"at_once": True} if chosen["at_once"] else {}
     dataset = source or _find_saved_source(out, card)
@@ -153,11 +151,8 @@ def _preview_rows(
     task = extend_task(draft_from_card(card), proposal.classes, proposal.categories)
     try:
         source = require_source(out, source)
-        with (
-            out.progress(f"reading {source_label(source)}")
-            if is_large(source)
-            else nullcontext() as on_progress
-        ):
+        label = f"reading {source_label(source)}"
+        with out.progress(label) if is_large(source) else nullcontext() as on_progress:
             return [
                 *format_row_preview(
                     task, source, load_mapping(out.home, card) | mapping, on_progress

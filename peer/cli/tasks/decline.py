@@ -64,10 +64,9 @@ def decline(task: str | None, forever: bool, undo: bool) -> None:
         )
     else:
         answer = control.post(f"/tasks/{quote_segment(task)}/decline", {"forever": forever})
-        message = (
-            f"All requests from the author of {task} are now hidden."
-            if forever
-            else f"Declined {task} for now."
-        )
+        if forever:
+            message = f"All requests from the author of {task} are now hidden."
+        else:
+            message = f"Declined {task} for now."
         out.print_result(answer, message)
         out.next(f"chinwag task decline --undo {shlex.quote(task)}", "to be asked again")

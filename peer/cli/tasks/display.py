@@ -42,11 +42,10 @@ def format_acceptance(report: dict[str, Any]) -> list[str]:
     """
     if "train_rows" not in report:
         return []
-    alone = (
-        f"; on its own, this device reaches {report['metric']} {format_score(report['alone'], report['metric'])}"
-        if report.get("alone") is not None
-        else ""
-    )
+    if report.get("alone") is not None:
+        alone = f"; on its own, this device reaches {report['metric']} {format_score(report['alone'], report['metric'])}"
+    else:
+        alone = ""
     summary = f"{plural(report['train_rows'], 'row')} to learn from, {report.get('test_rows') or 0:,} held out for scoring{alone}."
     return [summary, *report.get("notes", ())]
 
@@ -97,11 +96,10 @@ def format_task_card(out: CommandOutput, task: dict[str, Any]) -> list[str]:
     """
     thresholds = task["thresholds"]
     author = f" by {task.get('author_name') or task['author'][:8]}" if task.get("author") else ""
-    created = (
-        f", {time.strftime('%Y-%m-%d', time.localtime(task['created']))}"
-        if task.get("created")
-        else ""
-    )
+    if task.get("created"):
+        created = f", {time.strftime('%Y-%m-%d', time.localtime(task['created']))}"
+    else:
+        created = ""
     lines = [f"task {out.strong(task['name'])}{author}{created}"]
     if task.get("maintainer") not in (None, task.get("author")):
         lines.append(f"  {task['maintainer_name']} has taken it over.")
@@ -119,15 +117,14 @@ def format_task_card(out: CommandOutput, task: dict[str, Any]) -> list[str]:
         *_label_lines("ranges", ranges),
         f"  missing   values {_describe_missing_values(task)}",
         f"  requires  {plural(thresholds['min_rows'], 'row')} or more on a device, and {plural(thresholds['min_peers'], 'device')} or more",
-        *(
-            [f"  limit     {thresholds['max_rows']:,} rows per device"]
-            if thresholds.get("max_rows", NO_LIMIT) < NO_LIMIT
-            else []
-        ),
-        *([f"  updates   {task['updates']}"] if task.get("updates") else []),
-        f"  ends      {'closed by its author' if task.get('is_closed') else _format_end(task.get('ends'))}",
-        *_format_options(task),
     ]
+    if thresholds.get("max_rows", NO_LIMIT) < NO_LIMIT:
+        lines.append(f"  limit     {thresholds['max_rows']:,} rows per device")
+    if task.get("updates"):
+        lines.append(f"  updates   {task['updates']}")
+    end = "closed by its author" if task.get("is_closed") else _format_end(task.get("ends"))
+    lines.append(f"  ends      {end}")
+    lines += _format_options(task)
     if task.get("leaves"):
         first, *others = task.get("disclosure") or [task["leaves"]]
         lines += [f"  this device sends: {first}", *(f"    {sentence}" for sentence in others)]
@@ -155,16 +152,14 @@ def _describe_model(task: dict[str, Any]) -> str:
     if "forecast" in task:
         return _describe_forecast(task)
     model = task["model"]
-    kind = (
-        f"one of {len(task['classes'])} classes ({format_list(task['classes'], MAX_NAMES_SHOWN)})"
-        if task["classes"]
-        else "a number"
-    )
-    clauses = [
-        f"{task['target']}: {kind}, by {get_model_title(model)}"
-        if task["target"]
-        else get_model_title(model)
-    ]
+    if task["classes"]:
+        kind = f"one of {len(task['classes'])} classes ({format_list(task['classes'], MAX_NAMES_SHOWN)})"
+    else:
+        kind = "a number"
+    if task["target"]:
+        clauses = [f"{task['target']}: {kind}, by {get_model_title(model)}"]
+    else:
+        clauses = [get_model_title(model)]
     if (word := get_alpha_label(task)) is not None:
         clauses.append(f"{word} {task['alpha']:g}")
     clauses += [
@@ -182,13 +177,11 @@ def _describe_forecast(task: Mapping[str, Any]) -> str:
 
 
 def _format_setting(value: Any) -> str:
-    return (
-        ",".join(map(str, value))
-        if isinstance(value, list | tuple)
-        else f"{value:g}"
-        if isinstance(value, float)
-        else str(value)
-    )
+    if isinstance(value, list | tuple):
+        return ",".join(map(str, value))
+    if isinstance(value, float):
+        return f"{value:g}"
+    return str(value)
 
 
 def _format_inputs(task: dict[str, Any]) -> list[str]:
@@ -210,11 +203,12 @@ def _format_inputs(task: dict[str, Any]) -> list[str]:
         if not c.get("source")
     ]
     value_type = "text" if any(c.get("is_category") for c in task["columns"]) else "numbers"
-    lines = (
-        [f"{plural(len(direct), 'column')} of {value_type}: {format_list(direct, MAX_NAMES_SHOWN)}"]
-        if direct
-        else []
-    )
+    if direct:
+        lines = [
+            f"{plural(len(direct), 'column')} of {value_type}: {format_list(direct, MAX_NAMES_SHOWN)}"
+        ]
+    else:
+        lines = []
     return [
         *lines,
         *(
@@ -260,13 +254,12 @@ def _format_end(ends: int | None) -> str:
 
 def _format_column(column: dict[str, Any]) -> str:
     low, high = column.get("low"), column.get("high")
-    bounds = (
-        f" {low:g} to {high:g}"
-        if low is not None and high is not None
-        else f" from {low:g}"
-        if low is not None
-        else ""
-    )
+    if low is not None and high is not None:
+        bounds = f" {low:g} to {high:g}"
+    elif low is not None:
+        bounds = f" from {low:g}"
+    else:
+        bounds = ""
     bounds = bounds or (f" up to {high:g}" if high is not None else "")
     unit = column.get("unit") or ""
     unit = f" {unit}" if unit and unit not in re.split(r"[\s_()\[\]]+", column["name"]) else ""
@@ -278,11 +271,10 @@ def _describe_missing_values(task: dict[str, Any]) -> str:
     allowed = [c for c in columns if c.get("is_gappy") or c.get("texts")]
     if not allowed:
         return "are not allowed in any column"
-    where = (
-        "in any column"
-        if len(allowed) == len(columns)
-        else f"in {format_list(list(dict.fromkeys(c.get('source') or c['name'] for c in allowed)), MAX_NAMES_SHOWN)}"
-    )
+    if len(allowed) == len(columns):
+        where = "in any column"
+    else:
+        where = f"in {format_list(list(dict.fromkeys(c.get('source') or c['name'] for c in allowed)), MAX_NAMES_SHOWN)}"
     filled = KINDS[task["model"]].gaps if any(c.get("is_gappy") for c in columns) else ""
     return f"are allowed {where}{filled}{'; in categorical columns they form a category' if any(c.get('texts') for c in columns) else ''}"
 

@@ -165,11 +165,10 @@ def revise(name: str, is_sure: bool, **changes: Any) -> None:
     )
     require_consent(out, is_sure, "Replace the task by this revision?")
     revised = control.post(f"/tasks/{card.id}/revise", changes)
-    answer = (
-        accept_task(out, control, revised["id"], card.name, {}, None, {})
-        if card.decision == "accepted"
-        else {}
-    )
+    if card.decision == "accepted":
+        answer = accept_task(out, control, revised["id"], card.name, {}, None, {})
+    else:
+        answer = {}
     result = answer | {
         "id": revised["id"],
         "supersedes": card.id,

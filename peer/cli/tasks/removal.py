@@ -129,8 +129,6 @@ def _is_unheard(status: Mapping[str, Any]) -> bool:
 
 
 def _is_removed(card: Mapping[str, Any], status: dict[str, Any]) -> bool:
-    return (
-        bool(status) and not status.get("is_included")
-        if card.get("updates")
-        else bool(status.get("is_forgotten"))
-    )
+    if card.get("updates"):
+        return bool(status) and not status.get("is_included")
+    return bool(status.get("is_forgotten"))

@@ -127,14 +127,13 @@ def _list_leaking_columns(
             raise click.UsageError(
                 f"--keep {name} has no effect. It applies to a column that a definition of the target would leave out."
             )
-    named = (
-        []
-        if definitions is None
-        else [
+    if definitions is None:
+        named = []
+    else:
+        named = [
             *(column.name for column in definitions.columns),
             *format_derived_columns(definitions),
         ]
-    )
     return [
         name for name in leaking if name in named and name not in (*chosen["keep"], *chosen["drop"])
     ]

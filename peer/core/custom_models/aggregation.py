@@ -65,12 +65,10 @@ class Aggregation:
         context: bytes = b"",
     ) -> None:
         assert owner.run.checkpoint is not None
-        self._owner, self.roster, self._update, self._before = (
-            owner,
-            roster,
-            update,
-            owner.run.checkpoint.progress,
-        )
+        self._owner = owner
+        self.roster = roster
+        self._update = update
+        self._before = owner.run.checkpoint.progress
         self._channel, self._sums = owner.channel, owner.channel.context.sums
         self.session = hashlib.sha256(
             b"chinwag round\0" + owner.run.task_id + update.base + roster.encode() + context
@@ -144,11 +142,9 @@ class Aggregation:
         """Return the members whose key or data this round's secure aggregation is still waiting
         for.
         """
-        return (
-            self._reduction.list_slowest()
-            if self._pending
-            else self._sums.get_missing(self.session)
-        )
+        if self._pending:
+            return self._reduction.list_slowest()
+        return self._sums.get_missing(self.session)
 
     def list_departed(self) -> list[PeerId]:
         """Return the peers that disconnected or abandoned this round's secure aggregation while
@@ -312,10 +308,6 @@ class Aggregation:
         return actions
 
     def check_egress(self, peer: PeerId, masked_input: bytes, now: Seconds) -> Refusal | None:
-        return (
-            None
-            if self._channel.release(
-                peer, "update", self.session, masked_input, now, is_masked=True
-            )
-            else Refusal("policy")
-        )
+        if self._channel.release(peer, "update", self.session, masked_input, now, is_masked=True):
+            return None
+        return Refusal("policy")

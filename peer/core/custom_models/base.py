@@ -70,12 +70,10 @@ class RoundProtocol(ABC):
     min_turn_s: ClassVar[float] = MIN_TURN_S
 
     def __init__(self, run: CustomRun, channel: Channel) -> None:
-        self.run, self.channel, self.task, self.settings = (
-            run,
-            channel,
-            run.definition,
-            run.definition.training,
-        )
+        self.run = run
+        self.channel = channel
+        self.task = run.definition
+        self.settings = run.definition.training
         self.me, self.random = channel.context.me, channel.context.random
         self.layout = Layout(self.task.tensors)
         self.transfers = Transfers(run, channel, self._on_download)
@@ -329,10 +327,8 @@ class RoundProtocol(ABC):
         the resulting actions.
         """
         run, gate = self.run, self.channel.context.gate
-        grant, denial = (
-            gate.grant(run),
-            gate.find_task_denial(run, now) if run.decision == "accepted" else None,
-        )
+        grant = gate.grant(run)
+        denial = gate.find_task_denial(run, now) if run.decision == "accepted" else None
         permissions = grant, denial, run.task_id in self.channel.context.table.closed
         if now < self.due and permissions == (self._grant, run.denial, run.is_closed):
             return []
@@ -548,11 +544,9 @@ class RoundProtocol(ABC):
         stored = Checkpoint(checkpoint.progress, state)
         latest = StoreCheckpoint(self.run.task_id, "latest", stored, private_rows)
         write = Persist((latest, *self._list_private_values()))
-        return (
-            [write, self._notify("run.finished", round=self._round)]
-            if self._is_finished
-            else [write]
-        )
+        if self._is_finished:
+            return [write, self._notify("run.finished", round=self._round)]
+        return [write]
 
     def save_if_best(self, progress: Progress) -> list[Action]:
         """Save the current weights as the best checkpoint if the training history `progress`

@@ -145,11 +145,9 @@ class Transfers:
             self._fail(peer, now + STALLED_RETRY_S)
             return []
         if download.offset < _count_values(model):
-            return (
-                self._request_window(download)
-                if download.offset and download.offset % WINDOW_VALUES == 0
-                else []
-            )
+            if download.offset and download.offset % WINDOW_VALUES == 0:
+                return self._request_window(download)
+            return []
         self._channel.extension.expected_bytes.pop((download.link.id, xid), None)
         del self.downloads[peer]
         if not self._on_model(peer, download.part, model):
@@ -210,10 +208,8 @@ class Transfers:
             self._end_upload(peer)
             self._uploads[peer] = Transfer(request.xid, link, request.part, now, model)
             model.readers += 1
-        upload, refusal = (
-            self._uploads.get(peer),
-            extension.send(link, ModelRefusal(xid=request.xid, task=request.task)),
-        )
+        upload = self._uploads.get(peer)
+        refusal = extension.send(link, ModelRefusal(xid=request.xid, task=request.task))
         if (
             upload is None
             or upload.model is None
@@ -221,10 +217,8 @@ class Transfers:
         ):
             return [refusal]
         values = upload.model.state.reshape(-1)[: _count_values(upload.model)]
-        upload.offset, upload.expires_at = (
-            min(request.offset + WINDOW_VALUES, len(values)),
-            now + UPLOAD_IDLE_S,
-        )
+        upload.offset = min(request.offset + WINDOW_VALUES, len(values))
+        upload.expires_at = now + UPLOAD_IDLE_S
         payloads = [] if request.offset else [upload.model.progress.encode()]
         payloads += [
             bytes(values[start : start + CHUNK_VALUES].data)
@@ -236,15 +230,13 @@ class Transfers:
         )
         if not is_allowed or upload.offset == len(values):
             self._end_upload(peer)
-        return (
-            [
+        if is_allowed:
+            return [
                 action
                 for payload in payloads
                 for action in extension.send_chunks(link, upload.xid, payload)
             ]
-            if is_allowed
-            else [refusal]
-        )
+        return [refusal]
 
     def _may_start(self, peer: PeerId, part: str, model: Checkpoint, now: Seconds) -> bool:
         """Return True if a peer may start downloading a model. It must take part in the task, and
@@ -266,8 +258,6 @@ def _count_values(model: Checkpoint) -> int:
     """Return the number of floats to send for a model checkpoint: its weights, plus the optimizer
     state while training is under way.
     """
-    return (
-        model.state.size
-        if model.progress.round and not model.progress.stopped
-        else model.state.shape[1]
-    )
+    if model.progress.round and not model.progress.stopped:
+        return model.state.size
+    return int(model.state.shape[1])

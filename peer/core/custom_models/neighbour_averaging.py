@@ -173,11 +173,9 @@ class MixingProtocol(RoundProtocol):
         )
 
     def _combine(self, models: list[Weights], centre: Weights) -> Weights:
-        return (
-            aggregate_robustly(models, centre, self.settings.attackers)
-            if len(models) > 1
-            else models[0]
-        )[None]
+        if len(models) > 1:
+            return aggregate_robustly(models, centre, self.settings.attackers)[None]
+        return models[0][None]
 
     def _summarize(self, summaries: list[RoundSummary]) -> RoundSummary:
         names, values = self._latest[self.me].names, []
@@ -239,11 +237,10 @@ class MixingProtocol(RoundProtocol):
         )
         is_initial = len(ranked) == 1 and ranked[0].round == self._round == 0
         if is_initial or len(ranked) > self.settings.attackers:
-            centre = (
-                self.run.checkpoint.state[0]
-                if self.run.checkpoint
-                else np.zeros_like(pull.models[0])
-            )
+            if self.run.checkpoint:
+                centre = self.run.checkpoint.state[0]
+            else:
+                centre = np.zeros_like(pull.models[0])
             previous_round = self._round
             self._set_checkpoint(
                 Checkpoint(
@@ -308,11 +305,10 @@ class GossipProtocol(MixingProtocol):
         peers = self.channel.peers
         active = [peer for peer, status in peers.items() if status.phase != "idle"]
         self._explain_wait(len(active) + 1, active)
-        recent = (
-            self._list_publishers(self._round + 1 - self.max_lag)
-            if len(active) + 1 >= self._quorum
-            else []
-        )
+        if len(active) + 1 >= self._quorum:
+            recent = self._list_publishers(self._round + 1 - self.max_lag)
+        else:
+            recent = []
         return [
             peer
             for peer in recent

@@ -218,11 +218,9 @@ class StepAggregation(Aggregation):
         )
 
     def list_slowest(self) -> list[PeerId]:
-        return (
-            self._reduction.list_slowest()
-            if self._has_total
-            else self._sums.get_missing(self.session)
-        )
+        if self._has_total:
+            return self._reduction.list_slowest()
+        return self._sums.get_missing(self.session)
 
     def _needs(self, member: PeerId, has_moved_on: bool) -> bool:
         if self._has_total:

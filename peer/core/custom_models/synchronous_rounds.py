@@ -102,9 +102,9 @@ class SynchronousProtocol(RoundProtocol):
             return actions
         sources = self._list_sources()
         if self.update is not None and (sources or self.update.base != self._digest):
-            self.update, self.run.notice = (
-                None,
-                "a round closed without this device; if that recurs, train fewer steps per round",
+            self.update = None
+            self.run.notice = (
+                "a round closed without this device; if that recurs, train fewer steps per round"
             )
             actions.append(self._notify("round.missed"))
         if sources:
@@ -303,10 +303,8 @@ class SynchronousProtocol(RoundProtocol):
         if (self.script == "absent" and self.update is None) or not (ready or self.update):
             self._deadline = None
             return False
-        has_quorum, outstanding = (
-            len(members) - (self.update is None) >= self._quorum,
-            self._list_outstanding(ready),
-        )
+        has_quorum = len(members) - (self.update is None) >= self._quorum
+        outstanding = self._list_outstanding(ready)
         # Without a quorum, giving up on a device helps only if another can take its place in the
         # sample.
         if self._has_deadline_passed(has_quorum, now) and (

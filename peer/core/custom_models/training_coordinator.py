@@ -105,11 +105,9 @@ class CustomModels(Extension):
             return [self.send(link, ModelRefusal(message.xid, message.task))]
         if isinstance(message, StepRequest):
             return [self.send(link, ModelRefusal(xid=message.xid, task=message.task))]
-        return (
-            [self.send(link, ModelRefusal(xid=message.xid, task=message.task))]
-            if isinstance(message, ModelRequest)
-            else []
-        )
+        if isinstance(message, ModelRequest):
+            return [self.send(link, ModelRefusal(xid=message.xid, task=message.task))]
+        return []
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
         return self._get_app(self.runs[result.task]).step_transfers.on_job_done(result, now)
@@ -166,21 +164,21 @@ class CustomModels(Extension):
         return [Persist(records), Notify("task.accepted", {"task": run.task.name})]
 
     def advance(self, now: Seconds) -> list[Action]:
-        return (
-            [action for run in self.runs.values() for action in self.get_protocol(run).advance(now)]
-            if self.runs
-            else []
-        )
+        if self.runs:
+            return [
+                action
+                for run in self.runs.values()
+                for action in self.get_protocol(run).advance(now)
+            ]
+        return []
 
     def is_idle(self, now: Seconds) -> bool:
         return all(now < self.get_protocol(run).due for run in self.runs.values())
 
     def next_deadline(self) -> float | None:
-        return (
-            min((self.get_protocol(run).due for run in self.runs.values()), default=math.inf)
-            if self.runs
-            else None
-        )
+        if self.runs:
+            return min((self.get_protocol(run).due for run in self.runs.values()), default=math.inf)
+        return None
 
     @property
     def wanted(self) -> Collection[PeerId]:

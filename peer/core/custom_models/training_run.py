@@ -308,11 +308,10 @@ def describe_terms(task: CustomTask) -> dict[str, str]:
         protocol.append(f"{settings.bits}-bit words")
     traffic = task.size * bytes_per_value
     if task.protocol == "synchronous":
-        roster = (
-            "a fixed roster"
-            if settings.fixed_roster
-            else f"{settings.fraction:.0%} of the devices per round"
-        )
+        if settings.fixed_roster:
+            roster = "a fixed roster"
+        else:
+            roster = f"{settings.fraction:.0%} of the devices per round"
         protocol += [settings.optimizer, f"{settings.bits}-bit words", roster]
     stops = [f"after {settings.rounds:,} rounds"]
     if settings.earlier_rounds:

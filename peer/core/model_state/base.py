@@ -102,12 +102,10 @@ class Part(ABC):
     """True if the model has changed since the last check for scoring."""
 
     def __init__(self, context: TaskContext, period_s: float | None, random: Random) -> None:
-        self._context, self._me, self._task_id, self._task = (
-            context,
-            context.me,
-            context.task_id,
-            context.task,
-        )
+        self._context = context
+        self._me = context.me
+        self._task_id = context.task_id
+        self._task = context.task
         self.manifest: Manifest = layout(context.task, self.name)
         self.schema = self.manifest.digest(context.task_id, self.name)
         self.rounds = self._create_rounds(period_s, random)

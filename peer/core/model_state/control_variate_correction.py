@@ -131,8 +131,6 @@ class DriftPart(AveragedPart):
         """Correction to subtract from the control variate, or None until the average converges."""
         if not self.weights.run.follows_epochs:
             return None
-        return (
-            compute_correction(self.mixed)
-            if self.mixed is not None and self.rounds.is_settled
-            else None
-        )
+        if self.mixed is not None and self.rounds.is_settled:
+            return compute_correction(self.mixed)
+        return None

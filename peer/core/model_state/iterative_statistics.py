@@ -77,11 +77,9 @@ class IterationParametersPart(Part):
     @property
     def published(self) -> KeepResult | None:
         epoch, parameters = self.statistics.epoch, self.statistics.parameters
-        return (
-            KeepResult(self._task_id, self.name, epoch, parameters, {})
-            if parameters is not None and epoch is not None
-            else None
-        )
+        if parameters is not None and epoch is not None:
+            return KeepResult(self._task_id, self.name, epoch, parameters, {})
+        return None
 
     def on_fetched(
         self, epoch: Epoch, arrays: Arrays, now: float, *, is_listening: bool

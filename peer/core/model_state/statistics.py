@@ -213,11 +213,9 @@ class StatisticsPart(AveragedPart):
         """Return the averaging period (epoch) to join: the neighbour's (`theirs`), or a new one if
         neither peer has started averaging.
         """
-        return (
-            self.next_epoch()
-            if self.is_taking_part and self._epoch.number == theirs.number == 0
-            else theirs
-        )
+        if self.is_taking_part and self._epoch.number == theirs.number == 0:
+            return self.next_epoch()
+        return theirs
 
     def get_prerequisite(self, epoch: Epoch) -> str | None:
         return None
@@ -309,10 +307,8 @@ class StatisticsPart(AveragedPart):
         """Return True if the running average has been through enough gossip steps and covers far
         more rows than the model in use.
         """
-        current, rows = (
-            pooled_rows(self.result.arrays) if self.result is not None else None,
-            pooled_rows(arrays),
-        )
+        current = pooled_rows(self.result.arrays) if self.result is not None else None
+        rows = pooled_rows(arrays)
         return (
             self.exchanges_in_epoch >= MIN_MIXING_EXCHANGES
             and rows is not None

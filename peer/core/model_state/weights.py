@@ -213,11 +213,9 @@ class WeightsPart(Part):
 
     @property
     def scale(self) -> KeepResult | None:
-        return (
-            self.preparation
-            if self.preparation is not None and is_shared(self.preparation)
-            else None
-        )
+        if self.preparation is not None and is_shared(self.preparation):
+            return self.preparation
+        return None
 
     @property
     def age(self) -> int:
@@ -343,10 +341,8 @@ class WeightsPart(Part):
             ):
                 self.weights = limit_amplification(self._task, self.weights, before, after)
                 self.average = limit_amplification(self._task, self.average, before, after)
-            self.weights, self.average = (
-                gossip_sgd.rescale_weights(self._task, w, before, after)
-                for w in (self.weights, self.average)
-            )
+            self.weights = gossip_sgd.rescale_weights(self._task, self.weights, before, after)
+            self.average = gossip_sgd.rescale_weights(self._task, self.average, before, after)
             self.control = gossip_sgd.rescale_control(self._task, self.control, before, after)
             if self._anchor.weights is not None:
                 self._anchor.weights = gossip_sgd.rescale_weights(
@@ -683,11 +679,9 @@ class WeightsPart(Part):
     def published(self) -> KeepResult | None:
         if self._previous_scaling:
             return None
-        return (
-            self.result
-            if self.result is not None and self.round > 0 and is_shared(self.result)
-            else None
-        )
+        if self.result is not None and self.round > 0 and is_shared(self.result):
+            return self.result
+        return None
 
     @property
     def has_plateaued(self) -> bool:

@@ -575,11 +575,9 @@ class View:
         """
         if not neighbour.dialable_addresses or neighbour.dialling.is_under_way:
             return math.inf
-        return (
-            math.inf
-            if self._next_address(neighbour)[0] in self._dialled
-            else neighbour.dialling.not_before
-        )
+        if self._next_address(neighbour)[0] in self._dialled:
+            return math.inf
+        return neighbour.dialling.not_before
 
     def _invalidate_caches(self) -> None:
         """Clear the caches after the set of neighbours or their tasks changes."""

@@ -239,11 +239,10 @@ class Reputation:
         """Return True, and count the rejection, if the member (or the host of an unauthenticated
         client) is banned.
         """
-        is_banned = (
-            self._members.is_banned(member, now)
-            if member is not None
-            else self._hosts.is_banned(host, now)
-        )
+        if member is not None:
+            is_banned = self._members.is_banned(member, now)
+        else:
+            is_banned = self._hosts.is_banned(host, now)
         self.refused["banned"] += is_banned
         return is_banned
 

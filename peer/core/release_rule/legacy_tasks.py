@@ -116,11 +116,10 @@ class LegacyTasks:
         Aggregations by other tasks on the same data file count too.
         """
         leading = self._find_leading_task(participation, part)
-        last = (
-            part.contributions.last
-            if leading is None
-            else part.contributions.follow(leading.contributions)
-        )
+        if leading is None:
+            last = part.contributions.last
+        else:
+            last = part.contributions.follow(leading.contributions)
         state = self._ledger.scopes.get(participation.task_id)
         if (
             last is not None

@@ -166,11 +166,10 @@ class StatementGossip(Extension):
                 continue
             del self._outgoing[subject]
             self._sequence = max(self._sequence + 1, int(now * 1000))
-            body = (
-                Statement(self._sequence, content)
-                if isinstance(content, Account)
-                else Statement(self._sequence, offer=content)
-            )
+            if isinstance(content, Account):
+                body = Statement(self._sequence, content)
+            else:
+                body = Statement(self._sequence, offer=content)
             self._own_cards[subject] = sign_card(
                 STATEMENT, body.encode(), self.context.membership.identity.key
             )
@@ -181,11 +180,9 @@ class StatementGossip(Extension):
         """Return the bytes of this device's latest announcement about a dataset or task
         (`subject`), for hashing in the audit log.
         """
-        return (
-            self._outgoing[subject].encode()
-            if subject in self._outgoing
-            else self._own_cards.get(subject, b"")
-        )
+        if subject in self._outgoing:
+            return self._outgoing[subject].encode()
+        return self._own_cards.get(subject, b"")
 
     # Other members' statements
 

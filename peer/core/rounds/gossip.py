@@ -123,20 +123,20 @@ class GossipRounds(Rounds):
         period_s = self.period_s
         if period_s is None:
             is_quick = self.exchange_s > 0.0 and not self.is_settled
-            period_s = (
-                min(max(self.exchange_s / DUTY_CYCLE, SHORTEST_PERIOD_S), USUAL_PERIOD_S)
-                if is_quick
-                else USUAL_PERIOD_S
-            )
+            if is_quick:
+                period_s = min(max(self.exchange_s / DUTY_CYCLE, SHORTEST_PERIOD_S), USUAL_PERIOD_S)
+            else:
+                period_s = USUAL_PERIOD_S
         return max(period_s, 2 * self.exchange_s)
 
     def _period(self) -> float:
         usual = self._usual()
-        quiet = (
-            min(usual * 2.0 ** min(self.still - CONVERGED_AFTER, 20), max(usual, QUIET_PERIOD_S))
-            if self.is_settled
-            else usual
-        )
+        if self.is_settled:
+            quiet = min(
+                usual * 2.0 ** min(self.still - CONVERGED_AFTER, 20), max(usual, QUIET_PERIOD_S)
+            )
+        else:
+            quiet = usual
         shortest = self.slowdown * (self.period_s or USUAL_PERIOD_S)
         return max(quiet, shortest) * (1 + JITTER * (2 * self.random.random() - 1))
 

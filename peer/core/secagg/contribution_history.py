@@ -117,11 +117,9 @@ class ContributionHistory:
         """The id of this device's last secure aggregation session, or None if there is none or the
         local data has changed since.
         """
-        return (
-            self._entries[-1].epoch
-            if self._entries and self._entries[-1].rows == self._rows
-            else None
-        )
+        if self._entries and self._entries[-1].rows == self._rows:
+            return self._entries[-1].epoch
+        return None
 
     @cached_property
     def number(self) -> int:
@@ -151,11 +149,9 @@ class ContributionHistory:
         Return the sentinel `NEITHER` if that task has not aggregated the file's current contents.
         """
         is_same = leading.epoch is not None and self.own is not None and leading.own is not None
-        return (
-            leading.last or NEITHER
-            if is_same and self.own["version"] == leading.own["version"]  # type: ignore[index]
-            else NEITHER
-        )
+        if is_same and self.own["version"] == leading.own["version"]:  # type: ignore[index]
+            return leading.last or NEITHER
+        return NEITHER
 
     @cached_property
     def is_again(self) -> bool:

@@ -104,10 +104,8 @@ class SecureWeights(Part):
         """
         scale = self.statistics.result
         assert scale is not None
-        self.result, self.has_new_model = (
-            KeepResult(self._task_id, self.name, scale.epoch, weights, dict(scale.facts)),
-            True,
-        )
+        self.result = KeepResult(self._task_id, self.name, scale.epoch, weights, dict(scale.facts))
+        self.has_new_model = True
         return self.result
 
     @property

@@ -162,11 +162,9 @@ class SecAggCoordinator:
     def on_hello(self, link: Link, now: Seconds) -> list[Action]:
         assert link.peer is not None
         self._now = now
-        return (
-            self._apply_effects(self._sums.peer_connected(link.id, link.peer, now), now)
-            if supports_secagg(link)
-            else []
-        )
+        if supports_secagg(link):
+            return self._apply_effects(self._sums.peer_connected(link.id, link.peer, now), now)
+        return []
 
     def link_lost(self, link: LinkId, now: Seconds) -> list[Action]:
         return self._apply_effects(self._sums.link_lost(link, now), now)
@@ -347,11 +345,9 @@ class SecAggCoordinator:
             or participation.task.uses_ledger
             or self.legacy.shares_protected_rows(participation)
         ):
-            return (
-                self.approve_in_advance(task, now)
-                if self._me in self.ledger.get_latest(task)[1]
-                else []
-            )
+            if self._me in self.ledger.get_latest(task)[1]:
+                return self.approve_in_advance(task, now)
+            return []
         return self._apply_effects(self._sums.leave(task), now)
 
     def approve_in_advance(self, task: TaskId, now: Seconds) -> list[Action]:
@@ -359,11 +355,9 @@ class SecAggCoordinator:
         next aggregate requires it.
         """
         card = self._tasks[task].task if task in self._tasks else None
-        return (
-            self.ledger.approve_in_advance(task, now)
-            if card is not None and card.uses_ledger and card.epsilon is None
-            else []
-        )
+        if card is not None and card.uses_ledger and card.epsilon is None:
+            return self.ledger.approve_in_advance(task, now)
+        return []
 
     def describe(
         self, participation: Participation, status: dict[str, Any], now: Seconds
@@ -447,11 +441,10 @@ class SecAggCoordinator:
             status == Status.READY
             or self._ledger_tasks.get_tracker(participation).subtraction is not None
         )
-        actions = (
-            []
-            if may_continue
-            else self._apply_effects(self._sums.abort(task, "this device withdrew", now), now)
-        )
+        if may_continue:
+            actions = []
+        else:
+            actions = self._apply_effects(self._sums.abort(task, "this device withdrew", now), now)
         actions += self.ledger.advance(now)
         if records := self._ledger_tasks.get_tracker(participation).update_wait(now):
             actions.append(Persist(tuple(records)))
@@ -731,11 +724,9 @@ class SecAggCoordinator:
         """Submit this device's held-out scores of the newly trained model to secure aggregation, if
         they are ready.
         """
-        task, scores, result = (
-            participation.task_id,
-            participation.parts.get("evaluation"),
-            part.result,
-        )
+        task = participation.task_id
+        scores = participation.parts.get("evaluation")
+        result = part.result
         if (
             not isinstance(scores, SecureEvaluation)
             or part.is_aggregating

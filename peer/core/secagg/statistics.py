@@ -198,11 +198,9 @@ class SecureStatistics(StatisticsPart):
         records = super().on_fetched(epoch, arrays, now, is_listening=is_listening)
         if records:
             self.group_totals.put(ROOT_GROUP, epoch, arrays)
-        return (
-            [*records, *self.contributions.mark_aggregated()]
-            if records and epoch == self.contributions.epoch
-            else records
-        )
+        if records and epoch == self.contributions.epoch:
+            return [*records, *self.contributions.mark_aggregated()]
+        return records
 
     def _is_possible(self, epoch: Epoch, arrays: Arrays) -> bool:
         """Return False for a fetched aggregate that cannot be right. A member that does not check
@@ -273,11 +271,10 @@ class SecureStatistics(StatisticsPart):
         """Adopt the securely aggregated `mean` over `peers` devices as the model's statistics, and
         return the record to persist.
         """
-        groups = (
-            {}
-            if self.group_totals.in_use == [ROOT_GROUP]
-            else {"groups": len(self.group_totals.in_use)}
-        )
+        if self.group_totals.in_use == [ROOT_GROUP]:
+            groups = {}
+        else:
+            groups = {"groups": len(self.group_totals.in_use)}
         facts = {
             "is_settled": True,
             "exchanges": 1,
@@ -401,8 +398,6 @@ class SecureEvaluation(EvaluationPart):
         return [self._make_state_record()]
 
     def summary(self) -> dict[str, Any] | None:
-        return (
-            evaluation.summarize_evaluation(self._task, self.mixed)
-            if self.mixed is not None
-            else None
-        )
+        if self.mixed is not None:
+            return evaluation.summarize_evaluation(self._task, self.mixed)
+        return None

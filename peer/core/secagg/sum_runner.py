@@ -133,11 +133,9 @@ class SumRunner:
 
     def on_hello(self, link: Link, now: Seconds) -> list[Action]:
         assert link.peer is not None
-        return (
-            self._apply_effects(self._sums.peer_connected(link.id, link.peer), now)
-            if has_capability(link, STEPS)
-            else []
-        )
+        if has_capability(link, STEPS):
+            return self._apply_effects(self._sums.peer_connected(link.id, link.peer), now)
+        return []
 
     def link_lost(self, link: LinkId, now: Seconds) -> list[Action]:
         return self._apply_effects(self._sums.link_lost(link, now), now)

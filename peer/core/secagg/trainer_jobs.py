@@ -42,12 +42,10 @@ class StepJobs:
     def __init__(
         self, owner: bytes, job: str, session: bytes, settings: Mapping[str, Any] | None = None
     ) -> None:
-        self._owner, self._job, self._session, self._settings = (
-            TaskId(owner),
-            job,
-            session,
-            settings or {},
-        )
+        self._owner = TaskId(owner)
+        self._job = job
+        self._session = session
+        self._settings = settings or {}
         self.completed = 0
         """Number of totals passed to the algorithm so far."""
 

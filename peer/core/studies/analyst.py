@@ -206,18 +206,14 @@ class Analyst:
         is_affordable = (
             self._member.find_budget_problem(self._member.get_cost(number) + checkpoint.rho) is None
         )
-        return (
-            None
-            if is_affordable and now >= self.resume_by.setdefault(number, now + RESUME_WAIT_S)
-            else _select_wait(absent)
-        )
+        if is_affordable and now >= self.resume_by.setdefault(number, now + RESUME_WAIT_S):
+            return None
+        return _select_wait(absent)
 
     def _plan(self, number: int, now: Seconds) -> Attempt | Wait:
-        log, is_partial, is_discovery = (
-            self._log,
-            self._log.questions[number].is_partial,
-            self._log.is_discovery(number),
-        )
+        log = self._log
+        is_partial = self._log.questions[number].is_partial
+        is_discovery = self._log.is_discovery(number)
         if self._context.gate.paused_since is not None:
             return Wait("paused", (self._context.me,))
         candidates = log.cohort

@@ -68,11 +68,9 @@ def accept(
     is_optional = (
         is_optional and not card.epsilon and not card.is_per_site
     ) or log.record.decision == "optional"
-    log.record.decision, log.record.enrolment, log.record.grant_name = (
-        "optional" if is_optional else "accepted",
-        enrolment,
-        grant.name,
-    )
+    log.record.decision = "optional" if is_optional else "accepted"
+    log.record.enrolment = enrolment
+    log.record.grant_name = grant.name
     actions = [
         Persist((KeepGrant(log.id, grant),)),
         *member.reset_dataset(now),
@@ -161,11 +159,10 @@ def find_repeat(member: Member, question: Question) -> int | None:
             and not log.is_discovery(number)
         )
         # Under per-site, a repeat is how the analyst gets a returning site into an answer.
-        is_complete = (
-            not entry.absent
-            if log.card.is_per_site
-            else question.is_partial or not earlier.is_partial
-        )
+        if log.card.is_per_site:
+            is_complete = not entry.absent
+        else:
+            is_complete = question.is_partial or not earlier.is_partial
         if is_current and is_complete:
             return number
     return None

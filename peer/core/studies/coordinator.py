@@ -218,11 +218,9 @@ class Studies(Extension):
         del self._incoming[link.id, xid]
         member = self.members[message.study]
         member.is_dirty = True
-        return (
-            member.log.finish(message.number, bytes(content), None, message.members)
-            if message.number in member.log.unfinished
-            else []
-        )
+        if message.number in member.log.unfinished:
+            return member.log.finish(message.number, bytes(content), None, message.members)
+        return []
 
     def on_command(self, command: ExtensionCommand, now: Seconds) -> list[Action]:
         """Execute the owner's command to create, accept, leave or close a study, or to ask, review
@@ -273,11 +271,10 @@ class Studies(Extension):
             # The ledger and the budgets announce no changes, so waiting questions are reconsidered
             # after every event.
             if is_due or member.is_dirty or (member.state.queue and not member.is_running):
-                actions += (
-                    self._lead(member, self.analysts[study], now)
-                    if study in self.analysts
-                    else self._report(member, now)
-                )
+                if study in self.analysts:
+                    actions += self._lead(member, self.analysts[study], now)
+                else:
+                    actions += self._report(member, now)
                 member.is_dirty = False
         return actions + self.router.flush(now)
 
@@ -505,11 +502,10 @@ class Studies(Extension):
             if (report := analyst.reports.get(peer)) is None:
                 continue
             is_enrolled = report.decision in TAKING_PART
-            shown = (
-                state
-                if is_enrolled
-                else StudyState(log.id, state.is_closed, False, (), state.version)
-            )
+            if is_enrolled:
+                shown = state
+            else:
+                shown = StudyState(log.id, state.is_closed, False, (), state.version)
             if shown.unreadable is not None and get_revision(log, peer) < 3:
                 # An earlier release would close the connection on the unknown field.
                 shown = replace(shown, unreadable=None)

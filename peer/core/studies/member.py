@@ -157,11 +157,10 @@ class Member:
             if not attempt.replayed:
                 actions += self.log.save_checkpoint(attempt.number, Checkpoint())
             self.session = QuerySession(self, attempt)
-            actions += (
-                self.session.open(now)
-                if self._may_join(attempt)
-                else self.session.on_abort("this device may not take part", now)
-            )
+            if self._may_join(attempt):
+                actions += self.session.open(now)
+            else:
+                actions += self.session.on_abort("this device may not take part", now)
         return actions
 
     def _is_participant(self, attempt: Attempt) -> bool:
@@ -284,11 +283,9 @@ class Member:
         """Build the message that tells the querying device whether this device has consented and
         which queries it is ready to answer.
         """
-        log, session, number = (
-            self.log,
-            self.session if not self.is_running else None,
-            self.discovery,
-        )
+        log = self.log
+        session = self.session if not self.is_running else None
+        number = self.discovery
         queue = tuple(
             Readiness(k, self.get_readiness(k)) for k in self.state.queue if k in log.entries
         )
@@ -348,34 +345,30 @@ class Member:
         query with this sequence number.
         """
         epsilon, completed = self.log.card.epsilon, self.log.entries[number].checkpoint.rho
-        return (
-            max(
+        if epsilon:
+            return max(
                 (self.log.questions[number].share or 0.0) * epsilon_to_rho(epsilon) - completed, 0.0
             )
-            if epsilon
-            else 0.0
-        )
+        return 0.0
 
     def get_unspent(self) -> float:
         """Return the study's remaining differential privacy budget (zCDP rho), or 0 if it does not
         use differential privacy.
         """
         epsilon = self.log.card.epsilon
-        return (
-            max(epsilon_to_rho(epsilon) - self.context.gate.budgets.get_spent(self.log.id), 0.0)
-            if epsilon
-            else 0.0
-        )
+        if epsilon:
+            return max(
+                epsilon_to_rho(epsilon) - self.context.gate.budgets.get_spent(self.log.id), 0.0
+            )
+        return 0.0
 
     def find_budget_problem(self, rho: float) -> BudgetExceeded | None:
         """Return an error if the privacy cost `rho` (zCDP) exceeds the study's remaining budget or
         the owner's limit, otherwise None.
         """
-        epsilon, enrolment, budgets = (
-            self.log.card.epsilon,
-            self.log.record.enrolment,
-            self.context.gate.budgets,
-        )
+        epsilon = self.log.card.epsilon
+        enrolment = self.log.record.enrolment
+        budgets = self.context.gate.budgets
         if epsilon is None or enrolment is None:
             return None
         if rho > self.get_unspent() + ROUNDING * epsilon_to_rho(epsilon):

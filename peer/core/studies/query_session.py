@@ -53,12 +53,10 @@ class QuerySession:
     """
 
     def __init__(self, member: SessionOwner, attempt: Attempt) -> None:
-        self._member, self._context, self._log, self.attempt = (
-            member,
-            member.context,
-            member.log,
-            attempt,
-        )
+        self._member = member
+        self._context = member.context
+        self._log = member.log
+        self.attempt = attempt
         self._sums = member.sums
         self._enrolment = (
             self._log.record.enrolment if self._context.me in attempt.members else None
@@ -176,11 +174,12 @@ class QuerySession:
             self._log.analyst,
         ]
         role = order.index(self._context.me)
-        key = (
-            self._sums.get_keys(self.id).derive_key(PeerId(order[1 - role]), b"threshold" + self.id)
-            if role < 2
-            else b""
-        )
+        if role < 2:
+            key = self._sums.get_keys(self.id).derive_key(
+                PeerId(order[1 - role]), b"threshold" + self.id
+            )
+        else:
+            key = b""
         return {"role": role, "key": key}
 
     def _contribute(self, step: Step, now: Seconds) -> list[Action]:

@@ -222,22 +222,18 @@ class StudyLog:
         elif is_computed:
             entry.snapshot = self.snapshot
             entry.absent = tuple(peer for peer in self.cohort if peer not in members)
-        entry.answer, entry.error, entry.members, entry.version = (
-            answer,
-            error,
-            members,
-            self.record.version,
-        )
+        entry.answer = answer
+        entry.error = error
+        entry.members = members
+        entry.version = self.record.version
         entry.checkpoint = Checkpoint()
         self.unfinished.discard(number)
         return self.persist_entry(number)
 
     def _index(self, entry: LogEntry) -> None:
         number = len(self.entries) + 1
-        self.entries[number], self.questions[number] = (
-            entry,
-            decode(Question, decode(Signed, entry.signed).body),
-        )
+        self.questions[number] = decode(Question, decode(Signed, entry.signed).body)
+        self.entries[number] = entry
         self.asked += not self.is_discovery(number)
         if not entry.is_finished:
             self.unfinished.add(number)

@@ -63,11 +63,9 @@ class TaskLifecycle(Extension):
         self._commands = commands
         self.versions = MemberVersions(context.links, context.view, saved)
         self._board = NoticeBoard(saved)
-        self._table, self._tasks, self._lineage = (
-            context.table,
-            context.table.supported,
-            context.table.lineage,
-        )
+        self._table = context.table
+        self._tasks = context.table.supported
+        self._lineage = context.table.lineage
         self._applied = (-1, -1)
         """The numbers of tasks and revocations when all notices were last applied."""
         self._was_paused = False
@@ -170,13 +168,12 @@ class TaskLifecycle(Extension):
         if not records:
             return adopted
         is_withheld = source is None and self.context.gate.paused_since is not None
-        forwarded = (
-            []
-            if is_withheld
-            else self._send_notices(
+        if is_withheld:
+            forwarded = []
+        else:
+            forwarded = self._send_notices(
                 [link for link in self.links.values() if link is not source], cards
             )
-        )
         changes = [Notify("task.changed", {"id": task.hex()}) for task in sorted(tasks)]
         return merge_persists(
             [
@@ -230,11 +227,9 @@ class TaskLifecycle(Extension):
         task_id = self._lineage.find_newest(arguments["task"])
         participation = self._tasks.get(task_id)
         if verb == "excuse":
-            return (
-                []
-                if participation is None
-                else self._excuse(participation, arguments["is_excused"], now)
-            )
+            if participation is None:
+                return []
+            return self._excuse(participation, arguments["is_excused"], now)
         # Tasks of every kind can be closed and taken over.
         known = self._table.get(task_id) if verb in ("close", "take-over") else participation
         if known is None:
@@ -250,11 +245,9 @@ class TaskLifecycle(Extension):
             )
         if verb == "declare":
             problem = self._check_cluster(self._tasks[task_id], arguments["cluster"])
-            return (
-                _refuse(problem)
-                if problem
-                else self._declare(self._tasks[task_id], arguments["cluster"], now)
-            )
+            if problem:
+                return _refuse(problem)
+            return self._declare(self._tasks[task_id], arguments["cluster"], now)
         if verb == "start" and (ended := self._exchanges.secagg.end_wait(task_id)):
             # Any member can end the wait for absent devices, because the author may be among them.
             return ended
@@ -273,12 +266,11 @@ class TaskLifecycle(Extension):
             )
         if maintainer != self.context.me:
             return _refuse(f"only {author_name}, the author of {task.name}, can {verb} it")
-        changes = (
-            {"is_started": True}
-            if verb == "start"
-            else {"is_closed": True, "successor": arguments.get("successor")}
-        )
-        return self._add_notices([self._sign(known, now, **changes)], None, now)
+        if verb == "start":
+            notice = self._sign(known, now, is_started=True)
+        else:
+            notice = self._sign(known, now, is_closed=True, successor=arguments.get("successor"))
+        return self._add_notices([notice], None, now)
 
     def _get_notice(self, task: bytes, signer: bytes) -> TaskNotice:
         return self._board.get(task).get(PeerId(signer)) or TaskNotice(task, 0)
@@ -333,11 +325,9 @@ class TaskLifecycle(Extension):
             self._sign_task(assign_cluster(participation.original_id, task, cluster))
         except WireError as error:
             return f"the cluster's name cannot be used ({error})"
-        return (
-            "this device has reached its limit on the number of tasks"
-            if self._table.is_full
-            else None
-        )
+        if self._table.is_full:
+            return "this device has reached its limit on the number of tasks"
+        return None
 
     def _declare(
         self, participation: Participation, cluster: str | None, now: Seconds
@@ -492,11 +482,10 @@ class TaskLifecycle(Extension):
             if current.original_id != original.task_id:
                 continue
             closer = self._board.find_closer(original.task_id, original.task.author)
-            actions += (
-                self._amend(original, current, now)
-                if closer is None
-                else self._close(current, closer, now)
-            )
+            if closer is None:
+                actions += self._amend(original, current, now)
+            else:
+                actions += self._close(current, closer, now)
         self._update_flags()
         return actions
 
@@ -523,11 +512,10 @@ class TaskLifecycle(Extension):
                 self._table.add(record, task, Saved())
             new = self._tasks[record.task]
             actions.append(Persist((replace(record, decision=new.decision),)))
-            actions += (
-                self._move(current, new, now)
-                if is_move
-                else self._supersede(current, new, now, keeps_consent=True)
-            )
+            if is_move:
+                actions += self._move(current, new, now)
+            else:
+                actions += self._supersede(current, new, now, keeps_consent=True)
             current = new
         current.other_clusters = self._list_other_clusters(
             original.task_id, merged, current.task.cluster
@@ -567,11 +555,9 @@ class TaskLifecycle(Extension):
         accepted.
         """
         grant = self.context.gate.get_restrictions(old.task_id)
-        return (
-            [self.context.gate.allow(new, grant, now)]
-            if grant is not None and grant.is_whole and new.decision != "accepted"
-            else []
-        )
+        if grant is not None and grant.is_whole and new.decision != "accepted":
+            return [self.context.gate.allow(new, grant, now)]
+        return []
 
     def _close(self, current: Participation, closer: PeerId, now: Seconds) -> list[Action]:
         """End a task that the maintainer `closer` has closed, and switch to its successor if that

@@ -99,13 +99,11 @@ class Participation:
         random: Random,
         saved: Saved,
     ):
-        self._me, self.task_id, self.card, self.task, self.decision = (
-            me,
-            task_id,
-            card,
-            task,
-            decision,
-        )
+        self._me = me
+        self.task_id = task_id
+        self.card = card
+        self.task = task
+        self.decision = decision
         states = {part: state for (t, part), state in saved.states.items() if t == task_id}
         results = {part: r for (t, part), r in saved.results.items() if t == task_id}
         self.parts: dict[str, Part] = {}
@@ -409,10 +407,8 @@ class Participation:
         """Return the identifier of the next averaging period (epoch), and clear the scheduled
         restart.
         """
-        epoch, skipped = (
-            self.statistics.next_epoch(),
-            self._random.randrange(EPOCH_SKIP_RANGE) if self._is_own else 0,
-        )
+        epoch = self.statistics.next_epoch()
+        skipped = self._random.randrange(EPOCH_SKIP_RANGE) if self._is_own else 0
         self.drop_request()
         return Epoch(epoch.number + skipped, epoch.starter)
 
@@ -491,11 +487,9 @@ class Participation:
             self.file_problem = event.error
             self.problem = event.error
             self.problem_next = event.facts.get("next")
-            return (
-                []
-                if is_known
-                else [self._notify("task.failed", error=event.error, next=self.problem_next)]
-            )
+            if is_known:
+                return []
+            return [self._notify("task.failed", error=event.error, next=self.problem_next)]
         earlier_problem = self.file_problem
         self.file_problem = event.facts.get("file_problem")
         is_unchanged = (
@@ -688,11 +682,10 @@ class Participation:
             or now < self._fetch_at
         ):
             return False
-        is_content = (
-            self._asked >= CATCH_UP_FETCHES and self.statistics.is_counted
-            if self.task.has_private_sums
-            else True
-        )
+        if self.task.has_private_sums:
+            is_content = self._asked >= CATCH_UP_FETCHES and self.statistics.is_counted
+        else:
+            is_content = True
         if self.has_rows and (self.statistics.is_shared or self.is_in_training_run) and is_content:
             self._fetch_at = 0.0
             return False
@@ -711,17 +704,15 @@ class Participation:
         if self.decision == "left":
             self._fetch_at = self.unlearning.schedule_poll(now)
             return [Subject(self.task_id, self.statistics.name)]
-        longest_s = (
-            MAX_CATCH_UP_INTERVAL_S
-            if self.has_rows and self.statistics.is_shared
-            else MAX_FETCH_INTERVAL_S
-        )
+        if self.has_rows and self.statistics.is_shared:
+            longest_s = MAX_CATCH_UP_INTERVAL_S
+        else:
+            longest_s = MAX_FETCH_INTERVAL_S
         is_listener = self.statistics.is_shared and not self.has_rows
-        wait_s = (
-            LISTEN_EVERY_S
-            if is_listener
-            else min(MIN_FETCH_INTERVAL_S * 2.0**self._asked, longest_s)
-        )
+        if is_listener:
+            wait_s = LISTEN_EVERY_S
+        else:
+            wait_s = min(MIN_FETCH_INTERVAL_S * 2.0**self._asked, longest_s)
         self._asked = min(self._asked + 1, 16)
         self._fetch_at = now + wait_s
         return [Subject(self.task_id, name) for name, part in self.parts.items() if part.is_fetched]
@@ -742,24 +733,23 @@ class Participation:
         if self.decision == "left":
             return self._observe_unlearning(epoch)
         records = self.parts[part].on_fetched(epoch, arrays, now, is_listening=not self.has_rows)
-        return (
-            [Persist(tuple(records)), self._notify("result.fetched", epoch=epoch.number, part=part)]
-            if records
-            else []
-        )
+        if records:
+            return [
+                Persist(tuple(records)),
+                self._notify("result.fetched", epoch=epoch.number, part=part),
+            ]
+        return []
 
     def _on_group_total(self, group: str, epoch: Epoch, arrays: Arrays) -> list[Action]:
         if self.decision != "accepted" or not isinstance(part := self.statistics, SecureStatistics):
             return []
         records = part.store_group_total(group, epoch, arrays)
-        return (
-            [
+        if records:
+            return [
                 Persist(tuple(records)),
                 self._notify("total.fetched", epoch=epoch.number, group=group),
             ]
-            if records
-            else []
-        )
+        return []
 
     def on_total_announced(self, group: str, epoch: Epoch) -> list[Action]:
         """Notify the owner that unlearning is complete if a newly announced secure aggregate no

@@ -118,11 +118,10 @@ class ScoreTracker:
         """
         self._is_under_way = False
         if event.error is not None:
-            self._pending_evaluation = (
-                (self._epoch, {})
-                if self._epoch is not None and self._task.has_private_sums
-                else None
-            )
+            if self._epoch is not None and self._task.has_private_sums:
+                self._pending_evaluation = (self._epoch, {})
+            else:
+                self._pending_evaluation = None
             return [self._notify("task.failed", error=event.error)]
         if event.facts["now"] is None:
             # This device has no labels for the first of several targets.

@@ -155,6 +155,9 @@ def describe(task_id: bytes, task: Task) -> dict[str, Any]:
     """
     record = derive_task_record(task)
     details = record.list_details()
+    target_range = [task.target.low, task.target.high]
+    has_structure = task.has_submodels or task.cluster_names
+    extra_targets = [target.name for target in task.extra_targets or ()]
     return {
         "id": task_id.hex(),
         "name": task.name,
@@ -168,9 +171,7 @@ def describe(task_id: bytes, task: Task) -> dict[str, Any]:
         "settings": settings_of(task),
         "is_evaluated": bool(task.is_evaluated),
         "target": task.target.name,
-        **(
-            {} if task.target.low is None else {"target_range": [task.target.low, task.target.high]}
-        ),
+        **({} if task.target.low is None else {"target_range": target_range}),
         "classes": list(task.target.classes),
         "thresholds": thresholds(task),
         "encoding": task.encoding,
@@ -182,20 +183,12 @@ def describe(task_id: bytes, task: Task) -> dict[str, Any]:
         "updates": task.updates,
         "epsilon": task.epsilon,
         "min_version": task.min_version,
-        **(
-            {"structure": describe_structure(task)}
-            if task.has_submodels or task.cluster_names
-            else {}
-        ),
+        **({"structure": describe_structure(task)} if has_structure else {}),
         **({"forecast": asdict(task.forecast)} if task.forecast else {}),
         **({"optional_columns": True} if task.optional_columns else {}),
         **({"cluster_names": list(task.cluster_names)} if task.cluster_names else {}),
         **({"cluster": task.cluster} if task.cluster else {}),
-        **(
-            {"extra_targets": [target.name for target in task.extra_targets]}
-            if task.extra_targets
-            else {}
-        ),
+        **({"extra_targets": extra_targets} if extra_targets else {}),
         **_describe_definitions(task),
         "is_extensible": bool(task.is_extensible),
         "accepts_proposals": accepts_classes(task)

@@ -158,11 +158,9 @@ class VerticalCoordinator(Extension):
             and consent.state == "accepted"
             and consent.revision != task.revisions.get(position)
         ):
-            task.revisions[position], task.is_training_due, task.error = (
-                consent.revision,
-                True,
-                None,
-            )
+            task.revisions[position] = consent.revision
+            task.is_training_due = True
+            task.error = None
         else:
             return []
         return self._save(task)
@@ -195,13 +193,11 @@ class VerticalCoordinator(Extension):
         """Sign and store the owner's consent to a vertical learning task. Accepting a task again
         retries training that has failed.
         """
-        task.decision, task.terms, task.table, task.error, task.is_training_due = (
-            "accepted",
-            terms,
-            table or task.table,
-            None,
-            task.is_lead,
-        )
+        task.decision = "accepted"
+        task.terms = terms
+        task.table = table or task.table
+        task.error = None
+        task.is_training_due = task.is_lead
         task.revisions[task.position] = task.revisions.get(task.position, 0) + 1
         task.report.pop("request", None)
         name_of = self.context.view.name
@@ -240,12 +236,10 @@ class VerticalCoordinator(Extension):
     def _extend(
         self, now: Seconds, task: VerticalTask, table: TableSettings | None = None
     ) -> list[Action]:
-        task.batch, task.table, task.is_training_due, task.error = (
-            task.report.get("batches", 0),
-            table or task.table,
-            True,
-            None,
-        )
+        task.batch = task.report.get("batches", 0)
+        task.table = table or task.table
+        task.is_training_due = True
+        task.error = None
         return self._save(
             task, *self.context.gate.budgets.mark_exact(task.table.dataset, task.table.label)
         )
@@ -423,11 +417,9 @@ class VerticalCoordinator(Extension):
         return tables + [offer.table for offer in self._local_offers.values()]
 
     def _get_own_state(self, task: VerticalTask) -> str:
-        return (
-            "paused"
-            if task.decision == "accepted" and self.context.gate.paused_since is not None
-            else task.decision
-        )
+        if task.decision == "accepted" and self.context.gate.paused_since is not None:
+            return "paused"
+        return task.decision
 
     def _get_states(self, task: VerticalTask) -> dict[int, str]:
         """Map the index of each directly contacted party in a vertical task, and this device's, to

@@ -87,11 +87,10 @@ def get_consent(task: VerticalTask, step: str = "") -> Consent:
     allowed predictions.
     """
     is_withheld = step in SCORE_STEPS and not task.is_lead and task.terms.predictions == "never"
-    grant = (
-        Grant(only=tuple(task.counterparties))
-        if task.decision == "accepted" and not is_withheld
-        else None
-    )
+    if task.decision == "accepted" and not is_withheld:
+        grant = Grant(only=tuple(task.counterparties))
+    else:
+        grant = None
     return Consent(task.id, task.card.name, grant, task.grant_name)
 
 
@@ -105,11 +104,9 @@ class RunTable:
     def __init__(
         self, extension: Extension, on_finished: Callable[[Run, Trained, Seconds], list[Action]]
     ) -> None:
-        self._extension, self._context, self._on_finished = (
-            extension,
-            extension.context,
-            on_finished,
-        )
+        self._extension = extension
+        self._context = extension.context
+        self._on_finished = on_finished
         self.active: dict[str, Run] = {}
 
     def start(
@@ -149,11 +146,9 @@ class RunTable:
         run.due = now + TIMEOUT_S
         if reply.status == "working":
             return []
-        return (
-            self._expect_payload(run, reply.size, now)
-            if reply.status == "ok"
-            else self._resume(run, reply.status, now)
-        )
+        if reply.status == "ok":
+            return self._expect_payload(run, reply.size, now)
+        return self._resume(run, reply.status, now)
 
     def on_chunk(self, link: Link, xid: bytes, data: bytes, now: Seconds) -> list[Action]:
         if (run := self._find(link, xid)) is None:
@@ -325,11 +320,9 @@ class RunTable:
         assert link.peer is not None
         gate, consent, link.used_at = self._context.gate, get_consent(task, step), now
         if not payload:
-            return (
-                []
-                if gate.find_denial(consent, link.peer, now)
-                else [self._extension.send(link, message)]
-            )
+            if gate.find_denial(consent, link.peer, now):
+                return []
+            return [self._extension.send(link, message)]
         part = AUDIT_PARTS[step]
         if step in SCORE_STEPS and isinstance(message, VerticalRequest):
             part = SCORE_REQUEST_PART

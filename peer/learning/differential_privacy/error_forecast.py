@@ -21,10 +21,8 @@ def describe_expected_error(task: Task, rows_per_device: int) -> list[str]:
     assuming `rows_per_device` rows each.
     """
     assert task.epsilon is not None
-    devices, ranges = (
-        max(len(task.expected or ()), task.thresholds.min_peers, task.quorum),
-        list_declared_ranges(task),
-    )
+    devices = max(len(task.expected or ()), task.thresholds.min_peers, task.quorum)
+    ranges = list_declared_ranges(task)
     allowance, advice = Allowance(epsilon_to_rho(task.epsilon), devices, task.colluders), []
     if undeclared := int(np.isnan(ranges).any(axis=1).sum()):
         needed = BIN_THRESHOLD * allowance.take(RANGES_FRACTION).deviation * math.sqrt(undeclared)

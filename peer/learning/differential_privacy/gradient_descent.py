@@ -44,14 +44,10 @@ def descend(
 
     Inputs are standardized with the noisy `statistics`, and `n_rows` is the noisy total row count.
     """
-    learner, clip = (
-        learner_of(task),
-        CLASSIFICATION_CLIP if task.is_classification else REGRESSION_CLIP,
-    )
-    x, target = (
-        standardize(compute_scaling(task, statistics), rows.X),
-        learner.loss.target(task, statistics, rows.y),
-    )
+    learner = learner_of(task)
+    clip = CLASSIFICATION_CLIP if task.is_classification else REGRESSION_CLIP
+    x = standardize(compute_scaling(task, statistics), rows.X)
+    target = learner.loss.target(task, statistics, rows.y)
     weights, rates = learner.initial(task), learner.rates(task)
     damping = min(np.sqrt(n_rows / allowance.deviation / FULL_RATE_ROWS), 1.0)
     velocity = {name: np.zeros_like(array) for name, array in weights.items()}

@@ -39,11 +39,9 @@ def estimate_moments(
 
     `membership` is the one-hot class of each row, or a column of ones if there are no classes.
     """
-    d, n_classes, is_per_class = (
-        values.shape[1],
-        membership.shape[1],
-        task.model in PER_CLASS_MODELS,
-    )
+    d = values.shape[1]
+    n_classes = membership.shape[1]
+    is_per_class = task.model in PER_CLASS_MODELS
     # Clipping shrinks variances, which predictions tolerate and transformers do not.
     radius = np.sqrt(d + 4.0) * (0.65 if task.has_target else 2.0)
     left, right = np.triu_indices(d)
@@ -108,9 +106,7 @@ def synthesize_rows(
     """
     d = means.shape[1]
     points = means[:, None, :] + np.sqrt(d) * np.concatenate([roots, -roots], axis=1)
-    values, classes = (
-        scales.mean + scales.spread * points.reshape(-1, d),
-        np.repeat(np.arange(len(priors)), 2 * d),
-    )
+    values = scales.mean + scales.spread * points.reshape(-1, d)
+    classes = np.repeat(np.arange(len(priors)), 2 * d)
     y = values[:, -1] if task.does == "estimates" else classes
     return Rows(values[:, : len(task.columns)], y, weight=scales.rows * priors[classes] / (2 * d))

@@ -53,10 +53,8 @@ def train_privately(
     All attempts together stay within the task's epsilon.
     """
     allowance = yield from _agree_on_allowance(task, cohort, spent)
-    values, ranges = (
-        np.c_[rows.X, rows.y] if task.does == "estimates" else rows.X,
-        list_declared_ranges(task),
-    )
+    values = np.c_[rows.X, rows.y] if task.does == "estimates" else rows.X
+    ranges = list_declared_ranges(task)
     if np.isnan(ranges).any():
         ranges = yield from estimate_ranges(task, values, allowance.take(RANGES_FRACTION))
         allowance = allowance.take(1 - RANGES_FRACTION)

@@ -238,11 +238,10 @@ def _build_task(card: Card) -> Task:
     )
     target = Target(card["target"], tuple(card["classes"]), *card.get("target_range", ()))
     task_settings = Settings(**settings) if settings else None
-    secagg_options = (
-        {"privacy": "sums", "thresholds": Thresholds(1, DEFAULT_COLLUDERS + 2)}
-        if card.get("privacy") == "sums"
-        else {}
-    )
+    if card.get("privacy") == "sums":
+        secagg_options = {"privacy": "sums", "thresholds": Thresholds(1, DEFAULT_COLLUDERS + 2)}
+    else:
+        secagg_options = {}
     secagg_options |= {"updates": card["updates"]} if card.get("updates") else {}
     definitions = msgspec.convert(card.get("definitions"), TaskDefinitions | None)
     options = {

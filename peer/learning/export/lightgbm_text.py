@@ -54,11 +54,10 @@ def write_lightgbm(model: Model, spellings: Spellings) -> bytes:
             "--format onnx",
         )
     features, table, outputs = list_features(model.task), model.splits.tolist(), len(model.base)
-    base = (
-        np.where(model.is_known, model.base, ABSENT_CLASS_MARGIN)
-        if isinstance(model, Classifier) and outputs > 1
-        else model.base
-    )
+    if isinstance(model, Classifier) and outputs > 1:
+        base = np.where(model.is_known, model.base, ABSENT_CLASS_MARGIN)
+    else:
+        base = model.base
     children = {int(row[SLOT]): k for k, row in enumerate(table)}
     roots = [
         [k for k, row in enumerate(table) if row[SLOT] == ROOT and row[OUTPUT] == output]
@@ -83,13 +82,12 @@ def write_lightgbm(model: Model, spellings: Spellings) -> bytes:
 
 def _format_header(model: BoostedModel, features: Sequence[Feature]) -> str:
     outputs = len(model.base)
-    objective = (
-        f"multiclass num_class:{outputs}"
-        if outputs > 1
-        else "binary sigmoid:1"
-        if model.task.is_classification
-        else "regression"
-    )
+    if outputs > 1:
+        objective = f"multiclass num_class:{outputs}"
+    elif model.task.is_classification:
+        objective = "binary sigmoid:1"
+    else:
+        objective = "regression"
     names = [re.sub(r"[^\w.-]+", "_", feature.name) for feature in features]
     if len(set(names)) < len(names):
         names = [f"{name}_{k}" for k, name in enumerate(names)]

@@ -108,11 +108,10 @@ class OnnxGraph:
 def _make_value_info(name: str, v: TracedArray) -> Any:
     from onnx import TensorProto, helper
 
-    kind = (
-        TensorProto.STRING
-        if v.value.dtype.kind in "OU"
-        else helper.np_dtype_to_tensor_dtype(v.value.dtype)
-    )
+    if v.value.dtype.kind in "OU":
+        kind = TensorProto.STRING
+    else:
+        kind = helper.np_dtype_to_tensor_dtype(v.value.dtype)
     return helper.make_tensor_value_info(name, kind, ["rows", *v.value.shape[1:]])
 
 

@@ -67,11 +67,9 @@ def _build_clipper(model: Model) -> Any:
     if (bounds := get_clipping_bounds(model.task)) is None:
         return None
     clipper = MinMaxScaler(bounds, clip=True)
-    clipper.scale_, clipper.min_, clipper.n_features_in_ = (
-        np.ones(len(model.fill)),
-        np.zeros(len(model.fill)),
-        len(model.fill),
-    )
+    clipper.scale_ = np.ones(len(model.fill))
+    clipper.min_ = np.zeros(len(model.fill))
+    clipper.n_features_in_ = len(model.fill)
     return clipper
 
 
@@ -135,11 +133,9 @@ def _block_categories(columns: Sequence[Column], k: int) -> tuple[str, ...]:
         return ()
     categories = columns[last].texts or ()
     expected = [(source, (text,), False) for text in categories[1:]] + [(source, categories, True)]
-    return (
-        categories
-        if [(c.source, c.texts, bool(c.is_other)) for c in columns[k : last + 1]] == expected
-        else ()
-    )
+    if [(c.source, c.texts, bool(c.is_other)) for c in columns[k : last + 1]] == expected:
+        return categories
+    return ()
 
 
 def _build_one_hot(values: Mapping[Value, int], features: Floats) -> Any:

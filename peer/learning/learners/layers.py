@@ -130,10 +130,8 @@ class Learner:
         to 1/n each.
         """
         activations = self._forward(weights, x)
-        losses, derivative = (
-            self.loss.each(activations[-1], target),
-            self.loss.slope(activations[-1], target),
-        )
+        losses = self.loss.each(activations[-1], target)
+        derivative = self.loss.slope(activations[-1], target)
         mean = losses.mean() if share is None else share @ losses
         penalty = (
             task.alpha

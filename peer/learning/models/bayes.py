@@ -90,11 +90,9 @@ class GaussianBayes(Kind):
         from sklearn.naive_bayes import GaussianNB
 
         known, estimator = model.is_known, copy_classes(GaussianNB(), model)
-        estimator.theta_, estimator.var_, estimator.class_prior_ = (
-            model.mean[known],
-            model.variance[known],
-            np.exp(model.log_prior[known]),
-        )
+        estimator.theta_ = model.mean[known]
+        estimator.var_ = model.variance[known]
+        estimator.class_prior_ = np.exp(model.log_prior[known])
         return estimator
 
 
@@ -130,10 +128,8 @@ class MultinomialBayes(Kind):
         from sklearn.naive_bayes import MultinomialNB
 
         estimator = copy_classes(MultinomialNB(), model)
-        estimator.feature_log_prob_, estimator.class_log_prior_ = (
-            model.coef[model.is_known],
-            model.intercept[model.is_known],
-        )
+        estimator.feature_log_prob_ = model.coef[model.is_known]
+        estimator.class_log_prior_ = model.intercept[model.is_known]
         return estimator
 
 

@@ -156,10 +156,8 @@ def compute_gain_importance(model: BoostedModel) -> dict[str, float]:
     """Return the gain-based feature importance of boosted trees: each input column's fraction of
     the total loss reduction.
     """
-    features, shares = (
-        list_features(model.task),
-        {column.origin: 0.0 for column in model.task.columns},
-    )
+    features = list_features(model.task)
+    shares = {column.origin: 0.0 for column in model.task.columns}
     gains = np.bincount(
         model.splits[:, FEATURE].astype(np.intp), model.splits[:, GAIN], len(features)
     )
@@ -223,11 +221,10 @@ def pack_ensemble(task: Task, ensemble: Ensemble, devices: int) -> TrainedParts:
         MOMENTS: totals.moments,
     }
     rows_per_weight = totals.rows / (totals.moments[0, -1] or 1.0)
-    counts = (
-        {"counts": totals.class_weights * rows_per_weight / devices}
-        if task.is_classification
-        else {}
-    )
+    if task.is_classification:
+        counts = {"counts": totals.class_weights * rows_per_weight / devices}
+    else:
+        counts = {}
     splits = np.pad(ensemble.splits, ((0, count_max_splits(task) - length), (0, 0)))
     return {
         "statistics": {
@@ -297,10 +294,8 @@ class BoostedTrees(Kind):
         self, task: Task, statistics: Arrays, weights: Arrays | None, about: dict[str, Any]
     ) -> BoostedModel:
         mean_row_count(statistics)
-        means, splits = (
-            statistics[MOMENTS][1, :-1],
-            np.array(statistics["splits"][: int(statistics["length"])]),
-        )
+        means = statistics[MOMENTS][1, :-1]
+        splits = np.array(statistics["splits"][: int(statistics["length"])])
         _route_unknown_categories(task, splits, means, about.get("rows"))
         if not task.is_classification:
             return BoostedRegressor(

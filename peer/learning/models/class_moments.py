@@ -57,11 +57,9 @@ def copy_coefficients(estimator: Any, model: Linear) -> Any:
 
     For two classes, scikit-learn stores only the second class's parameters minus the first's.
     """
-    result, coef, intercept = (
-        copy_classes(estimator, model),
-        model.coef[model.is_known],
-        model.intercept[model.is_known],
-    )
+    result = copy_classes(estimator, model)
+    coef = model.coef[model.is_known]
+    intercept = model.intercept[model.is_known]
     is_binary = len(coef) == 2
     result.coef_ = coef[1:] - coef[:1] if is_binary else coef
     result.intercept_ = intercept[1:] - intercept[:1] if is_binary else intercept

@@ -64,11 +64,11 @@ class Projection(Transformer):
         """
         X = self.filled(rows.X)
         total_squares = float(np.square(X - self.centre).sum())
-        return (
-            1.0 - float(np.square(X - self.restored(self.transform(X))).sum()) / total_squares
-            if total_squares > 0.0
-            else 1.0
-        )
+        if total_squares > 0.0:
+            return (
+                1.0 - float(np.square(X - self.restored(self.transform(X))).sum()) / total_squares
+            )
+        return 1.0
 
     def arrays(self) -> dict[str, Floats]:
         learned = {
@@ -101,16 +101,12 @@ class PrincipalComponents(Kind):
 
         Explained variances omit Bessel's correction until the total row count is known.
         """
-        rows, size = (
-            mean_row_count(statistics),
-            min(int(task.setting("size", DEFAULT_SIZE)), len(task.columns)),
+        rows = mean_row_count(statistics)
+        size = min(int(task.setting("size", DEFAULT_SIZE)), len(task.columns))
+        moments = compute_pooled_moments(
+            task, statistics["sums"], unpack_triangle(statistics["second"]), rows
         )
-        moments, (middle, half) = (
-            compute_pooled_moments(
-                task, statistics["sums"], unpack_triangle(statistics["second"]), rows
-            ),
-            units(task, statistics),
-        )
+        (middle, half) = units(task, statistics)
         fill = middle + half * moments.mean
         covariance = half[:, None] * moments.covariance * half
         peers = estimate_peer_count(statistics)
@@ -144,15 +140,11 @@ class PrincipalComponents(Kind):
         from sklearn.decomposition import PCA
 
         estimator = PCA(len(model.components))
-        estimator.mean_, estimator.components_, estimator.n_components_ = (
-            model.centre,
-            model.components,
-            len(model.components),
-        )
-        estimator.explained_variance_, estimator.explained_variance_ratio_ = (
-            model.variance,
-            model.share,
-        )
+        estimator.mean_ = model.centre
+        estimator.components_ = model.components
+        estimator.n_components_ = len(model.components)
+        estimator.explained_variance_ = model.variance
+        estimator.explained_variance_ratio_ = model.share
         return estimator
 
 
@@ -169,10 +161,8 @@ class TruncatedDecomposition(PrincipalComponents):
         about: dict[str, Any],
     ) -> Projection:
         _, components = top_eigenpairs(covariance + np.outer(fill, fill), size)
-        variance, total = (
-            np.einsum("kd,de,ke->k", components, covariance, components),
-            float(covariance.trace()),
-        )
+        variance = np.einsum("kd,de,ke->k", components, covariance, components)
+        total = float(covariance.trace())
         share = variance / total if total > 0.0 else np.zeros(size)
         about = {**about, "predicts": "gaps filled with fill, x @ components.T"}
         return Projection(task, fill, about, np.zeros(len(fill)), components, variance, share)
@@ -181,15 +171,9 @@ class TruncatedDecomposition(PrincipalComponents):
         from sklearn.decomposition import TruncatedSVD
 
         estimator = TruncatedSVD(len(model.components))
-        (
-            estimator.components_,
-            estimator.explained_variance_,
-            estimator.explained_variance_ratio_,
-        ) = (
-            model.components,
-            model.variance,
-            model.share,
-        )
+        estimator.components_ = model.components
+        estimator.explained_variance_ = model.variance
+        estimator.explained_variance_ratio_ = model.share
         return estimator
 
 

@@ -74,10 +74,8 @@ class Imputation(Kind):
         u, is_present = z[:, :d], presence_mask(task, z)
         # The upper edge belongs to the last bin.
         bin_index = np.clip((u + 1.0) * (size / 2.0), 0, size - 1).astype(np.intp)
-        cell, cell_weights = (
-            (bin_index + size * np.arange(d))[is_present],
-            np.broadcast_to(weight[:, None], u.shape)[is_present],
-        )
+        cell = (bin_index + size * np.arange(d))[is_present]
+        cell_weights = np.broadcast_to(weight[:, None], u.shape)[is_present]
         found["bins"] += np.bincount(cell, cell_weights, d * size).reshape(d, size)
         if "bin_sums" in found:
             found["bin_sums"] += np.bincount(cell, cell_weights * u[is_present], d * size).reshape(
@@ -90,10 +88,8 @@ class Imputation(Kind):
     def objection(self, task: Task, arrays: Arrays) -> str | None:
         if "bins" not in arrays:
             return None
-        rows, non_nullable = (
-            float(arrays["rows"]),
-            np.delete(arrays["bins"], nullable_columns(task), axis=0),
-        )
+        rows = float(arrays["rows"])
+        non_nullable = np.delete(arrays["bins"], nullable_columns(task), axis=0)
         size = np.abs(non_nullable).max(axis=1, initial=0.0) + abs(rows)
         is_consistent = (
             np.abs(non_nullable.sum(axis=1) - rows) <= CONSISTENCY_TOLERANCE * size
@@ -115,11 +111,10 @@ class Imputation(Kind):
                 0.0,
             )
             known = np.asarray(bins.any(axis=1))
-            fill = (
-                _estimate_medians(bins)
-                if strategy == "median"
-                else _estimate_modes(bins, statistics["bin_sums"])
-            )
+            if strategy == "median":
+                fill = _estimate_medians(bins)
+            else:
+                fill = _estimate_modes(bins, statistics["bin_sums"])
         middle, half = units(task, statistics)
         fill = middle + half * np.where(known, fill, 0.0)
         empty_columns = [

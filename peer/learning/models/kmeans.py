@@ -125,11 +125,9 @@ class _LloydStep:
 
     def __init__(self, task: Task, statistics: Arrays) -> None:
         rows, half = mean_row_count(statistics), units(task, statistics)[1]
-        counts, sums, before = (
-            np.maximum(statistics["counts"], 0.0),
-            statistics["sums"],
-            statistics["centres"],
-        )
+        counts = np.maximum(statistics["counts"], 0.0)
+        sums = statistics["sums"]
+        before = statistics["centres"]
         self.number = round(float(statistics["step"]))
         self.mean = sums.sum(axis=0) / rows
         square = statistics["squares"] / rows

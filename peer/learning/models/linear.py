@@ -49,11 +49,9 @@ class GradientTrained(Kind):
     def shapes(self, task: Task) -> Shapes:
         d = len(task.columns)
         moments: Shapes = {"sums": (d + len(nullable_columns(task)),), "squares": (d,)}
-        return (
-            {"counts": (len(task.target.classes),), **moments}
-            if task.is_classification
-            else {**moments, "target": (2,)}
-        )
+        if task.is_classification:
+            return {"counts": (len(task.target.classes),), **moments}
+        return {**moments, "target": (2,)}
 
     def add(
         self, task: Task, found: dict[str, Floats], z: Floats, y: NDArray[Any], weight: Floats
@@ -91,11 +89,9 @@ class LogisticRegression(GradientTrained):
     def fit(
         self, task: Task, statistics: Arrays, weights: Arrays | None, about: dict[str, Any]
     ) -> Linear:
-        weights, scale, (middle, half) = (
-            require_weights(task, weights),
-            compute_scaling(task, statistics),
-            units(task, statistics),
-        )
+        weights = require_weights(task, weights)
+        scale = compute_scaling(task, statistics)
+        (middle, half) = units(task, statistics)
         coef = weights["coef"].T * (scale.factor * half)
         is_known = counts_of(statistics) > 0.0
         return build_linear_classifier(

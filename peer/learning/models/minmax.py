@@ -124,11 +124,9 @@ class MinMaxScaling(Kind):
         from sklearn.preprocessing import MinMaxScaler
 
         estimator = MinMaxScaler()
-        estimator.data_min_, estimator.data_max_, estimator.data_range_ = (
-            model.minimum,
-            model.maximum,
-            model.maximum - model.minimum,
-        )
+        estimator.data_min_ = model.minimum
+        estimator.data_max_ = model.maximum
+        estimator.data_range_ = model.maximum - model.minimum
         estimator.scale_, estimator.min_ = model.scale, -model.minimum * model.scale
         return estimator
 

@@ -65,11 +65,9 @@ class Composite(CompositeKind):
 
     def notice(self, task: Task, statistics: Arrays) -> str | None:
         first, parts = list_submodel_tasks(task)[0], unpack_submodels(task, statistics)[0].parts
-        return (
-            kind_of(first).notice(first, parts["statistics"])
-            if parts is not None and not task.optional_columns
-            else None
-        )
+        if parts is not None and not task.optional_columns:
+            return kind_of(first).notice(first, parts["statistics"])
+        return None
 
     def fit(
         self, task: Task, statistics: Arrays, weights: Arrays | None, about: dict[str, Any]

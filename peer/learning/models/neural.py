@@ -93,11 +93,9 @@ class MlpClassifier(GradientTrained):
     def fit(
         self, task: Task, statistics: Arrays, weights: Arrays | None, about: dict[str, Any]
     ) -> NeuralClassifier:
-        weights, scale, is_known = (
-            require_weights(task, weights),
-            compute_scaling(task, statistics),
-            counts_of(statistics) > 0.0,
-        )
+        weights = require_weights(task, weights)
+        scale = compute_scaling(task, statistics)
+        is_known = counts_of(statistics) > 0.0
         about = classes_about(
             task, is_known, about, f"argmax over classes of {_format_formula(weights)}"
         )
@@ -112,10 +110,8 @@ class MlpClassifier(GradientTrained):
         known, is_binary = model.is_known, int(model.is_known.sum()) == 2
         coefs[-1], intercepts[-1] = coefs[-1][:, known], intercepts[-1][known]
         if is_binary:
-            coefs[-1], intercepts[-1] = (
-                coefs[-1][:, 1:] - coefs[-1][:, :1],
-                intercepts[-1][1:] - intercepts[-1][:1],
-            )
+            coefs[-1] = coefs[-1][:, 1:] - coefs[-1][:, :1]
+            intercepts[-1] = intercepts[-1][1:] - intercepts[-1][:1]
         estimator._label_binarizer = LabelBinarizer().fit(estimator.classes_)
         # Keep the task's class order instead of sorting.
         estimator._label_binarizer.classes_ = estimator.classes_
@@ -134,10 +130,8 @@ class MlpRegressor(GradientTrained):
         weights, scale = dict(require_weights(task, weights)), compute_scaling(task, statistics)
         mean, deviation = original_target_scale(task, statistics)
         coef, intercept = layer_names(len(weights) // 2)[-1]
-        weights[coef], weights[intercept] = (
-            weights[coef] * deviation,
-            weights[intercept] * deviation + mean,
-        )
+        weights[coef] = weights[coef] * deviation
+        weights[intercept] = weights[intercept] * deviation + mean
         about = {**about, "predicts": f"gaps filled with fill, {_format_formula(weights)}"}
         return NeuralRegression(task, scale.mean, about, scale.factor, *_arrays(weights))
 
@@ -179,15 +173,11 @@ def _list_layers(model: NeuralClassifier | NeuralRegression) -> tuple[list[Float
     """Return the coefficients and intercepts as per-layer lists, with the weights of constant
     columns set to zero.
     """
-    coefs, intercepts = (
-        [model.coef * (model.factor > 0.0)[:, None], model.coef2],
-        [model.intercept, model.intercept2],
-    )
-    return (
-        (coefs, intercepts)
-        if not model.coef3.size
-        else ([*coefs, model.coef3], [*intercepts, model.intercept3])
-    )
+    coefs = [model.coef * (model.factor > 0.0)[:, None], model.coef2]
+    intercepts = [model.intercept, model.intercept2]
+    if not model.coef3.size:
+        return (coefs, intercepts)
+    return ([*coefs, model.coef3], [*intercepts, model.intercept3])
 
 
 def _build_pipeline(
@@ -204,17 +194,13 @@ def _build_pipeline(
 
     scaler = StandardScaler()
     factor = np.where(model.factor > 0.0, model.factor, 1.0)
-    scaler.mean_, scaler.scale_, scaler.var_, scaler.n_features_in_ = (
-        model.fill,
-        1.0 / factor,
-        factor**-2.0,
-        len(factor),
-    )
-    network.coefs_, network.intercepts_, network.n_layers_, network.n_outputs_ = (
-        coefs,
-        intercepts,
-        len(coefs) + 1,
-        len(intercepts[-1]),
-    )
+    scaler.mean_ = model.fill
+    scaler.scale_ = 1.0 / factor
+    scaler.var_ = factor**-2.0
+    scaler.n_features_in_ = len(factor)
+    network.coefs_ = coefs
+    network.intercepts_ = intercepts
+    network.n_layers_ = len(coefs) + 1
+    network.n_outputs_ = len(intercepts[-1])
     network.n_features_in_ = len(factor)
     return make_pipeline(scaler, network)

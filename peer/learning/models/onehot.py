@@ -97,10 +97,8 @@ class Categories(Kind):
         full = is_full(statistics["categories"])
         if not full.any():
             return None
-        column, size = (
-            task.columns[int(full.argmax())].name,
-            task.setting("size", DEFAULT_CATEGORIES),
-        )
+        column = task.columns[int(full.argmax())].name
+        size = task.setting("size", DEFAULT_CATEGORIES)
         return f"{column} has {size} categories, all that the card has room for: any that come after them in order are left out"
 
     def add(

@@ -76,10 +76,8 @@ class Ridge(Kind):
         rows, e = mean_row_count(statistics), len(statistics["sums"]) - 1
         sums, second = statistics["sums"], unpack_triangle(statistics["second"])
         moments = compute_pooled_moments(task, sums[:e], second[:e, :e], rows)
-        (middle, half), (target_middle, target_half) = (
-            units(task, statistics),
-            target_unit(task, statistics),
-        )
+        (middle, half) = units(task, statistics)
+        (target_middle, target_half) = target_unit(task, statistics)
         cross_covariance = (
             target_half
             * half
@@ -145,11 +143,9 @@ class RidgeClassifier(ClassMoments):
         from sklearn.linear_model import RidgeClassifier
         from sklearn.preprocessing import LabelBinarizer
 
-        estimator, coef, intercept = (
-            copy_classes(RidgeClassifier(), model),
-            model.coef[model.is_known],
-            model.intercept[model.is_known],
-        )
+        estimator = copy_classes(RidgeClassifier(), model)
+        coef = model.coef[model.is_known]
+        intercept = model.intercept[model.is_known]
         estimator._label_binarizer = LabelBinarizer(neg_label=-1).fit(
             np.array(model.task.target.classes)[model.is_known]
         )
@@ -208,8 +204,6 @@ def solve(A: Floats, b: Floats) -> Floats:
         / size
     )
     null_space = eigenvectors[:, ~is_nonzero] / size
-    return (
-        np.asarray(solution - null_space @ np.linalg.lstsq(null_space, solution)[0])
-        if null_space.size
-        else np.asarray(solution)
-    )
+    if null_space.size:
+        return np.asarray(solution - null_space @ np.linalg.lstsq(null_space, solution)[0])
+    return np.asarray(solution)

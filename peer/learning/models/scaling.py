@@ -72,9 +72,7 @@ class StandardScaling(Kind):
         from sklearn.preprocessing import StandardScaler
 
         estimator = StandardScaler()
-        estimator.mean_, estimator.scale_, estimator.var_ = (
-            model.centre,
-            model.scale,
-            model.scale**2,
-        )
+        estimator.mean_ = model.centre
+        estimator.scale_ = model.scale
+        estimator.var_ = model.scale**2
         return estimator

@@ -215,10 +215,10 @@ def _fit_proxies(task: Task, summary: Floats) -> dict[int, Model]:
 def _compute_scales(
     task: Task, summary: Floats, models: criteria.TargetModels
 ) -> criteria.PooledScales:
-    (_, mean, deviation), width = (
-        _derive_moments(summary[count_values(_list_proxy_tasks(task)) :].reshape(3, -1)),
-        len(task.columns),
+    (_, mean, deviation) = _derive_moments(
+        summary[count_values(_list_proxy_tasks(task)) :].reshape(3, -1)
     )
+    width = len(task.columns)
     errors = {
         k: 0.5 if model.task.is_classification else float(deviation[width + k])
         for k, model in models.items()

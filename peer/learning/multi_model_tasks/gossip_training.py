@@ -99,10 +99,8 @@ def advance(task: Task, statistics: Arrays) -> dict[str, Floats] | None:
     """
     if not task.is_stepwise:
         return None
-    step, population = (
-        float(statistics["step"]),
-        np.array([1.0, statistics["rows"]]) * (estimate_peer_count(statistics) or 1.0),
-    )
+    step = float(statistics["step"])
+    population = np.array([1.0, statistics["rows"]]) * (estimate_peer_count(statistics) or 1.0)
     is_last = (
         step
         >= gossip_clustering.SEARCH_STEPS * bool(task.clusters)
@@ -165,10 +163,8 @@ def _train_locally(task: Task, rows: Rows, start: TrainedParts, step: int) -> di
 
     The weights are averaged over the second half of the SGD updates.
     """
-    weights, control = (
-        start.get("weights") or learner_of(task).initial(task),
-        gossip_sgd.zero_control_variate(task),
-    )
+    weights = start.get("weights") or learner_of(task).initial(task)
+    control = gossip_sgd.zero_control_variate(task)
     iterates = []
     for update in range(step * LOCAL_UPDATES, (step + 1) * LOCAL_UPDATES):
         iterates.append(

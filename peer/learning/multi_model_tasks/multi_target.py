@@ -44,11 +44,9 @@ def select_target(task: Task, rows: Rows, index: int = 0) -> Rows:
     labelled = replace(rows, y=rows.targets[:, index], targets=None).take(
         np.flatnonzero(~np.isnan(rows.targets[:, index]))
     )
-    return (
-        replace(labelled, y=labelled.y.astype(np.int64))
-        if list_target_tasks(task)[index].is_classification
-        else labelled
-    )
+    if list_target_tasks(task)[index].is_classification:
+        return replace(labelled, y=labelled.y.astype(np.int64))
+    return labelled
 
 
 def fit_targets(task: Task, submodels: Sequence[Submodel]) -> dict[int, Model]:

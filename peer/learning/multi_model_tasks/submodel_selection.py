@@ -105,11 +105,10 @@ def _fit_group(
     for index, (each, submodel) in enumerate(zip(list_target_tasks(task), group, strict=True)):
         if submodel.parts is not None:
             is_refitted = task.optional_columns and each.model in REFITTED_MODELS
-            model = (
-                _refit_on_held_columns(each, submodel, rows)
-                if rows and is_refitted
-                else submodel.fit(each)
-            )
+            if rows and is_refitted:
+                model = _refit_on_held_columns(each, submodel, rows)
+            else:
+                model = submodel.fit(each)
             models[index] = replace(model, about=model.about | about)
     return models
 

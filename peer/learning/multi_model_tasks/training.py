@@ -56,14 +56,16 @@ def _pack(task: Task, submodels: list[Submodel], cohort: CohortInfo) -> dict[str
     # The moments serve the warning about units, which assumes that they include every device's
     # rows.
     is_complete = 0 in trained and not task.extra_targets
+    if is_complete:
+        moments = trained[0]["statistics"][MOMENTS]
+    else:
+        moments = np.zeros((3, len(task.columns) + 1))
     return {
         "rows": np.array(
             max((float(parts["statistics"]["rows"]) for parts in trained.values()), default=0.0)
         ),
         "starter": np.array(1.0 / cohort.size),
-        MOMENTS: trained[0]["statistics"][MOMENTS]
-        if is_complete
-        else np.zeros((3, len(task.columns) + 1)),
+        MOMENTS: moments,
         "devices": np.pad(
             [float(each.devices) for each in submodels], (0, len(tasks) - len(submodels))
         ),

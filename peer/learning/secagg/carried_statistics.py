@@ -81,11 +81,10 @@ def update_carried_total(
         first_input[0] = 1
     first_total = yield Step(first_input + offset[:first_size])
     total_weight, moments = decode_column_sums(task, first_total[scaling_size:])
-    scaling = (
-        moments
-        if settings["is_from_zero"]
-        else first_total[:scaling_size].view(np.float64).reshape(moments.shape)
-    )
+    if settings["is_from_zero"]:
+        scaling = moments
+    else:
+        scaling = first_total[:scaling_size].view(np.float64).reshape(moments.shape)
     if not np.isfinite(scaling).all():
         raise StepFailed("the scaling of the carried total is not finite")
 

@@ -182,11 +182,10 @@ class AlgorithmRuns:
             algorithm = start() if is_first else self._runs.pop(session, None)
             if algorithm is None:
                 raise StepFailed("the trainer restarted")
-            step = (
-                next(algorithm)
-                if is_first
-                else algorithm.send(np.asarray(arrays["total"], dtype=np.int64))
-            )
+            if is_first:
+                step = next(algorithm)
+            else:
+                step = algorithm.send(np.asarray(arrays["total"], dtype=np.int64))
         except StopIteration as stop:
             result, facts = stop.value
             return result, {"session": session, "result": facts}

@@ -94,17 +94,15 @@ class Cells:
                 (task.target, *(task.extra_targets or ())), rows.targets.T, strict=True
             ):
                 names = np.array([*target.classes, ""], dtype=object)
-                columns[target.name] = (
-                    names[np.nan_to_num(labels, nan=-1).astype(np.intp)]
-                    if target.classes
-                    else labels
-                )
+                if target.classes:
+                    columns[target.name] = names[np.nan_to_num(labels, nan=-1).astype(np.intp)]
+                else:
+                    columns[target.name] = labels
         elif task.has_target:
-            columns[task.target.name] = (
-                np.array(task.target.classes, dtype=object)[rows.y]
-                if task.is_classification
-                else rows.y
-            )
+            if task.is_classification:
+                columns[task.target.name] = np.array(task.target.classes, dtype=object)[rows.y]
+            else:
+                columns[task.target.name] = rows.y
         if rows.weight is not None:
             columns[WEIGHT_COLUMN] = rows.weight
         cells = cls.from_columns(columns)

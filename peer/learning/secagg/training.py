@@ -128,10 +128,8 @@ def _train_from_statistics(
             break
     if not KINDS[task.model].is_trained:
         return {"statistics": statistics}
-    optimizer, evaluate = (
-        FederatedLBFGS(task, initial_iterate(task, statistics)),
-        prepare_objective(task, rows, statistics),
-    )
+    optimizer = FederatedLBFGS(task, initial_iterate(task, statistics))
+    evaluate = prepare_objective(task, rows, statistics)
     while True:
         point = optimizer.point
         try:
@@ -164,10 +162,8 @@ class FixedPointSums:
         `part` is "statistics" or "slopes" (gradients). `point` holds the current model parameters,
         which must be equal on all devices.
         """
-        manifest, bits = (
-            secagg_layout(self.task, part),
-            masking.fractional_bits(part, 1, self.max_rows),
-        )
+        manifest = secagg_layout(self.task, part)
+        bits = masking.fractional_bits(part, 1, self.max_rows)
         total = yield Step(
             masking.quantize(manifest, local, bits), masking.hash_arrays(point), part
         )

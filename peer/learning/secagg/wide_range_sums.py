@@ -92,10 +92,10 @@ def compute_power_sums(values: Floats, weights: Floats) -> tuple[Fraction, Fract
     # This is exact for a constant column.
     mean = float(values[0] + weights @ (values - values[0]) / weights.sum())
     residuals = values - mean
-    centre, count, first, second = (
-        Fraction(float(v))
-        for v in (mean, weights.sum(), weights @ residuals, weights @ residuals**2)
-    )
+    centre = Fraction(float(mean))
+    count = Fraction(float(weights.sum()))
+    first = Fraction(float(weights @ residuals))
+    second = Fraction(float(weights @ residuals**2))
     return count, count * centre + first, (count * centre + 2 * first) * centre + second
 
 

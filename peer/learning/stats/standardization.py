@@ -139,11 +139,9 @@ def _convert(task: Task, old: Arrays, new: Arrays) -> dict[str, Floats]:
     d, nullable, width = len(task.columns), nullable_columns(task), old["sums"].shape[-1]
     (middle, half), (new_middle, new_half) = units(task, old), units(task, new)
     ratio, shift, presence = np.ones(width + 1), np.zeros(width + 1), np.full(width + 1, width)
-    ratio[:d], shift[:d], presence[nullable] = (
-        half / new_half,
-        (middle - new_middle) / new_half,
-        d + np.arange(len(nullable)),
-    )
+    ratio[:d] = half / new_half
+    shift[:d] = (middle - new_middle) / new_half
+    presence[nullable] = d + np.arange(len(nullable))
     if width > d + len(nullable):
         (offset, unit), (new_offset, new_unit) = target_unit(task, old), target_unit(task, new)
         ratio[-2], shift[-2] = unit / new_unit, (offset - new_offset) / new_unit

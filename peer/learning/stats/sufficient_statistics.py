@@ -115,11 +115,9 @@ def list_standardized(task: Task) -> list[int]:
         for k, c in enumerate(task.columns)
         if c.low is None and (c.source is None or c.part == "years")
     ]
-    return (
-        [*columns, len(task.columns)]
-        if task.does == "estimates" and task.target.low is None
-        else columns
-    )
+    if task.does == "estimates" and task.target.low is None:
+        return [*columns, len(task.columns)]
+    return columns
 
 
 def column_bounds(task: Task, column: Column) -> tuple[float | None, float | None]:
@@ -168,11 +166,9 @@ def target_unit(task: Task, statistics: Arrays | None = None) -> tuple[float, fl
     low, high = task.target.low, task.target.high
     if low is None and statistics is not None and MOMENTS in statistics:
         _, mean, deviation = statistics[MOMENTS][:, -1].tolist()
-        return (
-            (0.0, abs(mean) + deviation or 1.0)
-            if KINDS[task.model].is_count
-            else (mean, deviation or 1.0)
-        )
+        if KINDS[task.model].is_count:
+            return (0.0, abs(mean) + deviation or 1.0)
+        return (mean, deviation or 1.0)
     if low is not None and high is not None and KINDS[task.model].is_count:
         return 0.0, max(abs(low), abs(high))
     return _unit(low, high)

@@ -61,10 +61,8 @@ def fit_local_baseline(task: Task, rows: Rows, statistics: Arrays) -> dict[str, 
     learner = learner_of(task)
     if learner.has_hidden:
         return _fit_by_sgd(task, rows, statistics)
-    x, target = (
-        standardize(compute_scaling(task, statistics), rows.X),
-        learner.loss.target(task, statistics, rows.y),
-    )
+    x = standardize(compute_scaling(task, statistics), rows.X)
+    target = learner.loss.target(task, statistics, rows.y)
     row_weights = None if rows.weight is None else rows.weight / rows.weight.sum()
     shapes = learner.shapes(task)
 

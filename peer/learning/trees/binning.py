@@ -177,18 +177,14 @@ class _QuantileSketch:
                 (values[~np.isnan(values)] - self._centre + 0.0).astype(np.float32).view(np.int32)
             )
         )
-        self._starts, self._open_rows = (
-            np.arange(-128, 128, dtype=np.int64) << SHIFTS[0],
-            self._rows,
-        )
+        self._starts = np.arange(-128, 128, dtype=np.int64) << SHIFTS[0]
+        self._open_rows = self._rows
         self._cells: list[tuple[int, int, int]] = []
         """The first key, last key and row count of each cell that is not divided further."""
 
     def count(self, shift: int) -> Ints:
-        first, last = (
-            self._starts.astype(np.int32),
-            (self._starts + (1 << shift) - 1).astype(np.int32),
-        )
+        first = self._starts.astype(np.int32)
+        last = (self._starts + (1 << shift) - 1).astype(np.int32)
         return np.asarray(self._keys.searchsorted(last, "right") - self._keys.searchsorted(first))
 
     def refine(self, counts: Ints, shift: int) -> None:
@@ -218,10 +214,8 @@ class _QuantileSketch:
                 counts, width := max(self._min_rows, -(-int(counts.sum()) // self._bins))
             )
         is_cut = np.diff((counts.cumsum() - counts) // width) > 0
-        below, above = (
-            _order_bits(keys[is_cut].astype(np.int32)).view(np.float32).astype(np.float64)
-            for keys in (last[:-1], first[1:])
-        )
+        below = _order_bits(last[:-1][is_cut].astype(np.int32)).view(np.float32).astype(np.float64)
+        above = _order_bits(first[1:][is_cut].astype(np.int32)).view(np.float32).astype(np.float64)
         return np.asarray((below + above) / 2.0 + self._centre)
 
 

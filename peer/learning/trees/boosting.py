@@ -124,12 +124,10 @@ class _Booster:
         settings: TreeSettings,
         penalty: float,
     ) -> None:
-        self._binned, self._objective, self._settings, self._penalty = (
-            binned,
-            objective,
-            settings,
-            penalty,
-        )
+        self._binned = binned
+        self._objective = objective
+        self._settings = settings
+        self._penalty = penalty
         self._packing = Packing(
             total_rows, is_classification=objective.classes > 0, is_weighted=objective.is_weighted
         )
@@ -156,11 +154,13 @@ class _Booster:
         checkpoints: list[tuple[int, int, int]] = []
         # One more sum validates the last round.
         for number in range(settings.size + bool(settings.patience)):
-            trees = (
-                [*trees, *(_Tree(number, output, [root]) for output in self._objective.outputs)]
-                if number < settings.size
-                else []
-            )
+            if number < settings.size:
+                trees = [
+                    *trees,
+                    *(_Tree(number, output, [root]) for output in self._objective.outputs),
+                ]
+            else:
+                trees = []
             labels = (f"{tree.round}/{tree.output}/{number}" for tree in trees)
             layouts = [
                 HistogramLayout(self._binned, sample_features(self._binned.sizes, settings, label))
@@ -223,36 +223,28 @@ class _Booster:
         """Split a tree leaf, update the predictions of its local rows, and return the new leaves
         that have enough rows to be split again.
         """
-        parent, (g, h, counts) = (
-            tree.leaves[candidate.node],
-            (array.tolist() for array in self._packing.unpack(candidate.sums)),
-        )
+        parent = tree.leaves[candidate.node]
+        (g, h, counts) = (array.tolist() for array in self._packing.unpack(candidate.sums))
         # Other trees correct the parent's own error in the same round, so only a root applies its
         # full Newton step.
-        start = (
-            0
-            if parent.slot == ROOT
-            else parent.value - self._compute_step(g[0] + g[1], h[0] + h[1])
-        )
+        if parent.slot == ROOT:
+            start = 0
+        else:
+            start = parent.value - self._compute_step(g[0] + g[1], h[0] + h[1])
         is_right = candidate.goes_right.take(
             self._binned.codes[candidate.feature].take(parent.rows)
         )
-        left, right = (
-            _Leaf(
-                2 * len(self._splits) + side,
-                start + self._compute_step(g[side], h[side]),
-                parent.rows.compress(mask),
-            )
-            for side, mask in enumerate((~is_right, is_right))
-        )
+        left_value = start + self._compute_step(g[0], h[0])
+        right_value = start + self._compute_step(g[1], h[1])
+        left = _Leaf(2 * len(self._splits), left_value, parent.rows.compress(~is_right))
+        right = _Leaf(2 * len(self._splits) + 1, right_value, parent.rows.compress(is_right))
         for child in (left, right):
             self.margins[tree.output][child.rows] += child.value - parent.value
         unit = self._objective.scale / ONE
-        codes = (
-            pack_codes(candidate.goes_right)
-            if self._binned.is_categorical[candidate.feature]
-            else 0
-        )
+        if self._binned.is_categorical[candidate.feature]:
+            codes = pack_codes(candidate.goes_right)
+        else:
+            codes = 0
         rule = candidate.feature, candidate.threshold, candidate.is_missing_right, candidate.gain
         self._splits.append(
             Split(

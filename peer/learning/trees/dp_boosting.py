@@ -65,11 +65,9 @@ def boost_privately(
     `ranges` bounds each column and a numeric target. It must be public or itself differentially
     private.
     """
-    features, settings, outputs = (
-        list_features(task),
-        resolve_tree_settings(task),
-        count_outputs(task),
-    )
+    features = list_features(task)
+    settings = resolve_tree_settings(task)
+    outputs = count_outputs(task)
     totals = yield from _estimate_totals(
         task, rows, features, ranges, allowance.take(SCALES_FRACTION)
     )
@@ -79,10 +77,8 @@ def boost_privately(
         np.minimum(mean + THRESHOLD_SPREADS * spread, ranges[:, 1]),
     ]
     offset, scale = (0.0, 1.0) if task.is_classification else (float(mean[-1]), float(spread[-1]))
-    values, margins = (
-        [feature.extract(rows.X)[:, 0] for feature in features],
-        np.zeros((len(rows), outputs)),
-    )
+    values = [feature.extract(rows.X)[:, 0] for feature in features]
+    margins = np.zeros((len(rows), outputs))
     splits: list[Split] = []
     for first in range(0, settings.size, TREES_PER_SUM):
         numbers = range(first, min(first + TREES_PER_SUM, settings.size))
@@ -98,10 +94,8 @@ def boost_privately(
             task, margins, rows.y if task.is_classification else (rows.y - offset) / scale
         )
         share = allowance.take((1.0 - SCALES_FRACTION) * len(trees) / settings.size)
-        local, progress = (
-            _sum_by_leaf(contributions, leaves, settings.depth),
-            {"round": numbers.stop, "rounds": settings.size},
-        )
+        local = _sum_by_leaf(contributions, leaves, settings.depth)
+        progress = {"round": numbers.stop, "rounds": settings.size}
         total = yield Step(
             local.ravel(), hash_arrays({"windows": windows}), progress=progress, rho=share.rho
         )
@@ -182,20 +176,16 @@ def _differentiate(task: Task, margins: Floats, y: Floats) -> tuple[Floats, Floa
     """
     outputs = margins.shape[1]
     if not task.is_classification:
-        gradients, hessians, units = (
-            (margins - y[:, None]).clip(-1.5, 1.5),
-            np.ones_like(margins),
-            [1.6, 3.0],
-        )
+        gradients = (margins - y[:, None]).clip(-1.5, 1.5)
+        hessians = np.ones_like(margins)
+        units = [1.6, 3.0]
     else:
         probabilities = (
             softmax(margins) if outputs > 1 else softmax(np.c_[margins, np.zeros(len(y))])[:, :1]
         )
         gradients = probabilities - (y[:, None] == (np.arange(outputs) if outputs > 1 else 1))
-        hessians, units = (
-            probabilities * (1.0 - probabilities),
-            [math.sqrt(2.0) if outputs > 1 else 1.0, 0.7],
-        )
+        hessians = probabilities * (1.0 - probabilities)
+        units = [math.sqrt(2.0) if outputs > 1 else 1.0, 0.7]
     divisors = np.repeat(units, outputs)
     return np.c_[gradients, hessians] / divisors, divisors
 
@@ -232,10 +222,8 @@ def _list_splits(
             )
         ]
         for node in range(1 << level):
-            (left, right), (n_left, n_right) = (
-                means[2 * node : 2 * node + 2],
-                sizes[2 * node : 2 * node + 2],
-            )
+            (left, right) = means[2 * node : 2 * node + 2]
+            (n_left, n_right) = sizes[2 * node : 2 * node + 2]
             slot = 2 * first_row + (1 << level) - 2 + node if level else ROOT
             gain = (left - right) * (left - right) * n_left * n_right / (n_left + n_right)
             yield Split(

@@ -75,8 +75,6 @@ def _list_categories(columns: list[Column]) -> tuple[str, ...]:
         return ()
     encoded = [text for column in indicators for text in column.texts or ()]
     categories = (*(text for text in other.texts or () if text not in encoded), *encoded)
-    return (
-        categories
-        if len(categories) == len(columns) and sorted(categories) == sorted(other.texts or ())
-        else ()
-    )
+    if len(categories) == len(columns) and sorted(categories) == sorted(other.texts or ()):
+        return categories
+    return ()

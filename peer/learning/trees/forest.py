@@ -152,11 +152,9 @@ class Forest:
         self._to_outputs = np.eye(outputs)[table[is_root, OUTPUT].astype(np.intp)]
         self._values = table[:, [LEFT_VALUE, RIGHT_VALUE]].ravel()
         size, feature = 2 * len(table) + len(self._roots), table[:, FEATURE].astype(np.int64)
-        self._left, self._column, self._threshold = (
-            np.arange(size),
-            np.zeros(size, np.int64),
-            np.full(size, np.inf),
-        )
+        self._left = np.arange(size)
+        self._column = np.zeros(size, np.int64)
+        self._threshold = np.full(size, np.inf)
         self._left[nodes], self._threshold[nodes] = 2 * np.arange(len(table)), table[:, THRESHOLD]
         self._column[nodes] = feature + len(features) * (table[:, MISSING_RIGHT] > 0.0)
         # Each categorical split has a row of flags. All other nodes share row 0, which sends

@@ -43,10 +43,8 @@ class Packing:
             raise StepFailed(f"{rows:,} rows are too many for boosted trees")
         self._hessian_bits = self._count_bits + bits if has_hessian else 0
         self._max_gradient, largest = float(1 << integer_bits), (1 << bits) - 1.0
-        self._gradient_unit, self._hessian_unit = (
-            largest / self._max_gradient,
-            largest * (4.0 if is_classification else 1.0),
-        )
+        self._gradient_unit = largest / self._max_gradient
+        self._hessian_unit = largest * (4.0 if is_classification else 1.0)
 
     def pack(
         self, gradient: Floats, hessian: Floats | float, weight: Floats | float, dither: Floats
@@ -62,11 +60,9 @@ class Packing:
             low += (hessian * (weight * self._hessian_unit) + dither).astype(
                 np.int64
             ) << self._count_bits
-        return (
-            np.stack([high, low])
-            if self.words == 2
-            else np.asarray((high << self._hessian_bits + self._count_bits) + low)[None]
-        )
+        if self.words == 2:
+            return np.stack([high, low])
+        return np.asarray((high << self._hessian_bits + self._count_bits) + low)[None]
 
     def unpack(self, sums: Ints) -> tuple[Any, Any, Any]:
         """Decode sums of packed integers, with shape (words, ...), into gradient sums, Hessian sums
@@ -76,10 +72,7 @@ class Packing:
         gradients = (
             sums[0] if self.words == 2 else rest >> self._hessian_bits
         ) / self._gradient_unit
-        return (
-            gradients,
-            (rest & (1 << self._hessian_bits) - 1) / self._hessian_unit
-            if self._hessian_bits
-            else counts,
-            counts,
-        )
+        if not self._hessian_bits:
+            return gradients, counts, counts
+        hessians = (rest & (1 << self._hessian_bits) - 1) / self._hessian_unit
+        return gradients, hessians, counts

@@ -86,9 +86,9 @@ class HistogramLayout:
         sizes = binned.sizes[features]
         ends = sizes.cumsum()
         self._binned, self._features, self._starts = binned, features, ends - sizes
-        self._feature, self._first, self._last = (
-            values.repeat(sizes) for values in (features, self._starts, ends - 1)
-        )
+        self._feature = features.repeat(sizes)
+        self._first = self._starts.repeat(sizes)
+        self._last = (ends - 1).repeat(sizes)
 
     def build(self, words: Ints, nodes: Sequence[Ints]) -> Ints:
         """Sum the local rows' gradient statistics by tree node and feature bin, returning an array
@@ -118,10 +118,8 @@ class HistogramLayout:
         cells = len(self._feature)
         order, totals = self._sort_categories(totals, packing)
         running = totals.cumsum(axis=2)  # This may wrap around, but the differences are exact.
-        left, parent = (
-            running - (running - totals).take(self._first, axis=2),
-            running.take(self._last[:1], axis=2),
-        )
+        left = running - (running - totals).take(self._first, axis=2)
+        parent = running.take(self._last[:1], axis=2)
         # Try the cuts of features with missing values a second time, with those values on the left.
         repeated = np.flatnonzero(
             self._binned.has_missing[self._feature] & (np.arange(cells) != self._last)
@@ -146,10 +144,8 @@ class HistogramLayout:
             choice = best[node]
             cut = choice if choice < cells else int(repeated[choice - cells])
             feature, first = int(self._feature[cut]), int(self._first[cut])
-            goes_right, thresholds = (
-                np.ones(self._binned.sizes[feature], np.bool_),
-                self._binned.thresholds[feature],
-            )
+            goes_right = np.ones(self._binned.sizes[feature], np.bool_)
+            thresholds = self._binned.thresholds[feature]
             goes_right[order[node, first : cut + 1] - first] = False
             # Without evidence, missing values follow the majority.
             is_missing_right = bool(2 * left_n[node, choice] < n[node, 0])

@@ -79,33 +79,25 @@ class Objective:
 
     def __init__(self, rows: Rows, totals: PooledTotals, *, is_balanced: bool) -> None:
         total_weight, mean, deviation = totals.moments[:, -1].tolist()
-        self.classes, self.is_weighted = (
-            len(totals.class_weights),
-            totals.is_weighted or is_balanced,
-        )
+        self.classes = len(totals.class_weights)
+        self.is_weighted = totals.is_weighted or is_balanced
         self.weights = rows.weights * (totals.rows / total_weight)
         self.offset, self.scale, self.base, self.outputs = 0.0, 1.0, np.zeros(1, np.int64), [0]
         if not self.classes:
-            self.offset, self.scale = (
-                round_to_scale(mean, deviation),
-                round_to_scale(deviation, deviation) or 1.0,
-            )
+            self.offset = round_to_scale(mean, deviation)
+            self.scale = round_to_scale(deviation, deviation) or 1.0
             self._target = (rows.y[None] - self.offset) / self.scale
             return
         prior = totals.class_weights / total_weight
         if is_balanced:
             even = (prior > 0.0) / np.count_nonzero(prior)
-            self.weights, prior = (
-                self.weights * (even / np.where(prior > 0.0, prior, 1.0))[rows.y],
-                even,
-            )
+            self.weights = self.weights * (even / np.where(prior > 0.0, prior, 1.0))[rows.y]
+            prior = even
         log_prior = -np.searchsorted(-EXP, -prior) << EXP_SHIFT
         if self.classes > 2:
-            self.base, self.outputs, self._target = (
-                log_prior,
-                np.flatnonzero(prior).tolist(),
-                rows.y == np.arange(self.classes)[:, None],
-            )
+            self.base = log_prior
+            self.outputs = np.flatnonzero(prior).tolist()
+            self._target = rows.y == np.arange(self.classes)[:, None]
         else:
             self.base, self._target = log_prior[-1:] - log_prior[0], rows.y[None] == 1
 

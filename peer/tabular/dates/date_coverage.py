@@ -286,11 +286,9 @@ class DayCounts:
             return "certain" if is_far or is_repeated else "doubtful"
         if not is_far or len(ordinary) < MIN_OTHER_ROWS:
             return "ordinary"
-        return (
-            "certain"
-            if len(run) == 1 and is_repeated and gap > MIN_UNKNOWN_GAP_DAYS
-            else "doubtful"
-        )
+        if len(run) == 1 and is_repeated and gap > MIN_UNKNOWN_GAP_DAYS:
+            return "certain"
+        return "doubtful"
 
     def list_ordinary_days(self) -> Ints:
         """Return the distinct days without the certain placeholders."""

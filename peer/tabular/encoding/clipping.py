@@ -72,17 +72,14 @@ def clip_to_range(
             for count, side, edge in violations
         ]
     usual = np.nanquantile(values, TYPICAL_QUANTILES)
-    other = (
-        None
-        if has_unit or (low <= usual[0] and usual[1] <= high)
-        else guess_unit_from_range(column, usual)
-    )
+    if has_unit or (low <= usual[0] and usual[1] <= high):
+        other = None
+    else:
+        other = guess_unit_from_range(column, usual)
     command = format_map_command(task.name, {column.name: other.name}) if other is not None else ""
     if task.epsilon is None and 2 * is_beyond.sum() > (~np.isnan(values)).sum():
-        example, range_text = (
-            _format_value(column, float(values[is_beyond][0])),
-            f"{_format_value(column, low)} to {_format_value(column, high)}",
-        )
+        example = _format_value(column, float(values[is_beyond][0]))
+        range_text = f"{_format_value(column, low)} to {_format_value(column, high)}"
         remedy = f"make the task with a wider range: chinwag task new NAME --range {quote(column.name)}=LOW:HIGH"
         if column.source is not None:
             remedy = f"make the task without the column: chinwag task new NAME --drop {quote(column.origin)}"
@@ -106,8 +103,6 @@ def _format_count(count: int) -> str:
 
 def _format_value(column: Column, value: float) -> str:
     """Format a value with its unit, or as a calendar year if the column is derived from a date."""
-    return (
-        f"{2000 + value:.0f}"
-        if column.source is not None
-        else f"{value:g}{f' {column.unit}' if column.unit else ''}"
-    )
+    if column.source is not None:
+        return f"{2000 + value:.0f}"
+    return f"{value:g}{f' {column.unit}' if column.unit else ''}"

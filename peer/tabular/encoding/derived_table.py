@@ -113,11 +113,10 @@ def derive_table(
     if is_member is not None:
         notes.append(_describe_population(mapped, definitions, is_member))
 
-    places = (
-        range(len(table.names))
-        if keeps_all_columns
-        else {place for place in mapped.locations.values() if isinstance(place, int)}
-    )
+    if keeps_all_columns:
+        places: Collection[int] = range(len(table.names))
+    else:
+        places = {place for place in mapped.locations.values() if isinstance(place, int)}
     forms = table.forms or (ColumnFormat(table.has_decimal_comma),) * len(table.names)
     derived = replace(
         table,

@@ -76,12 +76,10 @@ def build_encoders(
         for indices in group_by_source(columns, is_text=is_text):
             outputs = [columns[k] for k in indices]
             overrides = select_overrides(mapping, outputs[0].origin)
-            encoder = (
-                CategoryEncoder(outputs, overrides, has_decimal_comma)
-                if is_text
-                else DateEncoder(outputs, overrides, forms[indices[0]])
-            )
-            found.append((indices, encoder))
+            if is_text:
+                found.append((indices, CategoryEncoder(outputs, overrides, has_decimal_comma)))
+            else:
+                found.append((indices, DateEncoder(outputs, overrides, forms[indices[0]])))
     return found
 
 
@@ -179,11 +177,9 @@ class CategoryEncoder:
         }
         self._listed = [{card_key(text) for text in column.texts or ()} for column in columns]
         self._texts = {card_key(text): text for column in columns for text in column.texts or ()}
-        self._unknown, self._respelled, self._missing = (
-            CellExamples(),
-            CellExamples(),
-            CellExamples(),
-        )
+        self._unknown = CellExamples()
+        self._respelled = CellExamples()
+        self._missing = CellExamples()
         self._renumbered = CellExamples()
         self.spellings: dict[str, str] = {}
         """The listed category of each cell value encoded so far that has one."""

@@ -198,11 +198,10 @@ class FeatureBuilder:
             unit = f" {column.unit}" if column.unit else ""
             message = f"{column.name} is {values[outside[0]]:g}{unit}, outside the task's range {low:g} to {high:g}{unit}"
             error = self._build_row_error(block, int(outside[0]), column, message)
-            other = (
-                None
-                if self._mapped.has_unit(column.name)
-                else guess_unit_from_range(column, values)
-            )
+            if self._mapped.has_unit(column.name):
+                other = None
+            else:
+                other = guess_unit_from_range(column, values)
             if other is not None:
                 command = self._mapped.request.command.format({}, {column.name: other.name})
                 error.next = f"{command}   if it is in {other.name}; or {error.next}"

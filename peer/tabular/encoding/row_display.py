@@ -91,10 +91,8 @@ def _decode_category(columns: Sequence[Column], values: Sequence[float]) -> str:
 
 def _decode_date(parts: Mapping[str, float]) -> str:
     """Decode date features into a weekday, date and time, as far as they are available."""
-    words, clock = (
-        [],
-        _cycle_fraction(parts["day-sin"], parts["day-cos"]) if "day-sin" in parts else 0.0,
-    )
+    words = []
+    clock = _cycle_fraction(parts["day-sin"], parts["day-cos"]) if "day-sin" in parts else 0.0
     if "monday" in parts:
         words.append(
             next(

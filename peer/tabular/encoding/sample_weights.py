@@ -65,10 +65,8 @@ def _parse_weights(
         weights[span], start = table.parse_numbers(index, cells)[0], span.stop
         is_valid = (weights[span] >= 0.0) & (weights[span] <= MAX_WEIGHT)
         if invalid := np.flatnonzero(is_required[span] & ~is_valid).tolist():
-            where, cell = (
-                capitalize_first(table.describe_line(block.lines[invalid[0]])),
-                cells[invalid[0]],
-            )
+            where = capitalize_first(table.describe_line(block.lines[invalid[0]]))
+            cell = cells[invalid[0]]
             raise DataError(
                 f"{where}: the weight {column} is {quote_cell(cell) if cell else 'missing'}, not a number from 0 to {MAX_WEIGHT:g}.",
                 "correct the weight, or set it to 0 to leave the row out",

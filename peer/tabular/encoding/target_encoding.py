@@ -31,11 +31,10 @@ class TargetBuilder:
         self._table = mapped.table
         self._place = mapped.locations[task.target.name]
         self._conversion = mapped.conversions.get(task.target.name)
-        missing_words = (
-            self._table.forms[self._place].missing_words
-            if isinstance(self._place, int)
-            else frozenset()
-        )
+        if isinstance(self._place, int):
+            missing_words = self._table.forms[self._place].missing_words
+        else:
+            missing_words = frozenset()
         self.labels = LabelMapper(
             task, self._table, mapped.mapping, missing_words, is_noisy=mapped.is_noisy
         )

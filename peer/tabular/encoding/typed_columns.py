@@ -128,11 +128,10 @@ def encode_labels(
     codes = {}
     for cell in dict.fromkeys(cells):
         is_code = cell.startswith("0") and cell.isdecimal()
-        label = (
-            ""
-            if cell.lower() in MISSING
-            else clean_label(cell if is_code else canonicalize_label(cell, has_decimal_comma))
-        )
+        if cell.lower() in MISSING:
+            label = ""
+        else:
+            label = clean_label(cell if is_code else canonicalize_label(cell, has_decimal_comma))
         codes[cell] = indices.setdefault(label, len(indices)) if label else np.nan
     return np.array([codes[cell] for cell in cells], float), list(indices)
 
@@ -141,11 +140,10 @@ def clean_label(text: str) -> str:
     """Return a category label that can be sent to other devices: printable, Unicode-normalized and
     limited in length.
     """
-    printable = (
-        text
-        if text.isprintable()
-        else "".join(character if character.isprintable() else " " for character in text)
-    )
+    if text.isprintable():
+        printable = text
+    else:
+        printable = "".join(character if character.isprintable() else " " for character in text)
     label = unicodedata.normalize("NFC", printable).strip()
     if len(label) > MAX_LABEL_CHARS:  # The digest keeps labels distinct that begin alike.
         suffix = compute_digest_suffix(label)

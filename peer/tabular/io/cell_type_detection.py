@@ -94,11 +94,10 @@ def compare_kinds(cells: Sequence[str], kinds: Sequence[CellKind]) -> tuple[list
     labels: list[str] = []
     for cell, expected in zip(cells, kinds, strict=False):
         if expected > CellKind.TEXT and (kind := classify_cell(cell)):
-            (
-                values
-                if kind == expected or (kind, expected) == (CellKind.NUMBER, CellKind.QUANTITY)
-                else labels
-            ).append(cell)
+            if kind == expected or (kind, expected) == (CellKind.NUMBER, CellKind.QUANTITY):
+                values.append(cell)
+            else:
+                labels.append(cell)
     return values, labels
 
 

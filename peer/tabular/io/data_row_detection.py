@@ -135,11 +135,9 @@ class TableBody:
         values, labels = compare_kinds(cells, self.kinds)
         recurring = self.count_recurring(cells)
         if not values:
-            return (
-                len(labels) >= recurring
-                if labels
-                else 2 * recurring <= count_filled(cells) and not self._typical_values
-            )
+            if labels:
+                return len(labels) >= recurring
+            return 2 * recurring <= count_filled(cells) and not self._typical_values
         if (
             labels
             and not recurring

@@ -329,11 +329,9 @@ def _parse_clock(clock: re.Match[str]) -> int:
 def _to_timestamp(year: int, month: int, day: int, seconds: int) -> int:
     """Convert a date and time of day to seconds since 1970, or NAT if either is invalid."""
     try:
-        return (
-            (date(year, month, day) - date(1970, 1, 1)).days * DAY_S + seconds
-            if seconds != NAT
-            else NAT
-        )
+        if seconds != NAT:
+            return (date(year, month, day) - date(1970, 1, 1)).days * DAY_S + seconds
+        return NAT
     except ValueError:
         return NAT
 

@@ -35,10 +35,8 @@ def parse_duration(cell: str, *, has_hours: bool = False) -> float | None:
     total = 60 * first + second
     if match["third"] or (has_hours and is_ambiguous_duration(cell)):
         total = 60 * total + int(match["third"] or 0)
-    seconds, sign = (
-        total + float((match["rest"] or ".0").replace(",", ".")),
-        -1 if cell.startswith("-") else 1,
-    )
+    seconds = total + float((match["rest"] or ".0").replace(",", "."))
+    sign = -1 if cell.startswith("-") else 1
     # Python negates only the days.
     return sign * DAY_S * int(match["days"]) + seconds if match["days"] else sign * seconds
 

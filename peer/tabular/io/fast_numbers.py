@@ -54,11 +54,9 @@ class LazyCells(Sequence[str]):
     @overload
     def __getitem__(self, at: slice) -> LazyCells: ...
     def __getitem__(self, at: int | slice) -> str | LazyCells:
-        return (
-            LazyCells(self._codes, self._starts[at], self._ends[at])
-            if isinstance(at, slice)
-            else self._texts[at]
-        )
+        if isinstance(at, slice):
+            return LazyCells(self._codes, self._starts[at], self._ends[at])
+        return self._texts[at]
 
     def __len__(self) -> int:
         return len(self._ends)
@@ -121,11 +119,9 @@ class LazyCells(Sequence[str]):
         padding.
         """
         is_empty: NDArray[np.bool_] = self._starts == self._ends
-        return (
-            is_empty
-            if (is_empty | (self._codes[self._ends - 1] > ord(" "))).all()
-            else mark_empty_cells(self._texts)
-        )
+        if (is_empty | (self._codes[self._ends - 1] > ord(" "))).all():
+            return is_empty
+        return mark_empty_cells(self._texts)
 
     def parse(self, mark: str) -> Floats | None:
         """Return the cells as a float array, or None unless all are plain numbers or empty. `mark`
@@ -136,11 +132,10 @@ class LazyCells(Sequence[str]):
         if mark not in self._parsed:
             values = None if self._aligned is None else _parse_aligned(self._aligned, mark)
             is_text = len(self) > 0 and chr(self._codes[self._starts[0]]).isalpha()
-            self._parsed[mark] = (
-                values
-                if values is not None or is_text
-                else _parse_lines(self.text, len(self), mark)
-            )
+            if values is not None or is_text:
+                self._parsed[mark] = values
+            else:
+                self._parsed[mark] = _parse_lines(self.text, len(self), mark)
         return None if (values := self._parsed[mark]) is None else values.copy()
 
 
@@ -157,11 +152,9 @@ class NumberCells(Sequence[str]):
     @overload
     def __getitem__(self, at: slice) -> NumberCells: ...
     def __getitem__(self, at: int | slice) -> str | NumberCells:
-        return (
-            NumberCells(self.values[at])
-            if isinstance(at, slice)
-            else format_value(float(self.values[at]))
-        )
+        if isinstance(at, slice):
+            return NumberCells(self.values[at])
+        return format_value(float(self.values[at]))
 
     def __len__(self) -> int:
         return len(self.values)
@@ -172,11 +165,9 @@ class NumberCells(Sequence[str]):
 
 def mark_empty_cells(cells: Sequence[str]) -> NDArray[np.bool_]:
     """Return a mask of a column's empty cells."""
-    return (
-        cells.mark_empty()
-        if isinstance(cells, LazyCells)
-        else np.array([not cell for cell in cells], dtype=np.bool_)
-    )
+    if isinstance(cells, LazyCells):
+        return cells.mark_empty()
+    return np.array([not cell for cell in cells], dtype=np.bool_)
 
 
 def count_cells(cells: Sequence[str]) -> Counter[str]:
@@ -190,11 +181,9 @@ def parse_plain_numbers(cells: Sequence[str], mark: str) -> Floats | None:
     """
     if isinstance(cells, NumberCells):
         return cells.values.copy()
-    return (
-        cells.parse(mark)
-        if isinstance(cells, LazyCells)
-        else _parse_lines("\n".join([*cells, ""]), len(cells), mark)
-    )
+    if isinstance(cells, LazyCells):
+        return cells.parse(mark)
+    return _parse_lines("\n".join([*cells, ""]), len(cells), mark)
 
 
 def _parse_aligned(codes: NDArray[Any], mark: str) -> Floats | None:
@@ -203,12 +192,10 @@ def _parse_aligned(codes: NDArray[Any], mark: str) -> Floats | None:
     Return None if any has an exponent, a leading zero or other text.
     """
     digits = codes - codes.dtype.type(ord("0"))  # Smaller code points wrap around to large values.
-    is_digit, is_mark, is_minus, is_padding = (
-        digits < 10,
-        codes == ord(mark or "\n"),
-        codes == ord("-"),
-        codes == 0,
-    )
+    is_digit = digits < 10
+    is_mark = codes == ord(mark or "\n")
+    is_minus = codes == ord("-")
+    is_padding = codes == 0
     if not (is_digit | is_mark | is_minus | is_padding).all():
         return None
     is_leading_zero = (digits[:-1] == 0) & is_digit[1:]
@@ -257,11 +244,9 @@ def _to_json_array(text: str) -> bytes:
 
 def to_code_points(text: str) -> NDArray[Any]:
     """Convert text to an array of Unicode code points."""
-    return (
-        np.frombuffer(text.encode(), np.uint8)
-        if text.isascii()
-        else np.frombuffer(text.encode("utf-32-le"), np.uint32)
-    )
+    if text.isascii():
+        return np.frombuffer(text.encode(), np.uint8)
+    return np.frombuffer(text.encode("utf-32-le"), np.uint32)
 
 
 def starts_from_ends(ends: NDArray[np.intp]) -> NDArray[np.intp]:

@@ -54,10 +54,8 @@ class _ConcatenatedRows:
     ) -> Iterator[Block]:
         for index, table in enumerate(self.tables):
             for block in table.blocks(None, irregular):
-                columns, empty = (
-                    dict(zip(table.names, block.columns, strict=True)),
-                    ("",) * len(block.lines),
-                )
+                columns = dict(zip(table.names, block.columns, strict=True))
+                empty = ("",) * len(block.lines)
                 yield Block(
                     [index * LINES_PER_FILE + line for line in block.lines],
                     tuple(columns.get(name, empty) for name in self.names),

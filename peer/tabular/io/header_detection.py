@@ -160,11 +160,9 @@ def detect_separator(samples: Sequence[Sample]) -> tuple[Sample, TableBody, int 
     if len(rare_body.rows) > 2 * len(body.rows):
         return rare
     if at is not None and sample.separator != " ":
-        return (
-            rare
-            if rare_body.width > body.width and rare_body.value_fraction > body.value_fraction
-            else best
-        )
+        if rare_body.width > body.width and rare_body.value_fraction > body.value_fraction:
+            return rare
+        return best
     return rare if rare_body.value_fraction >= body.value_fraction else best
 
 
@@ -357,10 +355,8 @@ def _find_preamble_rows(rows: Rows, body: TableBody) -> set[int]:
     for at, cells in reversed(list(enumerate(rows))):
         if len(keys) >= MIN_METADATA_LINES:
             found.add(at)
-        has_values, has_key = (
-            bool(compare_kinds(cells, body.kinds)[0]),
-            starts_with_label(cells, body.kinds),
-        )
+        has_values = bool(compare_kinds(cells, body.kinds)[0])
+        has_key = starts_with_label(cells, body.kinds)
         if fits_kinds(cells, body.kinds) or (has_values and not has_key):
             keys.clear()
         elif (
@@ -437,11 +433,9 @@ def _score_header(rows: Rows, at: int, body: TableBody) -> float:
         rows[at][0].startswith("#")
         and sum(row[0].startswith("#") for row in rows[max(at - 1, 0) : at + 2]) > 1
     )
-    return score * (
-        WIDER_ROW_WEIGHT
-        if any(cells[body.width :]) or is_annotation or COMMENT.match(rows[at][0])
-        else 1.0
-    )
+    if any(cells[body.width :]) or is_annotation or COMMENT.match(rows[at][0]):
+        return score * WIDER_ROW_WEIGHT
+    return score
 
 
 def _align_header(rows: Rows, at: int, body: TableBody) -> list[str]:
@@ -479,11 +473,10 @@ def detect_header(sample: Sample, body: TableBody, at: int, *, is_declared: bool
     """
     rows = sample.rows
     names, first, end = _align_header(rows, at, body), at, at + 1
-    notes = (
-        ["The header is one name short, so the first column was read as row names."]
-        if len(names) > len(rows[at])
-        else []
-    )
+    if len(names) > len(rows[at]):
+        notes = ["The header is one name short, so the first column was read as row names."]
+    else:
+        notes = []
     if sample.separator == " " and len(names) > body.width:
         statement = f"The header has {len(names)} names, but most rows have {body.width} values."
         notes.append(add_hint(statement, "If names are shifted, use --header."))
@@ -496,11 +489,10 @@ def detect_header(sample: Sample, body: TableBody, at: int, *, is_declared: bool
         cells = _pad_row(
             _align_header(rows, end, body) if len(names) != len(rows[at]) else rows[end], len(names)
         )
-        aligned = (
-            _align_by_position(sample, end, at)
-            if sample.separator == " " and len(rows[end]) < len(rows[at])
-            else cells
-        )
+        if sample.separator == " " and len(rows[end]) < len(rows[at]):
+            aligned = _align_by_position(sample, end, at)
+        else:
+            aligned = cells
         cells = _pad_row(aligned or cells, len(names))
         if _is_rule(cells):
             notes.append("The line under the header has no values and was skipped.")
@@ -692,11 +684,9 @@ def _read_units(cells: Sequence[str], names: Sequence[str], body: TableBody) -> 
     is_known = 4 * sum(
         looks_like_unit(label) or label[0] + label[-1] in ("()", "[]") for label in labels
     ) >= len(labels)
-    return (
-        units
-        if is_known or (is_sparse and not (units[0] and body.kinds[0] != CellKind.NUMBER))
-        else ()
-    )
+    if is_known or (is_sparse and not (units[0] and body.kinds[0] != CellKind.NUMBER)):
+        return units
+    return ()
 
 
 def _is_upper_header(upper: Sequence[str], names: Sequence[str]) -> bool:

@@ -45,8 +45,6 @@ def fold_label(label: str) -> str:
     if shortened is not None:
         return shortened[0]
     normalized = normalize_label(label)
-    return (
-        compute_digest_suffix(label)
-        if len(normalized.encode()) > MAX_PLAIN_KEY_BYTES
-        else normalized
-    )
+    if len(normalized.encode()) > MAX_PLAIN_KEY_BYTES:
+        return compute_digest_suffix(label)
+    return normalized

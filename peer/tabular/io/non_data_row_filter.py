@@ -180,10 +180,8 @@ def _has_total_column(rows: Rows) -> bool:
     """Return True if the first column is empty except for a label such as Total in rows that omit a
     key, which all other rows have.
     """
-    marked, others = (
-        [cells for cells in rows if cells[0]],
-        [cells for cells in rows if not cells[0]],
-    )
+    marked = [cells for cells in rows if cells[0]]
+    others = [cells for cells in rows if not cells[0]]
     if not 0 < len(marked) < len(others) or not all(
         TOTAL_LABEL.fullmatch(cells[0]) for cells in marked
     ):

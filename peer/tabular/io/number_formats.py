@@ -270,11 +270,10 @@ class ColumnFormat:
         """
         mark = "," if self.has_decimal_comma else "."
         invalid: list[int] = []
-        values = (
-            None
-            if self.is_duration
-            else parse_plain_numbers(cells, "" if mark in self.thousands else mark)
-        )
+        if self.is_duration:
+            values = None
+        else:
+            values = parse_plain_numbers(cells, "" if mark in self.thousands else mark)
         if values is None:
             values, invalid = (self._parse_durations if self.is_duration else self._parse_mixed)(
                 cells, is_target
@@ -297,11 +296,14 @@ class ColumnFormat:
         """
         by_cell = {cell: parse_duration(cell, has_hours=self.has_hours) for cell in set(cells)}
         parsed = [by_cell[cell] for cell in cells]
-        invalid = (
-            [i for i, cell in enumerate(cells) if parsed[i] is None and cell.lower() not in MISSING]
-            if is_target
-            else []
-        )
+        if is_target:
+            invalid = [
+                i
+                for i, cell in enumerate(cells)
+                if parsed[i] is None and cell.lower() not in MISSING
+            ]
+        else:
+            invalid = []
         return np.array(parsed, dtype=np.float64), invalid
 
     def _parse_mixed(self, cells: Sequence[str], is_target: bool) -> tuple[Floats, list[int]]:
@@ -336,9 +338,7 @@ class ColumnFormat:
             self.unit,
             *self.flags,
         ):
-            return (
-                round(parsed.value * 1000.0)
-                if parsed.ambiguous and parsed.ambiguous in self.thousands
-                else parsed.value
-            )
+            if parsed.ambiguous and parsed.ambiguous in self.thousands:
+                return round(parsed.value * 1000.0)
+            return parsed.value
         return None if is_target else math.nan

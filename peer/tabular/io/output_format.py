@@ -59,13 +59,13 @@ class OutputFormat:
         """Return a text cell for output. If `is_safe` is set, escape text that a spreadsheet would
         run as a formula.
         """
-        return (
-            f"'{cell}"
-            if self.is_safe
+        if (
+            self.is_safe
             and cell.lstrip(" ").startswith(FORMULA)
             and not SIGNED_NUMBER.fullmatch(cell)
-            else cell
-        )
+        ):
+            return f"'{cell}"
+        return cell
 
     def number(self, value: str) -> str:
         """Apply the output's decimal separator to a formatted number."""
@@ -82,11 +82,9 @@ def choose_output_format(table: Table, target: str, form: str | None, *texts: st
     """
     if _is_workbook(target):
         return OutputFormat(forms=table.forms)
-    return (
-        infer_output_format(table, *texts)
-        if form == "file"
-        else OutputFormat(is_safe=form is None and target != "-")
-    )
+    if form == "file":
+        return infer_output_format(table, *texts)
+    return OutputFormat(is_safe=form is None and target != "-")
 
 
 def make_unique_name(name: str, names: tuple[str, ...]) -> str:
@@ -165,11 +163,10 @@ def _write_workbook(
                     "write a .csv file instead",
                 )
             for column, cell in enumerate(cells):
-                number = (
-                    _normalize_number(cell, style.forms[column])
-                    if column < len(style.forms)
-                    else cell
-                )
+                if column < len(style.forms):
+                    number = _normalize_number(cell, style.forms[column])
+                else:
+                    number = cell
                 if PLAIN_NUMBER.fullmatch(number):
                     sheet.write_number(count, column, float(number))
                 elif cell:

@@ -77,11 +77,11 @@ def read_json(name: str, content: bytes) -> ConvertedText:
             f"{name} holds JSON, but not a list of records.",
             "export it with one object per line, or as CSV",
         )
-    notes = (
-        (f"Damaged lines of {name} were skipped: {len(damaged):,}, starting at line {damaged[0]}.",)
-        if damaged
-        else ()
-    )
+    notes: tuple[str, ...] = ()
+    if damaged:
+        notes = (
+            f"Damaged lines of {name} were skipped: {len(damaged):,}, starting at line {damaged[0]}.",
+        )
     return _convert(
         name,
         list(names),
@@ -245,9 +245,8 @@ def choose_part(file: str, kind: str, parts: Sequence[str], wanted: str | None) 
 
 def read_parquet(path: Path) -> ConvertedText:
     """Read a Parquet file in batches."""
-    arrow, parquet = (
-        _import_extra(module, path, "a Parquet file") for module in ("pyarrow", "pyarrow.parquet")
-    )
+    arrow = _import_extra("pyarrow", path, "a Parquet file")
+    parquet = _import_extra("pyarrow.parquet", path, "a Parquet file")
 
     def to_values(column: Any, name: str) -> Any:
         if arrow.types.is_dictionary(column.type):

@@ -85,11 +85,10 @@ def read_table(
     except (OSError, ValueError, RuntimeError) as error:
         raise DataError(f"{source.location} cannot be read: {describe_os_error(error)}.") from None
     read = partial(_read_named_file, only_column=only_column)
-    table = (
-        read(source, is_growing)
-        if listing is None
-        else concatenate_files(source, listing, read, is_growing=is_growing)
-    )
+    if listing is None:
+        table = read(source, is_growing)
+    else:
+        table = concatenate_files(source, listing, read, is_growing=is_growing)
     if "pivot" in source.layout:
         table = pivot_table(table, split_names(source.layout["pivot"]))
     if "carry" in source.layout:

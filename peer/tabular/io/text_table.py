@@ -108,11 +108,9 @@ class Table:
             return self.derived.describe_line(line)
         if self.dialect is not None and self.dialect.pattern is None:
             return f"row {line - 1} of {self.source.label}"
-        return (
-            f"line {line} of {self.source.label}"
-            if self.dialect is not None
-            else f"row {line} of {self.source}"
-        )
+        if self.dialect is not None:
+            return f"line {line} of {self.source.label}"
+        return f"row {line} of {self.source}"
 
 
 def quote_cell(cell: str) -> str:

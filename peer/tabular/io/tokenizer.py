@@ -121,11 +121,10 @@ def iter_blocks(
     """Yield blocks of data rows with `width` cells, recording other lines in `irregular`. Raises
     DataError if a row cannot fit.
     """
-    rows = (
-        None
-        if dialect.pattern is None
-        else RowFilter(source.label, width, dialect.pattern, irregular)
-    )
+    if dialect.pattern is None:
+        rows = None
+    else:
+        rows = RowFilter(source.label, width, dialect.pattern, irregular)
     for block in _split_blocks(source, dialect, width, on_progress, rows):
         if rows is not None:
             rows.note_text_only_rows(block.lines, block.columns)

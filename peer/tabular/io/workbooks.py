@@ -125,13 +125,11 @@ def _select_sheet(book: CalamineWorkbook, path: Path, name: str | None) -> Conve
         )
         if name is not None or _holds_table(text):
             others = ", ".join(other for other in names if other != wanted and name is None)
-            notes = (
-                (
+            notes: tuple[str, ...] = ()
+            if others:
+                notes = (
                     f"The sheet {wanted} of {path.name} was read; --sheet NAME reads another: {others}.",
                 )
-                if others
-                else ()
-            )
             return ConvertedText(
                 text, wanted, (*notes, UNKNOWN_FORMATS) if percents is None else notes, "\t"
             )

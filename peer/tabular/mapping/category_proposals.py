@@ -177,10 +177,8 @@ def _are_doubtful(
     """Return True if `unknown` labels are probably not new classes, but variants of the existing
     `classes` or numeric measurements.
     """
-    local, listed = (
-        {card_key(text): rows for text, rows in counts.items()},
-        {card_key(text) for text in classes},
-    )
+    local = {card_key(text): rows for text, rows in counts.items()}
+    listed = {card_key(text) for text in classes}
     is_respelled = any(_is_respelled(card_key(label), local, listed) for label in unknown)
     return is_respelled or _is_recoded(local.keys(), listed) or _is_quantity({*local, *listed})
 

@@ -150,22 +150,20 @@ class LabelMapper:
         target, classes = self._task.target.name, self._task.target.classes
         first, *others = self._unknown
         near = difflib.get_close_matches(first.casefold(), [c.casefold() for c in classes], 1)
-        suggestion = (
-            f"; is {next(c for c in classes if c.casefold() == near[0])!r} meant?"
-            if near and not others
-            else "."
-        )
+        if near and not others:
+            suggestion = f"; is {next(c for c in classes if c.casefold() == near[0])!r} meant?"
+        else:
+            suggestion = "."
         message = f"{capitalize_first(self._unknown[first])}: the target {target} is {quote_cell(first)}, which is none of the task's classes"
         if self._is_amount():
             raise DataError(
                 f"{message} ({format_list(classes)}). The task treats {target} as class labels; to predict a number, create a new task.",
                 shlex.join(["chinwag", *self._regression_command()]),
             )
-        nor = (
-            f" Nor {'is' if len(others) == 1 else 'are'} {format_list([quote_cell(o) for o in others])}."
-            if others
-            else ""
-        )
+        if others:
+            nor = f" Nor {'is' if len(others) == 1 else 'are'} {format_list([quote_cell(o) for o in others])}."
+        else:
+            nor = ""
         raise DataError(f"{message} ({format_list(classes)}){suggestion}{nor}", self._suggest_fix())
 
     def _find_class(self, text: str, key: str) -> int | None:
@@ -186,11 +184,10 @@ class LabelMapper:
         if index is None:
             name, target = self._task.name, self._task.target.name
             other = self._find_class(local_label, class_key(local_label))
-            corrected = (
-                label_key(self._task, class_name) + "=" + local_label
-                if other is not None
-                else label_key(self._task, local_label) + "=CLASS"
-            )
+            if other is not None:
+                corrected = label_key(self._task, class_name) + "=" + local_label
+            else:
+                corrected = label_key(self._task, local_label) + "=CLASS"
             classes = format_list(self._task.target.classes)
             raise DataError(
                 f"{quote_cell(local_label)} is mapped to {quote_cell(class_name)}, which is none of the classes of {name} ({classes}).",

@@ -329,11 +329,9 @@ def _text_similarity(a: str, b: str) -> float:
     if a.startswith(b) or b.startswith(a):
         return max(similarity, 0.8)
     shorter, longer = sorted((a, b), key=len)
-    return (
-        max(similarity, MIN_SIMILARITY)
-        if len(shorter) >= MIN_SUBSTRING_LENGTH and shorter in longer
-        else similarity
-    )
+    if len(shorter) >= MIN_SUBSTRING_LENGTH and shorter in longer:
+        return max(similarity, MIN_SIMILARITY)
+    return similarity
 
 
 def _normalize_name(name: str) -> str:

@@ -235,11 +235,12 @@ def describe_unit_questions(questions: Sequence[UnitQuestion]) -> str:
         for question in questions
     )
     needs_factor = any(question.declaration.endswith(FACTOR_PLACEHOLDER) for question in questions)
-    advice = (
-        " Replace FACTOR by the number to multiply them by, or by 1 if the units are the same."
-        if needs_factor
-        else ""
-    )
+    if needs_factor:
+        advice = (
+            " Replace FACTOR by the number to multiply them by, or by 1 if the units are the same."
+        )
+    else:
+        advice = ""
     return f"has {which}; confirm the unit to convert its values.{advice}"
 
 

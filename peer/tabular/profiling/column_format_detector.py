@@ -270,11 +270,9 @@ class FormatDetector:
         low laboratory results.
         """
         if self.is_private:
-            return (
-                FLAGS
-                if self._most_frequent_unit in {"", *FLAGS} and not self._is_litres
-                else frozenset()
-            )
+            if self._most_frequent_unit in {"", *FLAGS} and not self._is_litres:
+                return FLAGS
+            return frozenset()
         letters = {suffix for suffix in self.units if LETTER_FLAG.fullmatch(suffix)}
         if (
             not letters
@@ -370,10 +368,8 @@ class FormatDetector:
             and self.annotated.count > MIN_MEASUREMENTS
         ):
             return False  # The marks distinguish categories, such as 1 (a) and 1 (b).
-        count, n_invalid = (
-            self.n_valid,
-            self.n_invalid - (self.invalid.count if self.has_letter_codes else 0),
-        )
+        count = self.n_valid
+        n_invalid = self.n_invalid - (self.invalid.count if self.has_letter_codes else 0)
         return (
             not self.is_text
             and self.limits.count * 2 <= count
@@ -394,15 +390,12 @@ class FormatDetector:
 
         Numbers whose meaning the user has specified are omitted.
         """
-        values, ambiguous = (
-            replace(self.values, codes=self.values.codes.copy()),
-            self.ambiguous_values,
-        )
-        scale = (
-            1000.0
-            if any(self._classify_separator(mark, file)[1] for mark in self.ambiguous)
-            else 1.0
-        )
+        values = replace(self.values, codes=self.values.codes.copy())
+        ambiguous = self.ambiguous_values
+        if any(self._classify_separator(mark, file)[1] for mark in self.ambiguous):
+            scale = 1000.0
+        else:
+            scale = 1.0
         for value in filter(math.isfinite, (ambiguous.low, ambiguous.high, *ambiguous.codes)):
             values.add(round(scale * value, 3), ambiguous.codes.get(value, 0))
         values.count = self.values.count + ambiguous.count
@@ -529,10 +522,8 @@ class FormatDetector:
         command that changes how it is read.
         """
         for code in (*missing, *doubtful):
-            text, count = (
-                f"{code:.12g}",
-                self.values.codes[code] or self.ambiguous_values.codes.total(),
-            )
+            text = f"{code:.12g}"
+            count = self.values.codes[code] or self.ambiguous_values.codes.total()
             start = f"{self.name}: {text} stands apart from all other values"
             if code in missing:
                 yield self._offer(
@@ -574,9 +565,8 @@ class FormatDetector:
                 (text for text in self.durations.texts if parse_duration(text)),
                 self.durations.texts[0],
             )
-            short, long = (
-                f"{parse_duration(cell, has_hours=has_hours):.0f}" for has_hours in (False, True)
-            )
+            short = f"{parse_duration(cell, has_hours=False):.0f}"
+            long = f"{parse_duration(cell, has_hours=True):.0f}"
             yield self._offer(
                 f"{self.name}: {cell} was read as {short} seconds.", f"is {long}", cell, long
             )

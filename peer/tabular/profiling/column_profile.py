@@ -191,10 +191,8 @@ class ColumnProfiler:
         if self.n_leading_empty == self.rows and not self.form.is_number:
             self.n_leading_empty += sum(1 for _ in takewhile(lambda cell: not cell, cells))
         if invalid and not self.n_invalid:
-            self.example, self.example_at = (
-                cells[invalid[0]],
-                table.describe_line(block.lines[invalid[0]]),
-            )
+            self.example = cells[invalid[0]]
+            self.example_at = table.describe_line(block.lines[invalid[0]])
         indices = np.flatnonzero(~np.isnan(values))
         finite = values[indices]
         if self.index_starts:
@@ -348,11 +346,9 @@ class ColumnProfiler:
     def column_type(self) -> str:
         """The declared or inferred column type, one of COLUMN_TYPES."""
         if self.declared_type is not None:
-            return (
-                DURATION
-                if self.declared_type == NUMBER and self.form.is_duration
-                else self.declared_type
-            )
+            if self.declared_type == NUMBER and self.form.is_duration:
+                return DURATION
+            return self.declared_type
         if self.is_row_index or self.is_numeric_identifier:
             return IDENTIFIER
         if self.is_duration:
@@ -366,13 +362,11 @@ class ColumnProfiler:
     @property
     def kind(self) -> str:
         """The coarse column type: "number", "text" or "counter" (a row index)."""
-        return (
-            "counter"
-            if self.is_row_index
-            else "number"
-            if self.column_type in NUMERIC_TYPES
-            else "text"
-        )
+        if self.is_row_index:
+            return "counter"
+        if self.column_type in NUMERIC_TYPES:
+            return "number"
+        return "text"
 
     @property
     def is_code(self) -> bool:
@@ -413,17 +407,17 @@ class ColumnProfiler:
     def report(self) -> ColumnReport:
         has_numbers = self.kind == "number" and self.numbers > 0
         low, high, mean = (self.low, self.high, self.mean) if has_numbers else (None, None, None)
-        bars = (
-            self.histogram.bars(self.low, self.high, len(self.distinct), is_integer=self.is_integer)
-            if has_numbers
-            else ()
-        )
+        if has_numbers:
+            bars = self.histogram.bars(
+                self.low, self.high, len(self.distinct), is_integer=self.is_integer
+            )
+        else:
+            bars = ()
         distinct = len(self.spellings) if self.is_complete else MAX_CLASSES + 1
-        texts = (
-            self._frequent_categories()
-            if self.column_type in CATEGORICAL_TYPES and not self.is_target
-            else ()
-        )
+        if self.column_type in CATEGORICAL_TYPES and not self.is_target:
+            texts = self._frequent_categories()
+        else:
+            texts = ()
         missing = self.dates.n_missing if self.column_type == DATE else self.missing
         for_trees = self._list_tree_categories()
         report = ColumnReport(
@@ -593,11 +587,9 @@ class ColumnProfiler:
                 f"numbers, but also {texts}, for instance {self.example!r} in {self.example_at}",
                 CATEGORY,
             )
-        return (
-            ("nearly all values are unique", "")
-            if self.column_type == IDENTIFIER
-            else ("free text", CATEGORY)
-        )
+        if self.column_type == IDENTIFIER:
+            return ("nearly all values are unique", "")
+        return ("free text", CATEGORY)
 
 
 def describe_excluded_columns(profilers: Iterable[ColumnProfiler]) -> list[str]:

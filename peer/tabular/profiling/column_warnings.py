@@ -102,11 +102,10 @@ def _describe_spikes(column: ColumnProfiler) -> list[str]:
         or IDENTIFIER_NAME.search(column.name)
     ):
         return []
-    bars = (
-        column.histogram.bars(column.low, column.high, BARS + 1, is_integer=False)
-        if 0 < column.high - column.low < MAX_VALUE
-        else ()
-    )
+    if 0 < column.high - column.low < MAX_VALUE:
+        bars = column.histogram.bars(column.low, column.high, BARS + 1, is_integer=False)
+    else:
+        bars = ()
     return [
         _describe_outlier(column, value)
         for value, counts in ((column.low, bars), (column.high, bars[::-1]))

@@ -186,20 +186,18 @@ def _profile_table(
             profiler.index_starts = ()
     columns = tuple(recode_column(t.report(), overrides) for t in profilers)
     target_column = next((t for t in profilers if t.name == target), None)
-    classes = (
-        recode_classes(target_column.classes(rows), target_column.name, overrides)
-        if target_column is not None
-        else {}
-    )
-    suggested = (
-        None
-        if target_column is None
-        else "lda"
-        if classes
-        else "ridge"
-        if target_column.kind == "number"
-        else None
-    )
+    if target_column is not None:
+        classes = recode_classes(target_column.classes(rows), target_column.name, overrides)
+    else:
+        classes = {}
+    if target_column is None:
+        suggested = None
+    elif classes:
+        suggested = "lda"
+    elif target_column.kind == "number":
+        suggested = "ridge"
+    else:
+        suggested = None
     problems = (
         *propose_reshaping(profilers, first_block),
         *describe_excluded_columns(profilers),
@@ -341,20 +339,18 @@ def derive_card_fields(
             (more_texts or {}).get(column.name, ()),
             (parts or {}).get(column.name),
         )
-        columns += [
-            replace(c, unit=report.units.get(c.name))
-            if c.source is None and not c.is_category
-            else c
-            for c in features
-        ]
+        for feature in features:
+            if feature.source is None and not feature.is_category:
+                columns.append(replace(feature, unit=report.units.get(feature.name)))
+            else:
+                columns.append(feature)
     if not columns:
-        of = (
-            "text"
-            if KINDS[chosen].has_texts
-            else "numbers"
-            if not accepts_encoded_features(KINDS[chosen])
-            else USABLE_TYPES_TEXT
-        )
+        if KINDS[chosen].has_texts:
+            of = "text"
+        elif not accepts_encoded_features(KINDS[chosen]):
+            of = "numbers"
+        else:
+            of = USABLE_TYPES_TEXT
         short = [
             c
             for c in found
@@ -380,11 +376,10 @@ def derive_card_fields(
             f"{name} makes {len(columns):,} columns; a task has {MAX_COLUMNS:,} at most.", remedy
         )
     advice = "The card lists these values, so use --drop on any column that identifies people."
-    notes = (
-        [f"Trees also use the most frequent values of {', '.join(many_valued)}. {advice}"]
-        if many_valued
-        else []
-    )
+    if many_valued:
+        notes = [f"Trees also use the most frequent values of {', '.join(many_valued)}. {advice}"]
+    else:
+        notes = []
     if accepts_encoded_features(KINDS[chosen]) and KINDS[chosen].has_negatives:
         notes += [
             _describe_uncovered_parts(c)
@@ -403,11 +398,10 @@ def derive_card_fields(
     if keep_single_categories and accepts_encoded_features(KINDS[chosen]):
         columns += _build_single_category_features(found, columns, {c.name for c in report.columns})
     try:
-        target = (
-            _build_target(report, chosen, more_classes, min_classes)
-            if KINDS[chosen].has_target
-            else Target("", ())
-        )
+        if KINDS[chosen].has_target:
+            target = _build_target(report, chosen, more_classes, min_classes)
+        else:
+            target = Target("", ())
         return CardFields(tuple(columns), target, chosen, KINDS[chosen].alpha, tuple(notes))
     except WireError as error:
         raise DataError(
@@ -512,11 +506,12 @@ def _build_target(
         holds = (
             f"only the class {classes[0]}" if classes else "amounts, or too many different texts"
         )
-        remedy = (
-            f"chinwag task new NAME --model {model} --kind {quote(target_column.name)}=category"
-            if 1 < target_column.distinct <= MAX_CLASSES
-            else None
-        )
+        if 1 < target_column.distinct <= MAX_CLASSES:
+            remedy = (
+                f"chinwag task new NAME --model {model} --kind {quote(target_column.name)}=category"
+            )
+        else:
+            remedy = None
         raise DataError(
             f"{model} predicts one of several classes, and the column {target_column.name} of {name} holds {holds}.",
             remedy,

@@ -111,10 +111,8 @@ class MissingCodeDetector:
         if len(outside := values[(values < self.low) | (values > self.high)]):
             is_code = np.isin(outside, _CODE_ARRAY)
             self.codes.update(outside[is_code].tolist())
-            self.low, self.high = (
-                float(outside[~is_code].min(initial=self.low)),
-                float(outside[~is_code].max(initial=self.high)),
-            )
+            self.low = float(outside[~is_code].min(initial=self.low))
+            self.high = float(outside[~is_code].max(initial=self.high))
 
     def classify(self, known: Collection[float] = ()) -> tuple[list[float], list[float]]:
         """Return two lists of the column's suspected missing-value codes: those to treat as missing
@@ -122,11 +120,10 @@ class MissingCodeDetector:
 
         `known` holds the codes confirmed in other columns.
         """
-        ordinary = (
-            [self.low, self.high]
-            if self.low <= self.high
-            else [code for code in self.codes if code not in SENTINELS]
-        )
+        if self.low <= self.high:
+            ordinary = [self.low, self.high]
+        else:
+            ordinary = [code for code in self.codes if code not in SENTINELS]
         low, high = min(ordinary, default=math.inf), max(ordinary, default=-math.inf)
         outside = sorted(
             (code for code in self.codes if not low <= code <= high),

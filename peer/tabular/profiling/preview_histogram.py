@@ -63,10 +63,8 @@ class StreamingHistogram:
         """Double the histogram's range downwards or upwards, merging adjacent bins in pairs to keep
         their number fixed.
         """
-        pairs, zeros = (
-            self._counts.reshape(-1, 2).sum(axis=1),
-            np.zeros(INTERNAL_BINS // 2, dtype=np.int64),
-        )
+        pairs = self._counts.reshape(-1, 2).sum(axis=1)
+        zeros = np.zeros(INTERNAL_BINS // 2, dtype=np.int64)
         self._counts = np.concatenate((zeros, pairs) if is_below else (pairs, zeros))
         self._low -= self._width if is_below else 0.0
         self._width *= 2.0

@@ -133,10 +133,8 @@ def _propose_carry(columns: Sequence[ColumnProfiler], block: Block) -> str | Non
     ]
     if not baseline:
         return None
-    names, subject = (
-        ", ".join(columns[sparse[k - 1]].name for k in baseline[:12]),
-        columns[key].name,
-    )
+    names = ", ".join(columns[sparse[k - 1]].name for k in baseline[:12])
+    subject = columns[key].name
     statement = f"Only the first row of each {subject} has {names}."
     return add_hint(
         statement,

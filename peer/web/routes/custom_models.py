@@ -525,11 +525,9 @@ def _choose_action(protocol: RoundProtocol, query: TurnQuery) -> str:
     if protocol.script == "absent":
         return "attach"
     if run.checkpoint is None:
-        return (
-            "seed"
-            if run.is_active and (protocol.may_seed or query.have == protocol.task.initial.hex())
-            else "wait"
-        )
+        if run.is_active and (protocol.may_seed or query.have == protocol.task.initial.hex()):
+            return "seed"
+        return "wait"
     if not protocol.has_results:
         return "wait"
     if run.checkpoint.progress.stopped or (

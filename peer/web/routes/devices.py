@@ -359,11 +359,12 @@ class DeviceEndpoints:
             or reference == g.name
         ]
         if len(matches) != 1:
-            message = (
-                f"{len(matches)} devices called {reference[:64]!r} are waiting; specify an id."
-                if matches
-                else f"No device {reference[:64]!r} is waiting."
-            )
+            if matches:
+                message = (
+                    f"{len(matches)} devices called {reference[:64]!r} are waiting; specify an id."
+                )
+            else:
+                message = f"No device {reference[:64]!r} is waiting."
             raise RequestRefused(404, message, "chinwag admit", Exit.USAGE)
         await submit_command(self._daemon, ConfirmMember(matches[0], params.yes))
         return {"peer": matches[0].hex()}
@@ -486,10 +487,9 @@ def resolve_peer(daemon: Daemon, reference: str) -> PeerId:
     ]
     if len(matches) != 1:
         text = reference[:64]
-        message = (
-            f"{len(matches)} peers are called {text!r}; name one by its id."
-            if matches
-            else f"No peer {text!r} is known here."
-        )
+        if matches:
+            message = f"{len(matches)} peers are called {text!r}; name one by its id."
+        else:
+            message = f"No peer {text!r} is known here."
         raise RequestRefused(404, message, "chinwag peers", Exit.USAGE)
     return PeerId(bytes.fromhex(matches[0]["id"]))

@@ -208,11 +208,10 @@ def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[dict[s
         approval = report["approval"]
         if not is_requested:
             pending = ledger.find_approval(scope)
-            approval = (
-                reporter.describe_request(scope, pending)
-                if approval is None and pending is not None
-                else None
-            )
+            if approval is None and pending is not None:
+                approval = reporter.describe_request(scope, pending)
+            else:
+                approval = None
         if approval is not None:
             name = reporter.get_name(scope)
             why = (report["blocked"] or {}).get("why")

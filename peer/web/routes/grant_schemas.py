@@ -51,17 +51,17 @@ class Terms(RequestModel, frozen=True):
         the terms are invalid.
         """
         try:
-            hours = (
-                (parse_time_of_day(self.hours[0]), parse_time_of_day(self.hours[1]))
-                if self.hours is not None
-                else None
-            )
+            if self.hours is not None:
+                hours = (parse_time_of_day(self.hours[0]), parse_time_of_day(self.hours[1]))
+            else:
+                hours = None
             only = tuple(peers) if peers is not None else None
-            outlet = (
-                PublishTarget(self.publish.broker, self.publish.topic, self.publish.is_asked)
-                if self.publish is not None
-                else None
-            )
+            if self.publish is not None:
+                outlet = PublishTarget(
+                    self.publish.broker, self.publish.topic, self.publish.is_asked
+                )
+            else:
+                outlet = None
             return Grant(
                 self.until, hours, self.every_s, only, self.not_on_battery, self.not_metered, outlet
             )
@@ -83,16 +83,14 @@ def describe_grant(task: Mapping[str, Any], names: Mapping[str, str]) -> dict[st
     maps peer ids to names.
     """
     grant = task["grant"]
-    hours = (
-        [format_time_of_day(minute) for minute in grant["hours"]]
-        if grant["hours"] is not None
-        else None
-    )
-    only = (
-        [{"id": peer, "name": names.get(peer, "")} for peer in grant["only"]]
-        if grant["only"] is not None
-        else None
-    )
+    if grant["hours"] is not None:
+        hours = [format_time_of_day(minute) for minute in grant["hours"]]
+    else:
+        hours = None
+    if grant["only"] is not None:
+        only = [{"id": peer, "name": names.get(peer, "")} for peer in grant["only"]]
+    else:
+        only = None
     summary = {key: task[key] for key in ("id", "name", "about", "leaves", "ends")}
     columns = [column["name"] for column in task["columns"]]
     terms = {

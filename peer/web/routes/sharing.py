@@ -171,11 +171,10 @@ class SharingEndpoints:
         name, author = task["name"], task["author"]
         if task["decision"] != "offered":
             has_left = task["decision"] == "left"
-            message = (
-                f"This device has left {name} already."
-                if has_left
-                else f"This device takes part in {name}."
-            )
+            if has_left:
+                message = f"This device has left {name} already."
+            else:
+                message = f"This device takes part in {name}."
             raise ControlError(
                 message, None if has_left else f"chinwag leave {shlex.quote(name)}", Exit.REFUSED
             )
@@ -196,10 +195,8 @@ class SharingEndpoints:
 
     async def declined(self, request: Request) -> Mapping[str, Any]:
         """List declined tasks and blocked devices, most recent first."""
-        declined, names = (
-            self._daemon.declined,
-            {peer["id"]: peer["name"] for peer in self._daemon.peers()},
-        )
+        declined = self._daemon.declined
+        names = {peer["id"]: peer["name"] for peer in self._daemon.peers()}
         tasks = [
             {
                 "id": task["id"],

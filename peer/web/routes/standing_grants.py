@@ -220,11 +220,10 @@ class StandingGrantApi:
         return {"draft": self._describe(self._sign(terms)) | {"id": ""}}
 
     def _sign(self, terms: StandingTerms) -> StandingGrant:
-        last_day = (
-            None
-            if terms.until is None
-            else time.strftime("%Y-%m-%d", time.localtime(terms.until - 1))
-        )
+        if terms.until is None:
+            last_day = None
+        else:
+            last_day = time.strftime("%Y-%m-%d", time.localtime(terms.until - 1))
         budget = self._daemon.datasets.require(terms.dataset).budget
         form = build_standing_form(terms, last_day, self._daemon.node.budgets.get_cap(budget))
         statement = Statement(terms, form, self._daemon.clock.now())

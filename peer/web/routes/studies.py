@@ -386,10 +386,8 @@ class StudyApi:
 
     async def accept(self, request: Request) -> Mapping[str, Any]:
         """Contribute a dataset to a study, after checking that it has the study's columns."""
-        params, study = (
-            await read_json_body(request, schemas.StudyAcceptance),
-            self._find_open_study(request),
-        )
+        params = await read_json_body(request, schemas.StudyAcceptance)
+        study = self._find_open_study(request)
         log = study.log
         source = self._choose_source(params.source)
         mapping = self._complete_mapping(study, source, params.map)
@@ -427,16 +425,15 @@ class StudyApi:
             spellings=spellings,
         )
         problem = study.member.find_budget_problem(study.member.get_unspent())
-        notes = (
-            [
+        if problem:
+            notes = [
                 add_hint(
                     f"The dataset's budget does not cover the whole study. {problem}",
                     f"To raise it: {problem.next}",
                 )
             ]
-            if problem
-            else []
-        )
+        else:
+            notes = []
         return study.describe() | {
             "rows": report["rows"],
             "notes": [
@@ -462,10 +459,8 @@ class StudyApi:
         """
         from ...analytics.queries.query_builder import build_discovery
 
-        params, study = (
-            await read_json_body(request, schemas.StudyStart),
-            self._find_own_study(request),
-        )
+        params = await read_json_body(request, schemas.StudyStart)
+        study = self._find_own_study(request)
         if study.log.record.version is None and not study.log.card.epsilon:
             await _require_quorum(study)
         return await self._queue(
@@ -567,10 +562,8 @@ class StudyApi:
         """Return a study's statistical query with its result, waiting up to `wait_s` seconds for it
         to finish.
         """
-        deadline, (study, number) = (
-            time.monotonic() + parse_query(request, schemas.AnswerWait).wait_s,
-            self._find_question(request),
-        )
+        deadline = time.monotonic() + parse_query(request, schemas.AnswerWait).wait_s
+        (study, number) = self._find_question(request)
         while time.monotonic() < deadline:
             if study.log.follow_replacements(number) not in study.log.unfinished:
                 break
@@ -579,10 +572,8 @@ class StudyApi:
 
     async def review(self, request: Request) -> Mapping[str, Any]:
         """Approve or decline the use of this device's data for a pending statistical query."""
-        params, (study, number) = (
-            await read_json_body(request, schemas.QuestionReview),
-            self._find_question(request),
-        )
+        params = await read_json_body(request, schemas.QuestionReview)
+        (study, number) = self._find_question(request)
         await self._submit(study, "review", number=number, is_approved=params.approve)
         return study.describe_question(number)
 
@@ -649,10 +640,8 @@ class StudyApi:
         return summary
 
     def find_study(self, request: Request) -> StudyReporter:
-        reference, logs = (
-            request.path_params["id"],
-            [member.log for member in self._studies.members.values()],
-        )
+        reference = request.path_params["id"]
+        logs = [member.log for member in self._studies.members.values()]
         matches = match_tasks(
             [
                 {"id": log.id.hex(), "name": log.card.name, "is_closed": log.record.is_closed}

@@ -77,13 +77,11 @@ class JoinedTable(RequestModel, frozen=True, kw_only=True):
                 "give either --bucket or --id-kind",
                 Exit.USAGE,
             )
-        return (
-            JoinRule("time", self.bucket_s)
-            if self.bucket_s
-            else JoinRule(self.id_kind, 0)
-            if self.id_kind
-            else default
-        )
+        if self.bucket_s:
+            return JoinRule("time", self.bucket_s)
+        if self.id_kind:
+            return JoinRule(self.id_kind, 0)
+        return default
 
 
 class NewTableOffer(JoinedTable, frozen=True, kw_only=True):
@@ -632,19 +630,15 @@ def _tabulate(
 ) -> tuple[list[str], list[list[object]]]:
     values: list[list[object]]
     if classes := task.table.classes:
-        columns, values = (
-            ["prediction", "probability"],
-            [[classes[row.index(max(row))], round(max(row), 6)] for row in outputs],
-        )
+        columns = ["prediction", "probability"]
+        values = [[classes[row.index(max(row))], round(max(row), 6)] for row in outputs]
         if with_probabilities:
             columns += [f"probability_{label}" for label in classes]
             for cells, row in zip(values, outputs, strict=True):
                 cells.extend(round(value, 6) for value in row)
     elif task.card.model == "pca":
-        columns, values = (
-            [f"component_{k + 1}" for k in range(task.card.outputs)],
-            [[round(value, 6) for value in row] for row in outputs],
-        )
+        columns = [f"component_{k + 1}" for k in range(task.card.outputs)]
+        values = [[round(value, 6) for value in row] for row in outputs]
     else:
         columns, values = ["prediction"], [[*row] for row in outputs]
     return [*columns, "used"], [

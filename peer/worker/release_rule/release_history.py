@@ -291,11 +291,10 @@ class ReleaseHistory:
         """Add a release of the rows in `view`."""
         self.learn_layouts()
         candidate = self.resolve(view)
-        ids = (
-            self._record_correction(candidate, release, min_rows)
-            if release.is_correction
-            else candidate.ids.copy()
-        )
+        if release.is_correction:
+            ids = self._record_correction(candidate, release, min_rows)
+        else:
+            ids = candidate.ids.copy()
         new = self._add_rows(RowTable.from_cells(view.cells), ids)
         if release.is_correction:
             self.blocks.expose(new)

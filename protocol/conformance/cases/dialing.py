@@ -25,11 +25,9 @@ def expect_no_data(wire: Wire, seconds: float) -> None:
         message = wire.next(seconds)
     except Hung:
         return
-    raise Failed(
-        "the target disconnected"
-        if message is None
-        else f"the target sent {type(message).__name__} before the listener's HELLO"
-    )
+    if message is None:
+        raise Failed("the target disconnected")
+    raise Failed(f"the target sent {type(message).__name__} before the listener's HELLO")
 
 
 @case("3.3.2", "nothing is sent before the listener's HELLO", role=DIALER)

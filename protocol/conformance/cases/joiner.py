@@ -132,11 +132,9 @@ def waits_for_hello(t: Trial) -> None:
         wire.send_messages(t.kit.hello())
         wire.expect(Join)
         return
-    raise Failed(
-        "the target disconnected"
-        if message is None
-        else f"the target sent {type(message).__name__} before the listener's HELLO"
-    )
+    if message is None:
+        raise Failed("the target disconnected")
+    raise Failed(f"the target sent {type(message).__name__} before the listener's HELLO")
 
 
 @joiner_case("3.3.3", "a joiner answers HELLO with JOIN, not with HELLO")

@@ -44,10 +44,8 @@ def release_of_a_member(t: Trial) -> None:
     target = ReleaseTarget(
         status.platform, status.python, (Wheel("chinwag-999.0.0-py3-none-any.whl", 1, bytes(32)),)
     )
-    keys, release = (
-        ReleaseKeys(1, (me.peer,), 2**36),
-        Release(PRODUCT, 1, 1, "999.0.0", 2**36, 2**16, (), (target,)),
-    )
+    keys = ReleaseKeys(1, (me.peer,), 2**36)
+    release = Release(PRODUCT, 1, 1, "999.0.0", 2**36, 2**16, (), (target,))
     cards = ReleaseCards(
         sign_card(RELEASE_KEYS, keys.encode(), me.key), sign_card(RELEASE, release.encode(), me.key)
     )

@@ -241,12 +241,8 @@ CERTIFIED = (
     Mutant(
         "omits-clock-skew-margin",
         CERTIFICATES,
-        "    begin, subject, issuer = (\n"
-        "        now - CLOCK_SKEW_S,\n"
-        "        key_id(peer_id(public)),\n"
-        "        key_id(peer_id(issuer_key)),\n"
-        "    )\n",
-        "    begin, subject, issuer = now, key_id(peer_id(public)), key_id(peer_id(issuer_key))\n",
+        "    begin = now - CLOCK_SKEW_S\n",
+        "    begin = now\n",
         ("6.2.5",),
     ),
     Mutant(

@@ -240,12 +240,8 @@ CUSTOM_MODELS = (
     Mutant(
         "unknown-model-is-not-refused",
         "peer/core/custom_models/training_coordinator.py",
-        "        return (\n"
-        "            [self.send(link, ModelRefusal(xid=message.xid, task=message.task))]\n"
-        "            if isinstance(message, ModelRequest)\n"
-        "            else []\n"
-        "        )\n",
-        "        return [self.send(link, ModelRefusal(xid=message.xid, task=message.task))] if False else []\n",
+        "        if isinstance(message, ModelRequest):\n            return [self.send(link, ModelRefusal(",
+        "        if False:\n            return [self.send(link, ModelRefusal(",
         ("14.4.2",),
     ),
     Mutant(

@@ -370,10 +370,8 @@ GROUPED = (
     Mutant(
         "fetch-ignores-group",
         "protocol/result_download.py",
-        "            self._results.result(subject)\n"
-        "            if fetch.group is None\n"
-        "            else self._results.total(subject, fetch.group)\n",
-        "            self._results.result(subject) if fetch else self._results.total(subject, fetch.group)\n",
+        "        if fetch.group is None:\n            offer = self._results.result(subject)\n",
+        "        if fetch:\n            offer = self._results.result(subject)\n",
         ("5.10.3",),
     ),
     Mutant(

@@ -334,10 +334,8 @@ HANDSHAKE = (
     Mutant(
         "does-not-answer-hello",
         CONNECTION,
-        "message_frame(\n"
-        "                    self._hello\n"
-        '                ) if before is ConnectionState.SILENT and self._hello is not None else b""',
-        'b""',
+        "return HelloReceived(message), message_frame(self._hello)",
+        'return HelloReceived(message), b""',
         ("3.3.3",),
         "dialer",
     ),

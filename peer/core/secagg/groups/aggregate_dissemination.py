@@ -83,10 +83,8 @@ class GroupSync:
         """Record a neighbour's announcement that it holds a group's aggregate, and fetch that
         aggregate if it is needed.
         """
-        participation, epoch = (
-            self._tasks.get(TaskId(total.task)),
-            Epoch(total.number, PeerId(total.starter)),
-        )
+        participation = self._tasks.get(TaskId(total.task))
+        epoch = Epoch(total.number, PeerId(total.starter))
         if (
             participation is None
             or not participation.is_plausible_epoch(epoch, now)
@@ -98,11 +96,10 @@ class GroupSync:
             offers[key] = epoch
         if self._has(*key, epoch):
             return []
-        forgotten = (
-            participation.on_total_announced(total.group, epoch)
-            if participation.decision == "left"
-            else []
-        )
+        if participation.decision == "left":
+            forgotten = participation.on_total_announced(total.group, epoch)
+        else:
+            forgotten = []
         return [*forgotten, *self._request_total(participation, total.group, now)]
 
     def advance(self, participation: Participation, now: Seconds) -> None:

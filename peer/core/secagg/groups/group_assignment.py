@@ -95,10 +95,9 @@ class GroupAssigner:
             if part.group != ROOT_GROUP:
                 reachable = [peer for peer in reachable if self.supports_groups(peer)]
             assignment.members = tuple(sorted([self._me, *reachable])[: self.max_cohort_size])
-            assignment.changes, assignment.until = (
-                self._links.changes,
-                min((deadline for deadline in silent.values() if deadline > now), default=math.inf),
-            )
+            assignment.changes = self._links.changes
+            deadlines = [deadline for deadline in silent.values() if deadline > now]
+            assignment.until = min(deadlines, default=math.inf)
         return assignment.members
 
     def supports_groups(self, peer: PeerId) -> bool:
@@ -184,10 +183,8 @@ class GroupAssigner:
         """Return this device's secure aggregation group for a task, recomputing it if the cached
         one is stale.
         """
-        partners, cached = (
-            self._view.partners(participation.task_id),
-            self._groups.get(participation.task_id),
-        )
+        partners = self._view.partners(participation.task_id)
+        cached = self._groups.get(participation.task_id)
         if cached is not None:
             is_current = cached.partners is partners and cached.count == len(partners)
             if is_current and now < cached.at + REFRESH_INTERVAL_S:

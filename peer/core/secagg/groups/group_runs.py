@@ -105,11 +105,9 @@ class GroupRuns(Extension):
         assert link.peer is not None
         schedule = self.get_schedule(TaskId(message.task))
         if isinstance(message, RunCall | RunOutcome):
-            return (
-                self._receive_announcement(link, schedule, message, now)
-                if schedule is not None
-                else []
-            )
+            if schedule is not None:
+                return self._receive_announcement(link, schedule, message, now)
+            return []
         is_expected = schedule is not None and (
             isinstance(message, GroupReport) or schedule.expects(link.peer, message)
         )

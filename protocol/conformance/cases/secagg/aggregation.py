@@ -158,10 +158,8 @@ def block_sum_served(t: Trial) -> None:
     cohort = make_fresh_cohort(t, get_shared_task(t), MEMBERS - 1, GROUPS).start()
     xid = cohort.send_collect(cohort.members[0], block=1)
     cohort.send_inputs()
-    block_sum, own_input = (
-        cohort.receive_masked_input(cohort.members[0], xid),
-        cohort.collect(cohort.members[0]),
-    )
+    block_sum = cohort.receive_masked_input(cohort.members[0], xid)
+    own_input = cohort.collect(cohort.members[0])
     peers = cohort.roster.members
     neighbour = peers[peers.index(t.kit.target.peer) ^ 1]
     if block_sum != masking.sum_masked_inputs(

@@ -76,11 +76,9 @@ def fetch_group_aggregate(
         lambda message: isinstance(message, Result | Refuse) and message.xid == xid,
         "RESULT or REFUSE",
     )
-    return (
-        (answer, dict(decode(STATISTICS, wire.receive_payload(xid, answer.size), "f64")))
-        if isinstance(answer, Result)
-        else None
-    )
+    if isinstance(answer, Result):
+        return (answer, dict(decode(STATISTICS, wire.receive_payload(xid, answer.size), "f64")))
+    return None
 
 
 def wait_for_group_aggregate(
@@ -104,11 +102,9 @@ def announce_aggregate(t: Trial, fixture: TaskFixture, group: str) -> int:
     """Announce a simulated peer group's secure aggregation result, send it when the tested peer
     requests it, and return its session number.
     """
-    cohort, number, state = (
-        connect_group_members(t, group, 1)[0],
-        t.kit.epoch(),
-        {**compute_statistics(ROWS), "starter": np.array(0.25)},
-    )
+    cohort = connect_group_members(t, group, 1)[0]
+    number = t.kit.epoch()
+    state = {**compute_statistics(ROWS), "starter": np.array(0.25)}
     cohort.wire.send_messages(
         Total(task=fixture.id, group=group, number=number, starter=cohort.me.peer)
     )

@@ -40,11 +40,10 @@ from .cohort_fixtures import CARD, MIN_ROWS, CohortMember, connect_member
 def sign_statement(
     signer: Identity, content: Account | Offer, sequence: int = 1, kind: str = STATEMENT
 ) -> bytes:
-    body = (
-        Statement(sequence, content)
-        if isinstance(content, Account)
-        else Statement(sequence, offer=content)
-    )
+    if isinstance(content, Account):
+        body = Statement(sequence, content)
+    else:
+        body = Statement(sequence, offer=content)
     return sign_card(kind, body.encode(), signer.key)
 
 
@@ -173,10 +172,8 @@ def wrong_signature(t: Trial) -> None:
 )
 def newest_statement_relayed(t: Trial) -> None:
     absent, wire = t.kit.new_member(), t.handshake(needs=(LEDGER,))
-    older, newer = (
-        sign_statement(absent, Offer(bytes(32), Status.LEFT, 0, ()), sequence)
-        for sequence in (1, 2)
-    )
+    older = sign_statement(absent, Offer(bytes(32), Status.LEFT, 0, ()), 1)
+    newer = sign_statement(absent, Offer(bytes(32), Status.LEFT, 0, ()), 2)
     wire.send_messages(Statements((older, newer, older)))
     wire.expect_alive()
     if collect_statements(t.handshake(needs=(LEDGER,))) & {older, newer} != {newer}:
