@@ -143,11 +143,9 @@ LEARNING = (
     Mutant(
         "skips-weight-rescaling",
         WEIGHTS,
-        "            self.weights, self.average = (\n"
-        "                gossip_sgd.rescale_weights(self._task, w, before, after)\n"
-        "                for w in (self.weights, self.average)\n"
-        "            )\n",
-        "            self.weights, self.average = (self.weights, self.average)\n",
+        "            self.weights = gossip_sgd.rescale_weights(self._task, self.weights, before, after)\n"
+        "            self.average = gossip_sgd.rescale_weights(self._task, self.average, before, after)\n",
+        "            pass\n",
         ("7.5.5",),
     ),
     Mutant(
