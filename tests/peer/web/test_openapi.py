@@ -258,11 +258,13 @@ def test_responses_match_openapi_schema(tmp_path: Path, called_routes: set[str])
 def test_rest_reference_lists_all_routes_and_only_real_events() -> None:
     api = Api(MagicMock())
     api.app("token", MagicMock())
-    lines = ["| Route | Description | Command |", "|---|---|---|"]
+    routes_by_prefix: dict[str, list[str]] = {}
     for path, methods in sorted(api.document["paths"].items()):
+        prefix = path.split("/")[1]
         for method, about in methods.items():
-            command = f"`{about['x-command']}`" if "x-command" in about else ""
-            lines.append(f"| `{method.upper()} {path}` | {about['summary']} | {command} |")
+            assert about["summary"], f"{method} {path} has no description"
+            routes_by_prefix.setdefault(prefix, []).append(f"`{method.upper()} {path}`")
+    lines = [f"- {', '.join(routes)}" for routes in routes_by_prefix.values()]
     text = (ROOT / "docs/reference/rest.md").read_text("utf-8")
     [table] = re.findall(r"<!-- table: routes -->\n(.*?)<!-- end -->", text, re.DOTALL)
     assert table.splitlines() == lines, "\n" + "\n".join(lines)
