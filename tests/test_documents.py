@@ -23,7 +23,7 @@ ROOT = Path(__file__).parents[1]
 PACKAGES = "benchmarks|chinwag|peer|protocol|scenarios|tests"
 DOCUMENTS = sorted(
     path.relative_to(ROOT).as_posix()
-    for glob in ("*.md", "docs/**/*.md", "benchmarks/*.md")
+    for glob in ("*.md", "docs/**/*.md", "benchmarks/*.md", "protocol/conformance/*.md")
     for path in ROOT.glob(glob)
 )
 

@@ -17,7 +17,7 @@ from .register import IDS, collect_ids, format_ids
 
 ROOT = Path(__file__).parents[2]
 
-DOCUMENT = ROOT / "docs/development/clause-coverage.md"
+DOCUMENT = ROOT / "protocol/conformance/COVERAGE.md"
 
 
 def test_every_must_and_arithmetic_clause_has_a_case_or_a_reason() -> None:

@@ -1,5 +1,5 @@
 """Tests of `chinwag relay` with a self-hosted broker and with one configured as in
-docs/reference/mqtt.md.
+docs/guides/relay.md.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tests.peer.web.test_remote_access import prepare
 
 Run = Callable[..., Any]
 
-DOCUMENT = Path(__file__).parents[4] / "docs/reference/mqtt.md"
+DOCUMENT = Path(__file__).parents[4] / "docs/guides/relay.md"
 
 PASSWORD = "correct horse"
 
