@@ -7,8 +7,7 @@ it whole in the details.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -24,6 +23,22 @@ _UNCHANGED_ROWS: Final = "shared together with them"
 _ABSENT_DEVICES: Final = "absent for 30 days"
 
 _SENDS: Final = "New encrypted sums, whose totals can be compared with earlier ones."
+
+
+class ApprovalRequest(NamedTuple):
+    """The ledger's description of a request, and the name of the dataset that it concerns.
+
+    `kind` is "correction", "waiver" or "lost-device". `rows` and `smallest_group` count the rows
+    that a correction exposes. `per_site` describes the milder answer to a request for a waiver.
+    """
+
+    kind: str
+    exposes: str
+    devices: list[str]
+    rows: int | None = None
+    smallest_group: int | None = None
+    per_site: str | None = None
+    dataset: str | None = None
 
 
 class _Wording(NamedTuple):
@@ -52,7 +67,7 @@ _LOST_DEVICE: Final = _Wording(
 
 
 def build_approval_form(
-    name: str, approval: Mapping[str, Any], subject: ShortForm | None = None
+    name: str, approval: ApprovalRequest, subject: ShortForm | None = None
 ) -> ShortForm:
     """Build the short form of a request to approve an update of the task or study `name`.
 
@@ -63,34 +78,34 @@ def build_approval_form(
     subject
         The short form of that task or study, if this device takes part in it.
     """
-    if approval["kind"] == "correction":
+    if approval.kind == "correction":
         wording = _describe_correction(approval)
-    elif approval["kind"] == "waiver":
+    elif approval.kind == "waiver":
         wording = _WAIVER
     else:
         wording = _LOST_DEVICE
-    return _build_form(name, approval, subject, wording, [approval["exposes"]])
+    return _build_form(name, approval, subject, wording, [approval.exposes])
 
 
 def build_per_site_form(
-    name: str, approval: Mapping[str, Any], subject: ShortForm | None = None
+    name: str, approval: ApprovalRequest, subject: ShortForm | None = None
 ) -> ShortForm | None:
     """Build the short form of the milder answer to a request for a waiver. Return None if the
     request has no such answer.
     """
-    if approval["per_site"] is None:
+    if approval.per_site is None:
         return None
-    exposures = [approval["per_site"], f"If you expose single edits too: {approval['exposes']}"]
+    exposures = [approval.per_site, f"If you expose single edits too: {approval.exposes}"]
     return _build_form(name, approval, subject, _PER_SITE, exposures)
 
 
-def _describe_correction(approval: Mapping[str, Any]) -> _Wording:
+def _describe_correction(approval: ApprovalRequest) -> _Wording:
     # The ledger's first sentence says what changed, such as "3 rows were removed".
-    cause = approval["exposes"].partition(". ")[0]
+    cause = approval.exposes.partition(". ")[0]
     if len(cause.split()) > MAX_CAUSE_WORDS:
-        cause = f"{approval['rows']:,} rows differ from those shared before"
+        cause = f"{approval.rows:,} rows differ from those shared before"
     risk = "This exposes the changed rows' totals, and their values if they are few."
-    smallest = approval.get("smallest_group")
+    smallest = approval.smallest_group
     if smallest == 1:
         risk = "This exposes the changed rows' totals, down to the values of 1 row."
     elif smallest:
@@ -98,14 +113,14 @@ def _describe_correction(approval: Mapping[str, Any]) -> _Wording:
     return _Wording("approve a change to your rows", f"{cause}. The update cannot hide this.", risk)
 
 
-def _describe_further_risk(approval: Mapping[str, Any]) -> str:
+def _describe_further_risk(approval: ApprovalRequest) -> str:
     """Return a sentence about an exposure that the approval has besides that of its kind, or an
     empty string.
     """
-    exposes = approval["exposes"]
-    if approval["kind"] == "waiver" and _ABSENT_DEVICES in exposes:
+    exposes = approval.exposes
+    if approval.kind == "waiver" and _ABSENT_DEVICES in exposes:
         return "It also exposes an absent device's totals."
-    if approval["kind"] == "lost-device" and _CHANGED_ROWS in exposes:
+    if approval.kind == "lost-device" and _CHANGED_ROWS in exposes:
         return "It also exposes your changed rows."
     if _UNCHANGED_ROWS in exposes:
         return "It also exposes your unchanged rows that were shared with them."
@@ -114,15 +129,15 @@ def _describe_further_risk(approval: Mapping[str, Any]) -> str:
 
 def _build_form(
     name: str,
-    approval: Mapping[str, Any],
+    approval: ApprovalRequest,
     subject: ShortForm | None,
     wording: _Wording,
     exposures: list[str],
 ) -> ShortForm:
     details = [*exposures, "An approval is signed and logged."]
-    if approval["devices"] and approval["kind"] != "lost-device":
-        details.append(f"Also asked: {', '.join(approval['devices'])}.")
-    dataset = f" from {approval['dataset']}" if approval.get("dataset") else ""
+    if approval.devices and approval.kind != "lost-device":
+        details.append(f"Also asked: {', '.join(approval.devices)}.")
+    dataset = f" from {approval.dataset}" if approval.dataset else ""
     form = ShortForm(
         kind="approval",
         name=name,

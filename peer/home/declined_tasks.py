@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypedDict
 
 from .atomic_files import write_atomic
 
@@ -17,6 +17,13 @@ FILE: Final = "declined.json"
 
 DeclineMode = Literal["later", "forever"]
 """The way a task was declined: "later" postpones it, and "forever" blocks its author."""
+
+
+class BlockedAuthor(TypedDict):
+    """The stored name of a blocked author, and the Unix time of the decision."""
+
+    name: str
+    at: float
 
 
 class DeclinedRequests:
@@ -29,7 +36,8 @@ class DeclinedRequests:
 
     def __init__(self, folder: Path) -> None:
         self._file = folder / FILE
-        content: dict[str, Any] = {}
+        self.tasks: dict[str, float]
+        self.authors: dict[str, BlockedAuthor]
         try:
             content = json.loads(self._file.read_bytes())
             self.tasks, self.authors = dict(content["tasks"]), dict(content["authors"])
@@ -79,6 +87,6 @@ class DeclinedRequests:
             {k: v for k, v in self.authors.items() if k not in ids},
         )
 
-    def _save(self, tasks: dict[str, float], authors: dict[str, Any]) -> None:
+    def _save(self, tasks: dict[str, float], authors: dict[str, BlockedAuthor]) -> None:
         write_atomic(self._file, json.dumps({"tasks": tasks, "authors": authors}).encode())
         self.tasks, self.authors = tasks, authors

@@ -23,6 +23,7 @@ from ..status.controls import describe_step
 from ..text.shell_quoting import adapt_message_fields
 from ..text.user_messages import UserMessage, describe_message, get_plain_text
 from .browser_sessions import CSRF_HEADER, KEY_PARAMETER, Sessions, is_same_origin
+from .responses.base import Fault, MessageDetails, WaitAction, order_keys
 
 MAX_BODY_BYTES = 256 * 1024
 """Request body size limit. The largest valid body is a task with 1,024 columns, about 100 KiB of
@@ -71,6 +72,7 @@ class JsonResponse(Response):
     media_type = "application/json"
 
     def render(self, content: Any) -> bytes:
+        content = order_keys(content)
         self._has_messages = False
         body = msgspec.json.encode(content, enc_hook=self._encode_message)
         self._page_body = body
@@ -100,12 +102,14 @@ class JsonResponse(Response):
 def build_error_response(error: ControlError) -> Response:
     """Convert an error to the standard JSON error response."""
     status = error.status if isinstance(error, RequestRefused) else STATUS.get(error.exit, 500)
-    fields: dict[str, Any] = {"error": error.sentence, "next": error.next, "exit": error.exit}
+    action: WaitAction | msgspec.UnsetType = msgspec.UNSET
     if error.next:
-        fields["action"] = describe_step(error.next)
-    if isinstance(error.sentence, UserMessage):
-        fields["details"] = describe_message(error.sentence)
-    return JsonResponse(fields, status_code=status)
+        action = WaitAction(**describe_step(error.next))
+    details: MessageDetails | msgspec.UnsetType = msgspec.UNSET
+    if (message := describe_message(error.sentence)) is not None:
+        details = MessageDetails(**message)
+    fault = Fault(error.sentence, error.next, error.exit, action, details)
+    return JsonResponse(fault, status_code=status)
 
 
 class AuthMiddleware:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import ClassVar
+
 import msgspec
 
 Number = float | None
@@ -12,6 +14,29 @@ class ResponseModel(msgspec.Struct, frozen=True, kw_only=True):
     """Base class of response schemas. Declare a field that may be absent as
     `... | UnsetType = UNSET`.
     """
+
+    key_order: ClassVar[str] = ""
+    """The first keys of the JSON object, separated by spaces. The other fields follow in their own
+    order.
+
+    Some released responses order their keys differently from their OpenAPI schema. Generated
+    clients depend on the order of the schema, and `--json` prints that of the response.
+    """
+
+
+def order_keys(value: object) -> object:
+    """Replace the response records in a value by dictionaries that follow their `key_order`."""
+    if isinstance(value, list) and value and isinstance(value[0], ResponseModel):
+        return [order_keys(item) for item in value]
+    if not isinstance(value, ResponseModel):
+        return value
+    names = dict(zip(value.__struct_encode_fields__, value.__struct_fields__, strict=True))
+    fields = {}
+    for key in dict.fromkeys([*value.key_order.split(), *names]):
+        item = getattr(value, names[key])
+        if item is not msgspec.UNSET:
+            fields[key] = order_keys(item)
+    return fields
 
 
 class WaitAction(ResponseModel, frozen=True):

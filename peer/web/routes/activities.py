@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
@@ -82,26 +82,24 @@ class AllGrants(Grants, frozen=True):
 
 
 def routes(daemon: Daemon) -> list[Route]:
-    async def get_activities(request: Request) -> Mapping[str, Any]:
+    async def get_activities(request: Request) -> Activities:
         """List the tasks and studies of every kind, with the decisions that they await and the
         reason for any delay.
         """
-        return {
-            "activities": [
-                describe_activity(activity) for activity in list_daemon_activities(daemon)
-            ]
-        }
+        return Activities(activities=_summarize(list_daemon_activities(daemon)))
 
     return [
         json_route("GET", "/activities", get_activities, Activities, command="chinwag task list")
     ]
 
 
-def describe_sharing(daemon: Daemon) -> list[dict[str, Any]]:
+def describe_sharing(daemon: Daemon) -> list[ActivitySummary]:
     """Describe the activities of every kind that the owner has accepted and that are still open."""
-    return [
-        describe_activity(activity) for activity in list_sharing(list_daemon_activities(daemon))
-    ]
+    return _summarize(list_sharing(list_daemon_activities(daemon)))
+
+
+def _summarize(activities: list[Activity]) -> list[ActivitySummary]:
+    return [msgspec.convert(describe_activity(each), ActivitySummary) for each in activities]
 
 
 def list_daemon_activities(daemon: Daemon) -> list[Activity]:

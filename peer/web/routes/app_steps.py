@@ -7,8 +7,7 @@ own input travels over HTTP.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 import numpy as np
@@ -143,11 +142,11 @@ class StepApi:
         await send_command(self._daemon, protocol.run.task_id, "submit", update)
         return await self._instruct(protocol, query.step)
 
-    async def report(self, request: Request) -> Mapping[str, Any]:
+    async def report(self, request: Request) -> TaskNamed:
         """Report an app's rounds and metrics for display, and whether it has ended."""
         protocol = self._resolve(request)
         await self._send_report(protocol, await read_json_body(request, AppReport))
-        return {"id": protocol.run.task_id.hex()}
+        return TaskNamed(id=protocol.run.task_id.hex())
 
     async def _send_report(self, protocol: AppProtocol, report: AppReport) -> None:
         try:

@@ -9,7 +9,7 @@ exchanged there instead of following the line.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -223,9 +223,7 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
     ]
 
 
-async def accept_custom_task(
-    daemon: Daemon, task: TaskId, cluster: str | None
-) -> Mapping[str, Any]:
+async def accept_custom_task(daemon: Daemon, task: TaskId, cluster: str | None) -> TaskNamed:
     """Join a task that trains a user-defined model, and return its id as a response body.
 
     `cluster` names the group of devices to train with, or is None to keep the current group.
@@ -235,7 +233,7 @@ async def accept_custom_task(
     except WireError as error:
         raise ControlError(f"Invalid {error}.", None, Exit.USAGE) from None
     await send_command(daemon, task, "accept", cluster)
-    return {"id": task.hex()}
+    return TaskNamed(id=task.hex())
 
 
 class ScriptApi:
@@ -249,7 +247,7 @@ class ScriptApi:
         self._buffers: dict[tuple[TaskId, str], ScriptBuffer] = {}
         """The shared memory of the attached scripts, by task and name."""
 
-    async def create(self, request: Request) -> Mapping[str, Any]:
+    async def create(self, request: Request) -> TaskNamed:
         """Create a task for a custom model and offer it to every device in the network."""
         from protocol.custom_models.task_builder import draft_custom_task
         from protocol.custom_models.task_definition import AppSettings, SharedTensor
@@ -301,7 +299,7 @@ class ScriptApi:
             raise ControlError(
                 "This device has reached its limit on the number of tasks.", None, Exit.FAILED
             )
-        return {"id": card_id(card).hex()}
+        return TaskNamed(id=card_id(card).hex())
 
     async def attach(self, request: Request) -> Response:
         """Register a training script for as long as this response stays open.
@@ -339,7 +337,7 @@ class ScriptApi:
             msgspec.json.encode(turn | {"is_buffered": True}) + b"\n", media_type=BINARY
         )
 
-    async def seed(self, request: Request) -> Mapping[str, Any]:
+    async def seed(self, request: Request) -> TaskNamed:
         """Upload a model's initial weights as an empty line followed by float32 values.
 
         They are ignored if the task already has saved weights.
@@ -356,9 +354,9 @@ class ScriptApi:
         except ValueError as error:
             raise ControlError(f"{error}.", None, Exit.SCHEMA) from None
         await send_command(self._daemon, protocol.run.task_id, "seed", state)
-        return {"id": protocol.run.task_id.hex()}
+        return TaskNamed(id=protocol.run.task_id.hex())
 
-    async def submit(self, request: Request) -> Mapping[str, Any]:
+    async def submit(self, request: Request) -> TaskNamed:
         """Submit a locally trained model update as a line of JSON (`base`, `examples`, `metrics`,
         `scales`) followed by quantized integers.
         """
@@ -391,7 +389,7 @@ class ScriptApi:
             header.is_retry,
         )
         await send_command(self._daemon, protocol.run.task_id, "submit", update)
-        return {"id": protocol.run.task_id.hex()}
+        return TaskNamed(id=protocol.run.task_id.hex())
 
     async def _read_update(
         self, request: Request, protocol: RoundProtocol, words: NDArray[Any]

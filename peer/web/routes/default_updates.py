@@ -5,8 +5,7 @@ run.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from starlette.requests import Request
 
@@ -74,12 +73,12 @@ def save_default_updates(daemon: Daemon, policy: str) -> None:
 
 
 def routes(daemon: Daemon) -> list[ApiRoute]:
-    async def get_default(request: Request) -> Mapping[str, Any]:
+    async def get_default(request: Request) -> DefaultUpdates:
         """Return the update policy of new tasks and studies, with the question that chooses it."""
-        choices = [choice._asdict() for choice in CHOICES]
-        return {"updates": read_default_updates(daemon), "question": QUESTION, "choices": choices}
+        choices = [UpdatesChoice(each.updates, each.label, each.consequence) for each in CHOICES]
+        return DefaultUpdates(read_default_updates(daemon), QUESTION, choices)
 
-    async def set_default(request: Request) -> Mapping[str, Any]:
+    async def set_default(request: Request) -> DefaultUpdates:
         """Set the update policy of new tasks and studies."""
         params = await read_json_body(request, DefaultUpdatesChange)
         save_default_updates(daemon, params.updates)

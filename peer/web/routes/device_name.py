@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from starlette.requests import Request
 from starlette.routing import Route
@@ -31,12 +30,12 @@ class DeviceName(ResponseModel, frozen=True):
 
 
 def routes(daemon: Daemon) -> list[Route]:
-    async def rename(request: Request) -> Mapping[str, Any]:
+    async def rename(request: Request) -> DeviceName:
         """Set the name under which the other devices see this one."""
         name = (await read_json_body(request, NameChange)).name
         DataSources(daemon.home, load_config(daemon.home)).rename(name)
         await daemon.reload()
-        return {"name": name}
+        return DeviceName(name=name)
 
     return [
         json_route(

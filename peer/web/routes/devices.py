@@ -9,7 +9,8 @@ import unicodedata
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
-from msgspec import Meta, to_builtins
+from msgspec import Meta
+from msgspec.structs import replace
 from starlette.requests import Request
 
 from protocol.membership.identity import PeerId, format_short_id
@@ -113,6 +114,11 @@ class Peer(ResponseModel, frozen=True):
     why: str | None
     next: str | None
     command: str | None
+
+    key_order = (
+        "id short name own_name addresses address_sources state last_heard exchanges tasks "
+        "version platform python is_waiting why next command certified_by"
+    )
 
 
 class Peers(ResponseModel, frozen=True):
@@ -237,10 +243,9 @@ class DeviceEndpoints:
     def __init__(self, daemon: Daemon) -> None:
         self._daemon = daemon
 
-    async def peers(self, request: Request) -> Mapping[str, Any]:
+    async def peers(self, request: Request) -> Peers:
         """List the other devices in the network."""
         waiting = {guest.peer.hex() for guest in self._daemon.guests()}
-        membership = self._daemon.node.membership
         connections = ConnectionReporter(self._daemon.node.forwarding)
         missing_links = connections.list_missing_links()
         me = self._daemon.identity.peer.hex()
@@ -249,27 +254,48 @@ class DeviceEndpoints:
         }
         peers = []
         for peer in self._daemon.peers():
-            peer_id = PeerId(bytes.fromhex(peer["id"]))
-            certificate = membership.get_certificate(peer_id)
-            awaits_recovery = certificate is None and peer_id in membership.certificates
-            description = describe_peer(
-                peer, peer["id"] in waiting, awaits_recovery=awaits_recovery
-            )
-            description["certified_by"] = (
-                certificate.invited_by.hex() if certificate is not None else None
-            )
-            description["connection"] = to_builtins(connections.describe(peer_id))
-            if (link := own_missing_links.get(peer["id"])) is not None:
+            description = self._describe_peer(peer, connections, is_waiting=peer["id"] in waiting)
+            if (link := own_missing_links.get(description.id)) is not None:
                 # The last dial's error would suggest that the device is switched off.
-                description |= {
-                    "why": link.why,
-                    "next": f"To repair it, {link.next}",
-                    "command": None,
-                }
+                description = replace(
+                    description, why=link.why, next=f"To repair it, {link.next}", command=None
+                )
             peers.append(description)
-        return {"peers": peers, "missing_links": to_builtins(missing_links)}
+        return Peers(peers=peers, missing_links=missing_links)
 
-    async def set_label(self, request: Request) -> Mapping[str, Any]:
+    def _describe_peer(
+        self, peer: Mapping[str, Any], connections: ConnectionReporter, *, is_waiting: bool
+    ) -> Peer:
+        """Describe another device, with troubleshooting advice if it is unreachable."""
+        peer_id = PeerId(bytes.fromhex(peer["id"]))
+        membership = self._daemon.node.membership
+        certificate = membership.get_certificate(peer_id)
+        awaits_recovery = certificate is None and peer_id in membership.certificates
+        advice = explain_unreachable(peer, awaits_recovery=awaits_recovery)
+        why, next, command = advice if advice is not None else (None, None, None)
+        return Peer(
+            id=peer["id"],
+            short=peer["short"],
+            name=peer["name"],
+            own_name=peer["own_name"],
+            addresses=peer["addresses"],
+            address_sources=peer["address_sources"],
+            connection=connections.describe(peer_id),
+            state=peer["state"],
+            last_heard=peer["last_heard"],
+            exchanges=peer["exchanges"],
+            tasks=peer["tasks"],
+            version=(peer["agent"] or "").partition("/")[2] or peer["version"],
+            platform=peer["platform"],
+            python=peer["python"],
+            is_waiting=is_waiting,
+            certified_by=certificate.invited_by.hex() if certificate is not None else None,
+            why=why,
+            next=next,
+            command=command,
+        )
+
+    async def set_label(self, request: Request) -> PeerNamed:
         """Set or clear the local label of a device."""
         params = await read_json_body(request, NewName)
         peer = resolve_peer(self._daemon, request.path_params["id"])
@@ -281,9 +307,9 @@ class DeviceEndpoints:
                 f"A name must have 1 to {MAX_NAME} characters on one line.", None, Exit.USAGE
             )
         await submit_command(self._daemon, NamePeer(peer, name))
-        return {"peer": peer.hex()}
+        return PeerNamed(peer=peer.hex())
 
-    async def promote(self, request: Request) -> Mapping[str, Any]:
+    async def promote(self, request: Request) -> PeerNamed:
         """Give a connected member the right to invite devices and renew memberships. Only the
         network's founder can do this.
         """
@@ -297,9 +323,9 @@ class DeviceEndpoints:
 
         await submit_command(self._daemon, ExtensionCommand(MEMBERSHIP, "promote", {"peer": peer}))
         await _wait_for_member(may_invite)
-        return {"peer": peer.hex()}
+        return PeerNamed(peer=peer.hex())
 
-    async def renew(self, request: Request) -> Mapping[str, Any]:
+    async def renew(self, request: Request) -> PeerNamed:
         """Renew a connected member's certificate from this device, so that it no longer depends on
         the inviter that signed it.
         """
@@ -311,9 +337,9 @@ class DeviceEndpoints:
 
         await submit_command(self._daemon, ExtensionCommand(MEMBERSHIP, "renew", {"peer": peer}))
         await _wait_for_member(is_certified_here)
-        return {"peer": peer.hex()}
+        return PeerNamed(peer=peer.hex())
 
-    async def join(self, request: Request) -> Mapping[str, Any]:
+    async def join(self, request: Request) -> Joined:
         """Join a network using an invite link."""
         params = await read_json_body(request, JoinRequest)
         await self._daemon.join(params.link, params.name, params.leave_network, params.at)
@@ -324,31 +350,21 @@ class DeviceEndpoints:
             identity.certificate.invited_by,
             identity.peer,
         )
-        return {"network": identity.network.hex(), "peer": identity.peer.hex(), "words": words}
+        return Joined(network=identity.network.hex(), peer=identity.peer.hex(), words=words)
 
-    async def pending(self, request: Request) -> Mapping[str, Any]:
+    async def pending(self, request: Request) -> Pending:
         """List the new devices whose verification words the owner has not yet compared."""
-        identity, guests = self._daemon.identity, self._daemon.guests()
-        words = [
-            await asyncio.to_thread(
+        identity = self._daemon.identity
+        guests = []
+        for guest in self._daemon.guests():
+            words = await asyncio.to_thread(
                 derive_verification_words, identity.network, identity.peer, guest.peer
             )
-            for guest in guests
-        ]
-        return {
-            "pending": [
-                {
-                    "id": guest.peer.hex(),
-                    "short": format_short_id(guest.peer),
-                    "name": guest.name,
-                    "since": guest.since,
-                    "words": phrase,
-                }
-                for guest, phrase in zip(guests, words, strict=True)
-            ]
-        }
+            short = format_short_id(guest.peer)
+            guests.append(Guest(guest.peer.hex(), short, guest.name, guest.since, words))
+        return Pending(pending=guests)
 
-    async def confirm(self, request: Request) -> Mapping[str, Any]:
+    async def confirm(self, request: Request) -> PeerNamed:
         """Confirm a new device if its verification words match, or revoke it if they do not."""
         params, reference = await read_json_body(request, Comparison), request.path_params["id"]
         matches = [
@@ -367,24 +383,24 @@ class DeviceEndpoints:
                 message = f"No device {reference[:64]!r} is waiting."
             raise RequestRefused(404, message, "chinwag admit", Exit.USAGE)
         await submit_command(self._daemon, ConfirmMember(matches[0], params.yes))
-        return {"peer": matches[0].hex()}
+        return PeerNamed(peer=matches[0].hex())
 
-    async def revoke(self, request: Request) -> Mapping[str, Any]:
+    async def revoke(self, request: Request) -> PeerNamed:
         """Revoke a device's membership of the network."""
         params = await read_json_body(request, RevokeRequest)
         peer = self._resolve_subject(params.peer)
         await submit_command(self._daemon, RevokePeer(peer))
-        return {"peer": peer.hex()}
+        return PeerNamed(peer=peer.hex())
 
-    async def keep(self, request: Request) -> Mapping[str, Any]:
+    async def keep(self, request: Request) -> PeerNamed:
         """Keep a device as a member, and dismiss the revocations of it that wait for the founder's
         decision.
         """
         peer = self._resolve_subject(request.path_params["id"])
         await submit_command(self._daemon, ExtensionCommand(MEMBERSHIP, "keep", {"peer": peer}))
-        return {"peer": peer.hex()}
+        return PeerNamed(peer=peer.hex())
 
-    async def preview_revocation(self, request: Request) -> Mapping[str, Any]:
+    async def preview_revocation(self, request: Request) -> RevocationPreview:
         """Say what revoking a device would do to other members, to the models and to new tasks.
         Nothing is revoked.
         """
@@ -397,13 +413,8 @@ class DeviceEndpoints:
                 peer, self._daemon.clock.now(), get_name
             ).keys()
         except MayNotRevoke as error:
-            return {
-                "peer": peer.hex(),
-                "name": name,
-                "dependents": [],
-                "effects": [],
-                "refusal": f"This device cannot revoke it: {error}.",
-            }
+            refusal = f"This device cannot revoke it: {error}."
+            return RevocationPreview(peer.hex(), name, dependents=[], effects=[], refusal=refusal)
         dependents = sorted(map(get_name, leaving - {peer}))
         effects = describe_effects(
             list_trained_tasks(node), leaving, format_list([name, *dependents])
@@ -415,13 +426,7 @@ class DeviceEndpoints:
             effects.append(
                 f"If {name} was promoted or renewed elsewhere since this device saw it, the founder's owner has to confirm this."
             )
-        return {
-            "peer": peer.hex(),
-            "name": name,
-            "dependents": dependents,
-            "effects": effects,
-            "refusal": None,
-        }
+        return RevocationPreview(peer.hex(), name, dependents, effects, refusal=None)
 
     def _resolve_subject(self, reference: str) -> PeerId:
         """Resolve the subject of a revocation, which may be revoked already or known only from a
@@ -452,25 +457,6 @@ async def _wait_for_member(has_changed: Callable[[], bool]) -> None:
         await asyncio.sleep(POLL_S)
     message = f"The device has not confirmed the change within {CHANGE_TIMEOUT_S:.0f} s."
     raise ControlError(message, "restart Chinwag on it, then try again", Exit.TIMEOUT)
-
-
-def describe_peer(
-    peer: Mapping[str, Any], is_waiting: bool, *, awaits_recovery: bool = False
-) -> dict[str, Any]:
-    """Return the API representation of another device, with troubleshooting advice if it is
-    unreachable.
-    """
-    fields = {key: value for key, value in peer.items() if key not in ("agent", "trouble")}
-    advice = explain_unreachable(peer, awaits_recovery=awaits_recovery)
-    why, next, command = advice if advice is not None else (None, None, None)
-    version = (peer["agent"] or "").partition("/")[2] or peer.get("version")
-    return fields | {
-        "version": version,
-        "is_waiting": is_waiting,
-        "why": why,
-        "next": next,
-        "command": command,
-    }
 
 
 def resolve_peer(daemon: Daemon, reference: str) -> PeerId:

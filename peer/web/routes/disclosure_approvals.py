@@ -6,8 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 from starlette.requests import Request
@@ -16,7 +15,7 @@ from starlette.routing import Route
 from protocol.cards.task_record import PER_SITE
 from protocol.release_rule.statements import Status
 
-from ...consent.approval_forms import build_approval_form, build_per_site_form
+from ...consent.approval_forms import ApprovalRequest, build_approval_form, build_per_site_form
 from ...consent.short_forms import ShortForm
 from ...core.events import Approve, DeleteSnapshots, ExtensionCommand, Seconds, TaskId
 from ...core.release_rule.blocking_reasons import LedgerReporter
@@ -24,7 +23,7 @@ from ...core.studies.coordinator import Studies
 from ...local_api.api_client import ControlError, Exit, match_tasks
 from ..auth import RequestRefused
 from ..requests import RequestModel
-from ..responses import ResponseModel, TaskNamed
+from ..responses import PendingApproval, ResponseModel, TaskNamed
 from ..routing import json_route, read_json_body, resolve_task, submit_command
 
 if TYPE_CHECKING:
@@ -64,6 +63,8 @@ class OpenApproval(ResponseModel, frozen=True):
     why: str | None
     next: str
 
+    key_order = "id name why form per_site_form dataset"
+
 
 class OpenApprovals(ResponseModel, frozen=True):
     """The aggregations that are blocked until this device's owner accepts their privacy risk.
@@ -89,30 +90,30 @@ class GivenApproval(RequestModel, frozen=True):
 
 
 def routes(daemon: Daemon) -> list[Route]:
-    async def get_approvals(request: Request) -> Mapping[str, Any]:
+    async def get_approvals(request: Request) -> OpenApprovals:
         """List the aggregates that need the owner's approval because they could expose data through
         a differencing attack.
         """
-        return {
-            "approvals": _list_approvals(daemon),
-            "optional": _list_approvals(daemon, is_requested=False),
-        }
+        return OpenApprovals(
+            approvals=_list_approvals(daemon),
+            optional=_list_approvals(daemon, is_requested=False),
+        )
 
-    async def refresh_approvals(request: Request) -> Mapping[str, Any]:
+    async def refresh_approvals(request: Request) -> OpenApprovals:
         """Read the appended rows that wait for more, so that they can be released early, and then
         list the approvals.
         """
         await _compare_appended_rows(daemon)
         return await get_approvals(request)
 
-    async def approve(request: Request) -> Mapping[str, Any]:
+    async def approve(request: Request) -> OpenApproval:
         """Allow a blocked aggregate despite the risk of a differencing attack. The approval is
         signed and logged, and cannot be undone.
         """
         params, reference = await read_json_body(request, GivenApproval), request.path_params["id"]
-        if params.exposes is None and not match_tasks(_list_approvals(daemon), reference):
+        if params.exposes is None and not _match_approvals(_list_approvals(daemon), reference):
             await _compare_appended_rows(daemon)
-        matches = match_tasks(_list_approvals(daemon), reference) or match_tasks(
+        matches = _match_approvals(_list_approvals(daemon), reference) or _match_approvals(
             _list_approvals(daemon, is_requested=False), reference
         )
         if len(matches) != 1:
@@ -123,21 +124,21 @@ def routes(daemon: Daemon) -> list[Route]:
                 Exit.USAGE,
             )
         [approval] = matches
-        if params.per_site and approval["per_site"] is None:
+        if params.per_site and approval.per_site is None:
             raise ControlError(
                 "Only a request for a waiver can be answered with the per-site policy.",
-                approval["next"],
+                approval.next,
                 Exit.REFUSED,
             )
         if params.exposes not in (
             None,
-            approval["exposes"],
-            approval["per_site"] if params.per_site else None,
+            approval.exposes,
+            approval.per_site if params.per_site else None,
         ):
             raise ControlError(
-                "The request has changed since it was shown.", approval["next"], Exit.REFUSED
+                "The request has changed since it was shown.", approval.next, Exit.REFUSED
             )
-        scope = TaskId(bytes.fromhex(approval["id"]))
+        scope = TaskId(bytes.fromhex(approval.id))
         if params.per_site:
             await submit_command(
                 daemon, ExtensionCommand(daemon.node.ledger.name, PER_SITE, {"scope": scope})
@@ -146,7 +147,7 @@ def routes(daemon: Daemon) -> list[Route]:
             await submit_command(daemon, Approve(scope))
         return approval
 
-    async def delete_copy(request: Request) -> Mapping[str, Any]:
+    async def delete_copy(request: Request) -> TaskNamed:
         """Delete this device's stored copy of the rows that it last contributed to secure
         aggregation from a task's dataset.
         """
@@ -157,7 +158,7 @@ def routes(daemon: Daemon) -> list[Route]:
                 f"This device keeps no copy of rows for {summary['name']}.", None, Exit.REFUSED
             )
         await submit_command(daemon, DeleteSnapshots(task))
-        return {"id": task.hex()}
+        return TaskNamed(id=task.hex())
 
     return [
         json_route("GET", "/approvals", get_approvals, OpenApprovals, command="chinwag approve"),
@@ -196,7 +197,14 @@ async def _compare_appended_rows(daemon: Daemon) -> None:
         await asyncio.sleep(READ_POLL_S)
 
 
-def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[dict[str, Any]]:
+def _match_approvals(approvals: list[OpenApproval], reference: str) -> list[OpenApproval]:
+    """Return the approvals of the tasks and studies that a name or an id prefix refers to."""
+    subjects = [{"id": approval.id, "name": approval.name} for approval in approvals]
+    ids = {subject["id"] for subject in match_tasks(subjects, reference)}
+    return [approval for approval in approvals if approval.id in ids]
+
+
+def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[OpenApproval]:
     """List the approvals that the owner is asked for, or else those that the owner may give without
     being asked.
     """
@@ -215,26 +223,35 @@ def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[dict[s
         if approval is not None:
             name = reporter.get_name(scope)
             why = (report["blocked"] or {}).get("why")
-            forms = _describe_forms(daemon, scope, name, approval)
-            approvals.append({"id": scope.hex(), "name": name, "why": why, **forms, **approval})
+            request = msgspec.convert(approval, PendingApproval)
+            approvals.append(_describe_approval(daemon, scope, name, request, why))
     return approvals
 
 
-def _describe_forms(
-    daemon: Daemon, scope: bytes, name: str, approval: Mapping[str, Any]
-) -> dict[str, Any]:
-    """Return the short forms of an approval request, and the name of the dataset that it
-    concerns.
-    """
+def _describe_approval(
+    daemon: Daemon, scope: bytes, name: str, pending: PendingApproval, why: str | None
+) -> OpenApproval:
+    """Add the short forms and the name of the dataset to the ledger's description of a request."""
     subject = _find_subject(daemon, scope)
     dataset = _find_dataset_name(daemon, scope)
-    approval = {**approval, "dataset": dataset}
-    per_site_form = build_per_site_form(name, approval, subject)
-    return {
-        "form": build_approval_form(name, approval, subject).to_dict(),
-        "per_site_form": per_site_form.to_dict() if per_site_form else None,
-        "dataset": dataset,
-    }
+    request = ApprovalRequest(
+        kind=pending.kind,
+        exposes=pending.exposes,
+        devices=pending.devices,
+        rows=pending.rows,
+        smallest_group=pending.smallest_group,
+        per_site=pending.per_site,
+        dataset=dataset,
+    )
+    return OpenApproval(
+        id=scope.hex(),
+        name=name,
+        why=why,
+        form=build_approval_form(name, request, subject),
+        per_site_form=build_per_site_form(name, request, subject),
+        dataset=dataset,
+        **msgspec.structs.asdict(pending),
+    )
 
 
 def _find_subject(daemon: Daemon, scope: bytes) -> ShortForm | None:

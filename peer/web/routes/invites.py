@@ -6,8 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from starlette.requests import Request
 
@@ -144,7 +143,7 @@ class InviteEndpoints:
     def __init__(self, daemon: Daemon) -> None:
         self._daemon = daemon
 
-    async def invite(self, request: Request) -> Mapping[str, Any]:
+    async def invite(self, request: Request) -> Invited:
         """Create an invite link that admits one or more devices to the network."""
         params = await read_json_body(request, NewInvite)
         identity = self._daemon.identity
@@ -165,11 +164,11 @@ class InviteEndpoints:
             params.ttl_s, params.devices, may_invite=params.may_invite, confirm=params.confirm
         )
 
-    async def list_open(self, request: Request) -> Mapping[str, Any]:
+    async def list_open(self, request: Request) -> OpenLinks:
         """List the invites and recovery links of this device that can still be used."""
-        return {"invites": list(self._describe_open().values())}
+        return OpenLinks(invites=list(self._describe_open().values()))
 
-    async def withdraw(self, request: Request) -> Mapping[str, Any]:
+    async def withdraw(self, request: Request) -> OpenLinks:
         """Withdraw the invite with this id, or `all` invites, and return them. Devices that have
         joined remain members.
         """
@@ -177,7 +176,7 @@ class InviteEndpoints:
         matches = {
             digest: invite
             for digest, invite in self._describe_open().items()
-            if reference in ("all", invite["id"])
+            if reference in ("all", invite.id)
         }
         if not matches and reference != "all":
             raise RequestRefused(
@@ -189,9 +188,9 @@ class InviteEndpoints:
         await submit_command(
             self._daemon, ExtensionCommand(MEMBERSHIP, "withdraw", {"digests": list(matches)})
         )
-        return {"invites": list(matches.values())}
+        return OpenLinks(invites=list(matches.values()))
 
-    async def begin_recovery(self, request: Request) -> Mapping[str, Any]:
+    async def begin_recovery(self, request: Request) -> Invited:
         """Make this device the founder of its network, unless an earlier recovery did, and create a
         link for the other members.
         """
@@ -214,18 +213,16 @@ class InviteEndpoints:
             await self._daemon.refound_network()
         return await self._open_link(params.ttl_s, None)
 
-    async def follow_recovery(self, request: Request) -> Mapping[str, Any]:
+    async def follow_recovery(self, request: Request) -> Recovered:
         """Move to the root of a recovery link, keeping this device's id, tasks, consent, ledgers,
         budgets and models.
         """
         params = await read_json_body(request, RecoveryRequest)
         founder = await self._daemon.follow_recovery(params.link)
         identity = self._daemon.identity
-        return {
-            "network": identity.network.hex(),
-            "peer": identity.peer.hex(),
-            "founder": founder.hex(),
-        }
+        return Recovered(
+            network=identity.network.hex(), peer=identity.peer.hex(), founder=founder.hex()
+        )
 
     def _check_link(self, ttl_s: int) -> None:
         if not MIN_INVITE_S <= ttl_s <= MAX_INVITE_S:
@@ -243,7 +240,7 @@ class InviteEndpoints:
 
     async def _open_link(
         self, ttl_s: int, devices: int | None, *, may_invite: bool = False, confirm: bool = False
-    ) -> Mapping[str, Any]:
+    ) -> Invited:
         """Open an invite for a number of devices, or a recovery link if `devices` is None."""
         identity = self._daemon.identity
         token = secrets.token_bytes(TOKEN_BYTES)
@@ -264,23 +261,17 @@ class InviteEndpoints:
         link = invite_link(invite)
         digest = hash_token(token, get_token_prefix(is_compared=confirm, is_recovery=is_recovery))
         qr = await asyncio.to_thread(encode_qr, link)
-        return {
-            "id": get_invite_id(digest),
-            "link": link,
-            "expires": expires,
-            "addresses": list(invite.addresses),
-            "qr": qr,
-        }
+        return Invited(get_invite_id(digest), link, expires, list(invite.addresses), qr)
 
-    def _describe_open(self) -> dict[bytes, dict[str, Any]]:
+    def _describe_open(self) -> dict[bytes, OpenLink]:
         table = self._daemon.node.membership.invites
         return {
-            invite.digest: {
-                "id": get_invite_id(invite.digest),
-                "expires": int(invite.expires),
-                "devices": table.count_uses(invite.digest),
-                "may_invite": invite.may_invite,
-            }
+            invite.digest: OpenLink(
+                id=get_invite_id(invite.digest),
+                expires=int(invite.expires),
+                devices=table.count_uses(invite.digest),
+                may_invite=invite.may_invite,
+            )
             for invite in table.list_open(self._daemon.clock.now())
         }
 

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-import msgspec
 from starlette.requests import Request
 
 from ...home.own_devices import FORM, LABEL, UPDATES, owns_all_devices, record_own_devices
@@ -31,16 +29,15 @@ class OwnDevices(ResponseModel, frozen=True):
 
 
 def routes(daemon: Daemon) -> list[ApiRoute]:
-    async def get_answer(request: Request) -> Mapping[str, Any]:
+    async def get_answer(request: Request) -> OwnDevices:
         """Tell whether the owner has said that all devices are theirs, and what that permits."""
         identity = daemon.identity
         inviter = None
         if not identity.may_make_inviters:
             inviter = identity.certificate.invited_by.hex()
-        answer = OwnDevices(owns_all_devices(daemon.home), LABEL, list(FORM), inviter)
-        return msgspec.structs.asdict(answer)
+        return OwnDevices(owns_all_devices(daemon.home), LABEL, list(FORM), inviter)
 
-    async def agree(request: Request) -> Mapping[str, Any]:
+    async def agree(request: Request) -> OwnDevices:
         """Record that all devices have one owner, and make updates immediate by default."""
         save_default_updates(daemon, UPDATES)
         record_own_devices(daemon.home)

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
-from msgspec import Meta
+from msgspec import Meta, convert
 from starlette.requests import Request
 
 from ...core.events import SetBudgetCap
@@ -59,12 +58,12 @@ class Budgets(ResponseModel, frozen=True):
 
 
 def routes(daemon: Daemon) -> list[ApiRoute]:
-    async def list_budgets(request: Request) -> Mapping[str, Any]:
+    async def list_budgets(request: Request) -> Budgets:
         """List the privacy budget of each dataset."""
         await daemon.datasets.synchronize()
-        return {"budgets": daemon.node.budgets.describe()}
+        return Budgets(budgets=convert(daemon.node.budgets.describe(), list[Budget]))
 
-    async def cap_budget(request: Request) -> Mapping[str, Any]:
+    async def cap_budget(request: Request) -> Budgets:
         """Set the cap of a dataset's privacy budget."""
         params = await read_json_body(request, BudgetCap)
         await daemon.datasets.synchronize()

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 from starlette.requests import Request
@@ -46,7 +45,7 @@ class RelayNamed(ResponseModel, frozen=True):
 
 
 def routes(daemon: Daemon) -> list[ApiRoute]:
-    async def use(request: Request) -> Mapping[str, Any]:
+    async def use(request: Request) -> RelayNamed:
         """Test an MQTT broker and add it as a relay."""
         from ...relay.broker_probe import probe_broker, save_probed_broker
 
@@ -61,16 +60,16 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         )
         save_probed_broker(daemon.home.path, broker, await probe_broker(broker))
         await daemon.reload()
-        return {"url": broker.url}
+        return RelayNamed(url=broker.url)
 
-    async def leave(request: Request) -> Mapping[str, Any]:
+    async def leave(request: Request) -> RelayNamed:
         """Stop using an MQTT broker."""
         from ...relay.broker_probe import remove_saved_broker
 
         url = _parse_requested_url((await read_json_body(request, OldRelay)).url).url
         remove_saved_broker(daemon.home.path, url)
         await daemon.reload()
-        return {"url": url}
+        return RelayNamed(url=url)
 
     return [
         json_route("POST", "/relays", use, RelayNamed, takes=NewRelay, command="chinwag relay use"),

@@ -6,9 +6,9 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
+from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 from msgspec import Meta
 from starlette.requests import Request
@@ -164,7 +164,7 @@ class SharingEndpoints:
     def __init__(self, daemon: Daemon) -> None:
         self._daemon, self._days = daemon, DailyAuditTotals(daemon.home.path)
 
-    async def decline(self, request: Request) -> Mapping[str, Any]:
+    async def decline(self, request: Request) -> Declined:
         """Decline a task for now, or decline all current and future tasks from its author."""
         params = await read_json_body(request, Refusal)
         _, task = resolve_task(self._daemon, request)
@@ -191,44 +191,45 @@ class SharingEndpoints:
             else:
                 declined.postpone(task["original_id"], now)
         await announce_declined(self._daemon)
-        return {"id": task["id"], "declined": "forever" if params.forever else "later"}
+        return Declined(id=task["id"], declined="forever" if params.forever else "later")
 
-    async def declined(self, request: Request) -> Mapping[str, Any]:
+    async def declined(self, request: Request) -> AllDeclined:
         """List declined tasks and blocked devices, most recent first."""
         declined = self._daemon.declined
         names = {peer["id"]: peer["name"] for peer in self._daemon.peers()}
         tasks = [
-            {
-                "id": task["id"],
-                "name": task["name"],
-                "about": task["about"],
-                "author_name": task["author_name"],
-                "at": declined.tasks[task["original_id"]],
-            }
+            PutAside(
+                id=task["id"],
+                name=task["name"],
+                about=task["about"],
+                author_name=task["author_name"],
+                at=declined.tasks[task["original_id"]],
+            )
             for task in self._daemon.tasks()
             if task["original_id"] in declined.tasks and task["decision"] == "offered"
         ]
         devices = [
-            {"id": peer, "name": names.get(peer) or about["name"], "at": about["at"]}
+            Refused(id=peer, name=names.get(peer) or about["name"], at=about["at"])
             for peer, about in declined.authors.items()
         ]
-        return {
-            "tasks": sorted(tasks, key=_newest_first_key),
-            "devices": sorted(devices, key=_newest_first_key),
-        }
+        tasks.sort(key=lambda task: -task.at)
+        devices.sort(key=lambda device: -device.at)
+        return AllDeclined(tasks=tasks, devices=devices)
 
-    async def undo(self, request: Request) -> Mapping[str, Any]:
+    async def undo(self, request: Request) -> AskedAgain:
         """Restore a declined task or unblock a device, given its name or id."""
-        reference, entries = request.path_params["id"], await self.declined(request)
+        reference = request.path_params["id"]
+        declined = await self.declined(request)
+        entries: list[PutAside | Refused] = [*declined.tasks, *declined.devices]
         matched_ids = {
             task[key]
             for task in match_tasks(self._daemon.tasks(), reference)
             for key in ("id", "author")
         }
         ids = [
-            entry["id"]
-            for entry in (*entries["tasks"], *entries["devices"])
-            if reference in (entry["id"], entry["name"]) or entry["id"] in matched_ids
+            entry.id
+            for entry in entries
+            if reference in (entry.id, entry.name) or entry.id in matched_ids
         ]
         if not ids:
             raise RequestRefused(
@@ -242,9 +243,9 @@ class SharingEndpoints:
                 *ids, *(task["original_id"] for task in self._daemon.tasks() if task["id"] in ids)
             )
         await announce_declined(self._daemon)
-        return {"ids": ids}
+        return AskedAgain(ids=ids)
 
-    async def days(self, request: Request) -> Mapping[str, Any]:
+    async def days(self, request: Request) -> DaysTold:
         """Summarize outgoing data by day, partner and task, oldest first."""
         params = parse_query(request, NewestDays)
         try:
@@ -252,7 +253,7 @@ class SharingEndpoints:
         except StoreError as error:
             raise ControlError(error.sentence, error.next, error.exit) from None
         names = {peer["id"]: peer["name"] for peer in self._daemon.peers()}
-        return {"days": format_daily_totals(entries, names)}
+        return DaysTold(days=[DayTold(**day) for day in format_daily_totals(entries, names)])
 
     @contextmanager
     def _update_declined(self) -> Iterator[None]:
@@ -268,7 +269,3 @@ class SharingEndpoints:
                 Exit.FAILED,
             ) from None
         self._daemon.publish("questions.changed", {})
-
-
-def _newest_first_key(entry: Mapping[str, Any]) -> float:
-    return -float(entry["at"])

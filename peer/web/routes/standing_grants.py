@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
@@ -26,7 +25,7 @@ from ...local_api.api_client import ControlError, Exit
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..responses.standing_grants import StandingGrants, StandingGrantSummary
+from ..responses.standing_grants import StandingGrants, StandingGrantSummary, UncoveredRequest
 from ..routing import json_route, read_json_body
 from ..standing_acceptance import StandingAcceptor
 from ..standing_requests import OwnerRequest
@@ -147,11 +146,11 @@ class StandingGrantApi:
         self._daemon = daemon
         self._acceptor = acceptor
 
-    async def list_grants(self, request: Request) -> Mapping[str, Any]:
+    async def list_grants(self, request: Request) -> StandingGrants:
         """List the standing grants, with the requests that each has accepted or does not cover."""
-        return {"grants": [self._describe(grant) for grant in self._acceptor.load()]}
+        return StandingGrants(grants=[self._describe(grant) for grant in self._acceptor.load()])
 
-    async def create(self, request: Request) -> Mapping[str, Any]:
+    async def create(self, request: Request) -> StandingGrantSummary:
         """Give a device standing consent, replacing its earlier one for the same dataset, and
         accept the requests that it covers.
         """
@@ -160,15 +159,13 @@ class StandingGrantApi:
         grant = self._sign(terms)
         if params.dry_run:
             subscription = self._acceptor.find_subscription(terms)
-            return self._describe(grant) | {
-                "id": "",
-                "feed_topics": subscription.topics if subscription else [],
-            }
+            topics = list(subscription.topics) if subscription else []
+            return msgspec.structs.replace(self._describe_draft(grant), feed_topics=topics)
 
         await self._daemon.datasets.keep(self._daemon.datasets.require(terms.dataset).source)
         return await self._add(grant, self._acceptor.load())
 
-    async def move(self, request: Request) -> Mapping[str, Any]:
+    async def move(self, request: Request) -> StandingGrantSummary:
         """Revoke a standing grant and give another device one with the same limits, as after a
         recovery. Accepted tasks go on.
         """
@@ -185,12 +182,12 @@ class StandingGrantApi:
             msgspec.structs.replace(earlier.statement.terms, device=peer, device_name=names[peer])
         )
         if params.dry_run:
-            return self._describe(grant) | {"id": ""}
+            return self._describe_draft(grant)
         grant.refused_names = list(earlier.refused_names)
         earlier.revoked_at = grant.statement.at
         return await self._add(grant, grants)
 
-    async def _add(self, grant: StandingGrant, grants: list[StandingGrant]) -> Mapping[str, Any]:
+    async def _add(self, grant: StandingGrant, grants: list[StandingGrant]) -> StandingGrantSummary:
         """Store a new grant after the earlier `grants`, and accept the requests that it covers."""
         terms = grant.statement.terms
         for earlier in grants:
@@ -208,7 +205,7 @@ class StandingGrantApi:
             self._describe(stored) for stored in self._acceptor.load() if stored.id == grant.id
         )
 
-    async def suggest(self, request: Request) -> Mapping[str, Any]:
+    async def suggest(self, request: Request) -> StandingSuggestion:
         """Draft the narrowest standing grant that covers requests like an accepted one. Nothing is
         granted.
         """
@@ -216,8 +213,8 @@ class StandingGrantApi:
         try:
             terms = await self._build_terms_like(params.id)
         except ControlError:
-            return {"draft": None}
-        return {"draft": self._describe(self._sign(terms)) | {"id": ""}}
+            return StandingSuggestion(draft=None)
+        return StandingSuggestion(draft=self._describe_draft(self._sign(terms)))
 
     def _sign(self, terms: StandingTerms) -> StandingGrant:
         if terms.until is None:
@@ -229,7 +226,7 @@ class StandingGrantApi:
         statement = Statement(terms, form, self._daemon.clock.now())
         return StandingGrant.sign(statement, self._daemon.identity.key)
 
-    async def revoke(self, request: Request) -> Mapping[str, Any]:
+    async def revoke(self, request: Request) -> StandingGrantSummary:
         """Revoke a standing grant, so that further requests ask again."""
         params = await read_json_body(request, StandingRevocation)
         grants = self._acceptor.load()
@@ -392,7 +389,11 @@ class StandingGrantApi:
                 running.append(request)
         return running
 
-    def _describe(self, grant: StandingGrant) -> dict[str, Any]:
+    def _describe_draft(self, grant: StandingGrant) -> StandingGrantSummary:
+        """Describe a grant that has not been given, and so has no id."""
+        return msgspec.structs.replace(self._describe(grant), id="")
+
+    def _describe(self, grant: StandingGrant) -> StandingGrantSummary:
         statement = grant.statement
         state = grant.get_state(self._daemon.identity.key, self._daemon.clock.now())
         waiting = []
@@ -403,20 +404,15 @@ class StandingGrantApi:
                 and request.author == statement.terms.device
             )
             if is_waiting and request.id in self._acceptor.reasons:
-                waiting.append(
-                    {
-                        "id": request.id.hex(),
-                        "name": request.card.name,
-                        "why": self._acceptor.reasons[request.id],
-                    }
-                )
-        return {
-            "id": grant.id,
-            "state": state,
-            "terms": statement.terms,
-            "form": statement.form,
-            "at": statement.at,
-            "accepted": grant.accepted,
-            "running": [request.card.name for request in self._list_running(grant)],
-            "waiting": waiting,
-        }
+                reason = self._acceptor.reasons[request.id]
+                waiting.append(UncoveredRequest(request.id.hex(), request.card.name, reason))
+        return StandingGrantSummary(
+            id=grant.id,
+            state=state,
+            terms=statement.terms,
+            form=statement.form,
+            at=statement.at,
+            accepted=grant.accepted,
+            running=[request.card.name for request in self._list_running(grant)],
+            waiting=waiting,
+        )

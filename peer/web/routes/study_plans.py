@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import msgspec
 from starlette.requests import Request
@@ -116,7 +116,7 @@ def routes(
     """
     runs: dict[bytes, BackgroundRun] = {}
 
-    async def start_run(request: Request) -> Mapping[str, Any]:
+    async def start_run(request: Request) -> PlanProgress:
         """Begin to check and answer an analysis plan. Nothing is asked if the plan has a
         mistake.
         """
@@ -139,13 +139,12 @@ def routes(
         runs[study_id].start()
         return await get_progress(request)
 
-    async def get_progress(request: Request) -> Mapping[str, Any]:
+    async def get_progress(request: Request) -> PlanProgress:
         """Return the progress of the latest analysis plan that was run through this API since the
         daemon started.
         """
         run = runs.get(find_study(request).log.id)
-        progress = PlanProgress(state="none") if run is None else run.progress
-        return msgspec.structs.asdict(progress)
+        return PlanProgress(state="none") if run is None else run.progress
 
     async def export_report(request: Request) -> Response:
         """Return the self-contained HTML report of the latest analysis plan that was run through
