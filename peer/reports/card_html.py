@@ -10,7 +10,6 @@ from typing import Any, Final
 import msgspec
 
 from ..analytics.validation_report import (
-    ValidationReport,
     build_forest_plot,
     format_table,
     list_footnotes,
@@ -18,6 +17,7 @@ from ..analytics.validation_report import (
 from ..text.formatting import format_count, format_score
 from . import html_layout
 from .metric_display import format_number, list_validation_rows
+from .model_card import ModelCard, read_model_card
 from .plots import render_svg
 from .task_descriptions import describe_source_columns, get_alpha_label, get_model_title
 
@@ -32,9 +32,10 @@ tbody th, .columns td:not(:first-child, :nth-child(3)) { white-space: nowrap; } 
 """
 
 
-def render_model_card(card: Mapping[str, Any]) -> str:
+def render_model_card(fields: Mapping[str, Any]) -> str:
     """Render the model card built by `chinwag model export` as HTML."""
-    participants = [(peer["name"], peer["short"]) for peer in card["took_part"]]
+    card = read_model_card(fields)
+    participants = [(peer.name, peer.short) for peer in card.took_part]
     parts = [
         ("Performance", _render_scores(card)),
         ("Validation", _render_validation(card)),
@@ -49,70 +50,70 @@ def render_model_card(card: Mapping[str, Any]) -> str:
         ),
         ("Devices that took part", html_layout.render_html_table(participants, ("name", "id"))),
     ]
-    about = f"<p>{escape(card['about'])}</p>" if card["about"] else ""
-    head = f'<p class="note">Chinwag model</p><h1>{escape(card["task"])}</h1>{about}<p class="soft">{escape(_describe_training(card))}</p>'
+    about = f"<p>{escape(card.about)}</p>" if card.about else ""
+    head = f'<p class="note">Chinwag model</p><h1>{escape(card.task)}</h1>{about}<p class="soft">{escape(_describe_training(card))}</p>'
     sections = [
         html_layout.render_html_section(title, body, is_ledger=True)
         for title, body in parts
         if body
     ]
     return html_layout.render_document(
-        f"{card['task']}: model card", "\n".join([head, *sections]), STYLE
+        f"{card.task}: model card", "\n".join([head, *sections]), STYLE
     )
 
 
-def _describe_training(card: Mapping[str, Any]) -> str:
-    kind = get_model_title(card["model"])
-    summary = f"{kind[:1].upper()}{kind[1:]} ({card['model']})"
-    if card.get("peers") and card["rows"]:
-        rows = format_count(card["rows"], "row", is_estimated="is_rows_estimated" in card)
-        devices = format_count(card["peers"], "device", is_estimated="is_peers_estimated" in card)
+def _describe_training(card: ModelCard) -> str:
+    kind = get_model_title(card.model)
+    summary = f"{kind[:1].upper()}{kind[1:]} ({card.model})"
+    if card.peers and card.rows:
+        rows = format_count(card.rows, "row", is_estimated=card.is_rows_estimated)
+        devices = format_count(card.peers, "device", is_estimated=card.is_peers_estimated)
         summary += f", trained on {rows} on {devices}"
-    if card.get("variant", "shared") != "shared":
-        summary += f". This is the {card['variant']} model, which is fitted to the exporting device's rows and may reveal them"
+    if card.variant != "shared":
+        summary += f". This is the {card.variant} model, which is fitted to the exporting device's rows and may reveal them"
     return f"{summary}. No row left the device that holds it."
 
 
-def _render_scores(card: Mapping[str, Any]) -> str:
-    scores = card["scores"]
-    metric = scores["metric"]
-    if metric is None or (scores["now"] is None and scores["alone"] is None):
+def _render_scores(card: ModelCard) -> str:
+    scores = card.scores
+    metric = scores.metric
+    if metric is None or (scores.now is None and scores.alone is None):
         return ""
     rows = [
-        ("federated model on this device", format_score(scores["now"], metric)),
-        ("local baseline on this device", format_score(scores["alone"], metric)),
+        ("federated model on this device", format_score(scores.now, metric)),
+        ("local baseline on this device", format_score(scores.alone, metric)),
     ]
-    is_federated = round(card.get("peers") or 0) != 1
+    is_federated = round(card.peers or 0) != 1
     if not is_federated:
         del rows[0]
-    if evaluation := scores.get("network"):
-        rows.append(("federated model on all devices", format_score(evaluation["score"], metric)))
-        rows.append(("lowest-scoring device", format_score(evaluation["worst"], metric)))
+    if evaluation := scores.network:
+        rows.append(("federated model on all devices", format_score(evaluation.score, metric)))
+        rows.append(("lowest-scoring device", format_score(evaluation.worst, metric)))
     title = {"accuracy": "accuracy", "r2": "R²", "explained": "variance explained"}[metric]
     headline = f'<p class="big">{escape(rows[0][1])}</p>'
-    if is_federated and scores["now"] is not None and scores["alone"] is not None:
+    if is_federated and scores.now is not None and scores.alone is not None:
         headline = html_layout.render_score_disc(
-            format_score(scores["alone"], metric), format_score(scores["now"], metric)
+            format_score(scores.alone, metric), format_score(scores.now, metric)
         )
     return headline + html_layout.render_html_table(
         rows, ("measured on held-out rows", title), "numbers"
     )
 
 
-def _render_validation(card: Mapping[str, Any]) -> str:
-    if "validation" not in card:
+def _render_validation(card: ModelCard) -> str:
+    if card.validation is None:
         return ""
-    event = escape(f"{card['target']} = {card['positive']}")
+    event = escape(f"{card.target} = {card.positive}")
     about = f"<p>The risk of {event} on the exporting device's held-out rows. Perfect calibration has slope 1 and intercept 0.</p>"
     return about + html_layout.render_html_table(
-        list_validation_rows(card["validation"]), ("measure", "value (95 % interval)"), "numbers"
+        list_validation_rows(card.validation), ("measure", "value (95 % interval)"), "numbers"
     )
 
 
-def _render_site_validation(card: Mapping[str, Any]) -> str:
-    if "site_validation" not in card:
+def _render_site_validation(card: ModelCard) -> str:
+    report = card.site_validation
+    if report is None:
         return ""
-    report = msgspec.convert(card["site_validation"], ValidationReport)
     header, *rows = format_table(report)
     # An interval stays on one line.
     rows = [[cell.replace(", ", ",\N{NO-BREAK SPACE}") for cell in row] for row in rows]
@@ -129,16 +130,13 @@ def _render_site_validation(card: Mapping[str, Any]) -> str:
     return "".join(parts)
 
 
-def _render_odds_ratios(card: Mapping[str, Any]) -> str:
-    ratios = card.get("odds_ratios", ())[:MAX_COLUMNS_SHOWN]
+def _render_odds_ratios(card: ModelCard) -> str:
+    ratios = card.odds_ratios[:MAX_COLUMNS_SHOWN]
     if not ratios:
         return ""
-    event = escape(f"{card['target']} = {card['positive']}")
+    event = escape(f"{card.target} = {card.positive}")
     about = f"<p>The odds of {event}. The fit is penalized, so the ratios have no intervals; a study's regression gives those.</p>"
-    rows = [
-        (f"{ratio['name']}, {ratio['basis']}", _format_ratio(ratio["odds_ratio"]))
-        for ratio in ratios
-    ]
+    rows = [(f"{ratio.name}, {ratio.basis}", _format_ratio(ratio.odds_ratio)) for ratio in ratios]
     return about + html_layout.render_html_table(rows, ("feature", "odds ratio"), "numbers")
 
 
@@ -151,60 +149,61 @@ def _format_ratio(ratio: float) -> str:
     return format_number(ratio)
 
 
-def _list_details(card: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
-    settings = ", ".join(f"{name} {value}" for name, value in card["settings"].items())
-    target = (
-        f"{card['target']}: {', '.join(card['classes'])}" if card["classes"] else card["target"]
-    )
+def _list_details(card: ModelCard) -> Iterable[tuple[str, str]]:
+    settings = ", ".join(f"{name} {value}" for name, value in card.settings.items())
+    target = f"{card.target}: {', '.join(card.classes)}" if card.classes else card.target
     facts = [
         ("predicts", target),
         (
             "derived columns",
-            "; ".join(f"{name} = {text}" for name, text in card.get("derived_columns", {}).items()),
+            "; ".join(f"{name} = {text}" for name, text in card.derived_columns.items()),
         ),
-        ("trained on rows where", card.get("population") or ""),
-        (get_alpha_label(card) or "", f"{card['alpha']:g}"),
+        ("trained on rows where", card.population or ""),
+        (get_alpha_label({"model": card.model, "target": card.target}) or "", f"{card.alpha:g}"),
         ("settings", settings),
         ("training", _describe_protocol(card)),
         ("privacy", _describe_privacy(card)),
-        ("disclosed in training", "; ".join(card.get("disclosures", ()))),
-        ("prediction rule", card.get("predicts", "")),
-        ("classes without training rows", ", ".join(card.get("classes_without_rows", ()))),
-        ("written", f"{card['made']}, by Chinwag {card['version']}"),
-        ("task", card["id"]),
+        ("disclosed in training", "; ".join(card.disclosures)),
+        ("prediction rule", card.predicts),
+        ("classes without training rows", ", ".join(card.classes_without_rows)),
+        ("written", f"{card.made}, by Chinwag {card.version}"),
+        ("task", card.id),
     ]
     return ((name, value) for name, value in facts if name and value)
 
 
-def _describe_protocol(card: Mapping[str, Any]) -> str:
-    if card["privacy"] == "open":
-        return f"gossip averaging, epoch {card['epoch']}, {card['scores']['exchanges']:,} exchanges by this device"
-    return f"secure aggregation, epoch {card['epoch']}"
+def _describe_protocol(card: ModelCard) -> str:
+    if card.privacy == "open":
+        return f"gossip averaging, epoch {card.epoch}, {card.scores.exchanges:,} exchanges by this device"
+    return f"secure aggregation, epoch {card.epoch}"
 
 
-def _describe_privacy(card: Mapping[str, Any]) -> str:
-    if card.get("epsilon") is not None:
-        return f"the shared model is differentially private, with a total epsilon of {card['epsilon']:g}"
-    if card["privacy"] != "open" and card.get("peers") == 1:
+def _describe_privacy(card: ModelCard) -> str:
+    if card.epsilon is not None:
+        return (
+            f"the shared model is differentially private, with a total epsilon of {card.epsilon:g}"
+        )
+    if card.privacy != "open" and card.peers == 1:
         return "none: this local model was fitted to one device's rows alone"
     parts = ["each device's sums were masked, and the members saw their total"]
-    if card["privacy"] == "open":
+    if card.privacy == "open":
         parts = ["open: the partner of an exchange sees this device's sums"]
-    if card.get("updates"):
-        parts.append(f"update policy: {card['updates']}")
+    if card.updates:
+        parts.append(f"update policy: {card.updates}")
     parts.append(
         "no noise was added, so anyone who took part can sometimes work out one person's values"
     )
     return "; ".join(parts)
 
 
-def _list_columns(card: Mapping[str, Any]) -> Iterable[tuple[str, ...]]:
-    numeric = [column for column in card["columns"] if not column.get("source")]
-    for source, description in describe_source_columns(card["columns"]).items():
+def _list_columns(card: ModelCard) -> Iterable[tuple[str, ...]]:
+    numeric = [column for column in card.columns if not column.source]
+    columns = map(msgspec.structs.asdict, card.columns)
+    for source, description in describe_source_columns(columns).items():
         yield source, "", description, ""
     for column in numeric[:MAX_COLUMNS_SHOWN]:
-        has_range = column["low"] is not None and column["high"] is not None
-        span = f"{column['low']:g} to {column['high']:g}" if has_range else ""
-        yield column["name"], column["unit"] or "", span, f"{column['fill']:.6g}"
+        has_range = column.low is not None and column.high is not None
+        span = f"{column.low:g} to {column.high:g}" if has_range else ""
+        yield column.name, column.unit or "", span, f"{column.fill:.6g}"
     if len(numeric) > MAX_COLUMNS_SHOWN:
         yield f"and {len(numeric) - MAX_COLUMNS_SHOWN:,} more", "", "", ""

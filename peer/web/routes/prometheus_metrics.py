@@ -10,10 +10,14 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...learning.forecasting.report import SeriesSummary
+from ..responses.device_status import FeedStatus, Status
+from ..responses.task_status import Coverage, TaskStatus
 from ..routing import json_route
 from .activities import list_daemon_activities
 
@@ -49,19 +53,17 @@ TASK_METRICS: Final = (
 def routes(daemon: Daemon) -> list[Route]:
     async def metrics(request: Request) -> Response:
         """Return metrics in the Prometheus text format."""
-        status = daemon.status()
+        status = msgspec.convert(daemon.status(), Status)
         now = daemon.clock.now()
         requests = Counter(
             awaited.kind
             for activity in list_daemon_activities(daemon)
             for awaited in activity.list_requests()
         )
-        update_times = {
-            task["id"]: daemon.get_model_update_time(task["id"]) for task in status["tasks"]
-        }
+        update_times = {task.id: daemon.get_model_update_time(task.id) for task in status.tasks}
         text = render_metrics(
             status,
-            daemon.peers(),
+            [each["state"] for each in daemon.peers()],
             daemon.tasks(),
             len(daemon.guests()),
             requests["approval"],
@@ -74,42 +76,40 @@ def routes(daemon: Daemon) -> list[Route]:
 
 
 def render_metrics(
-    status: Mapping[str, Any],
-    peers: Sequence[Mapping[str, Any]],
+    status: Status,
+    peer_states: Sequence[str],
     tasks: Sequence[Mapping[str, Any]],
     guests: int,
     approvals: int = 0,
     update_times: Mapping[str, float | None] | None = None,
     now: float = 0.0,
 ) -> str:
-    """Render all metrics from the daemon's status, peer list and task list.
+    """Render all metrics from the daemon's status, the state of each peer and the task list.
 
     `guests` and `approvals` count the unconfirmed devices and the approvals that await the owner.
     `update_times` holds the Unix time of each model's last update, by task id.
     """
     lines = [
-        *_render_device_metrics(status, peers),
+        *_render_device_metrics(status, peer_states),
         *_render_request_metrics(tasks, guests, approvals),
-        *_render_feed_metrics(status.get("feeds", ())),
-        *_render_task_metrics(status["tasks"], update_times or {}, now),
+        *_render_feed_metrics(status.feeds or ()),
+        *_render_task_metrics(status.tasks, update_times or {}, now),
     ]
     return "".join(lines)
 
 
-def _render_device_metrics(
-    status: Mapping[str, Any], peers: Sequence[Mapping[str, Any]]
-) -> Iterator[str]:
+def _render_device_metrics(status: Status, peer_states: Sequence[str]) -> Iterator[str]:
     """Render the metrics of this device, its membership and its connections."""
-    last = status["last_exchange"]
-    states = Counter(peer["state"] for peer in peers)
+    last = status.last_exchange
+    states = Counter(peer_states)
     yield from _render_metric(
         "info",
         "gauge",
         "Device name and version; always 1.",
-        [({"name": status["name"], "version": status["version"]}, 1)],
+        [({"name": status.name, "version": status.version}, 1)],
     )
     yield from _render_metric(
-        "start_time_seconds", "gauge", "When the daemon started.", [({}, status["since"])]
+        "start_time_seconds", "gauge", "When the daemon started.", [({}, status.since)]
     )
     yield from _render_metric(
         "peers",
@@ -118,48 +118,48 @@ def _render_device_metrics(
         [({"state": s}, states[s]) for s in ("live", "quiet", "lost", "revoked")],
     )
     yield from _render_metric(
-        "paused", "gauge", "1 while sharing is paused.", [({}, status["paused_since"] is not None)]
+        "paused", "gauge", "1 while sharing is paused.", [({}, status.paused_since is not None)]
     )
     yield from _render_metric(
         "last_exchange_time_seconds",
         "gauge",
         "When an exchange was last committed.",
-        [({}, last["at"] if last else None)],
+        [({}, last.at if last else None)],
     )
-    refused = [({"reason": reason}, count) for reason, count in status["refused"].items()]
+    refused = [({"reason": reason}, count) for reason, count in status.refused.items()]
     yield from _render_metric(
         "refused_total", "counter", "Connections rejected or dropped.", refused
     )
-    if forwarding := status.get("forwarding"):
+    if forwarding := status.forwarding:
         yield from _render_metric(
             "forwarded_connections",
             "gauge",
             "Connections that this device forwards between other members.",
-            [({}, forwarding["n_streams"])],
+            [({}, forwarding.n_streams)],
         )
         yield from _render_metric(
             "forwarded_bytes_total",
             "counter",
             "Bytes forwarded between other members.",
-            [({}, forwarding["forwarded_bytes"])],
+            [({}, forwarding.forwarded_bytes)],
         )
-    if (updates := status.get("updates")) and updates["root"]:
+    if (updates := status.updates) and updates.root:
         yield from _render_metric(
             "update_state",
             "gauge",
             "State of the newest release; always 1.",
-            [({"state": updates["state"]}, 1)],
+            [({"state": updates.state}, 1)],
         )
         yield from _render_metric(
             "release_expiry_time_seconds",
             "gauge",
             "When the newest release expires.",
-            [({}, updates["expires"])],
+            [({}, updates.expires)],
         )
 
-    membership = status["membership"]
-    expiry: list[Sample] = [({}, status["certificate_until"])]
-    warnings = [({"kind": warning["kind"]}, 1) for warning in membership["warnings"]]
+    membership = status.membership
+    expiry: list[Sample] = [({}, status.certificate_until)]
+    warnings = [({"kind": warning.kind}, 1) for warning in membership.warnings]
     yield from _render_metric(
         "certificate_expiry_time_seconds", "gauge", "When this device's membership expires.", expiry
     )
@@ -167,13 +167,13 @@ def _render_device_metrics(
         "revoked",
         "gauge",
         "1 if this device's membership was revoked.",
-        [({}, status["is_revoked"])],
+        [({}, status.is_revoked)],
     )
     yield from _render_metric(
         "inviters",
         "gauge",
         "Devices known to be able to invite.",
-        [({}, len(membership["inviters"]))],
+        [({}, len(membership.inviters))],
     )
     yield from _render_metric(
         "membership_warning",
@@ -183,15 +183,15 @@ def _render_device_metrics(
     )
 
 
-def _render_feed_metrics(feeds: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+def _render_feed_metrics(feeds: Sequence[FeedStatus]) -> Iterator[str]:
     """Render the state of each feed, or nothing on a device without feeds."""
     if not feeds:
         return
-    labelled = [({"dataset": feed["dataset"]}, feed) for feed in feeds]
-    failing = [(labels, feed["error"] is not None) for labels, feed in labelled]
-    warnings = [(labels, feed["warning"] is not None) for labels, feed in labelled]
-    times = [(labels, feed["updated_at"]) for labels, feed in labelled]
-    rows = [(labels, feed["rows"]) for labels, feed in labelled]
+    labelled = [({"dataset": feed.dataset}, feed) for feed in feeds]
+    failing = [(labels, feed.error is not None) for labels, feed in labelled]
+    warnings = [(labels, feed.warning is not None) for labels, feed in labelled]
+    times = [(labels, feed.updated_at) for labels, feed in labelled]
+    rows = [(labels, feed.rows) for labels, feed in labelled]
     yield from _render_metric(
         "feed_failing", "gauge", "1 while a feed cannot update its table.", failing
     )
@@ -230,28 +230,26 @@ def _render_request_metrics(
 
 
 def _render_task_metrics(
-    tasks: Sequence[Mapping[str, Any]], update_times: Mapping[str, float | None], now: float
+    tasks: Sequence[TaskStatus], update_times: Mapping[str, float | None], now: float
 ) -> Iterator[str]:
     """Render the metrics of the tasks that this device takes part in."""
-    active = [(_labels(task), task) for task in tasks if task["state"] not in ("offered", "left")]
+    active = [(_labels(task), task) for task in tasks if task.state not in ("offered", "left")]
     for name, kind, help, field in TASK_METRICS:
         yield from _render_metric(
-            name, kind, help, [(labels, task[field]) for labels, task in active]
+            name, kind, help, [(labels, getattr(task, field)) for labels, task in active]
         )
     traffic = [
-        ({**labels, "direction": way}, task[f"bytes_{way}"])
+        ({**labels, "direction": direction}, size_bytes)
         for labels, task in active
-        for way in ("sent", "received")
+        for direction, size_bytes in (("sent", task.bytes_sent), ("received", task.bytes_received))
     ]
     yield from _render_metric("bytes_total", "counter", "Bytes transferred in exchanges.", traffic)
 
-    states = [({**labels, "state": task["state"]}, 1) for labels, task in active]
+    states = [({**labels, "state": task.state}, 1) for labels, task in active]
     causes = [
-        ({**labels, "cause": task["blocked"]["cause"]}, 1)
-        for labels, task in active
-        if task["blocked"]
+        ({**labels, "cause": task.blocked.cause}, 1) for labels, task in active if task.blocked
     ]
-    approvals = [(labels, task["approval"] is not None) for labels, task in active]
+    approvals = [(labels, task.approval is not None) for labels, task in active]
     yield from _render_metric("task_state", "gauge", "State of the task; always 1.", states)
     yield from _render_metric(
         "task_blocked", "gauge", "Reason why the model's update waits; always 1.", causes
@@ -263,9 +261,9 @@ def _render_task_metrics(
         approvals,
     )
 
-    ages = [(labels, _compute_age(update_times.get(task["id"]), now)) for labels, task in active]
-    coverages = [(labels, task["coverage"]) for labels, task in active if task["coverage"]]
-    missing = [(labels, len(coverage["missing"])) for labels, coverage in coverages]
+    ages = [(labels, _compute_age(update_times.get(task.id), now)) for labels, task in active]
+    coverages = [(labels, task.coverage) for labels, task in active if task.coverage]
+    missing = [(labels, len(coverage.missing)) for labels, coverage in coverages]
     offline_ages = [
         (labels, _compute_age(_find_oldest_offline_rows(coverage), now))
         for labels, coverage in coverages
@@ -276,7 +274,7 @@ def _render_task_metrics(
     yield from _render_metric(
         "model_missing_devices", "gauge", "Participants whose rows the model lacks.", missing
     )
-    unreadable = [(labels, len(task["unreadable"])) for labels, task in active]
+    unreadable = [(labels, len(task.unreadable)) for labels, task in active]
     yield from _render_metric(
         "task_unreadable_files",
         "gauge",
@@ -290,7 +288,7 @@ def _render_task_metrics(
         offline_ages,
     )
 
-    unread = [(labels, task["unread"]["rows"]) for labels, task in active if "unread" in task]
+    unread = [(labels, task.unread.rows) for labels, task in active if task.unread]
     if unread:
         yield from _render_metric(
             "task_unread_rows",
@@ -298,9 +296,9 @@ def _render_task_metrics(
             "Appended rows that wait for more before they are learned.",
             unread,
         )
-    sizes = [(labels, task["source_size"]) for labels, task in active if "source_size" in task]
+    sizes = [(labels, task.source_size) for labels, task in active if task.source_size]
     if sizes:
-        ratios = [(labels, size["size_bytes"] / size["limit_bytes"]) for labels, size in sizes]
+        ratios = [(labels, size.size_bytes / size.limit_bytes) for labels, size in sizes]
         yield from _render_metric(
             "task_source_size_ratio",
             "gauge",
@@ -308,13 +306,11 @@ def _render_task_metrics(
             ratios,
         )
 
-    forecasts: list[tuple[Mapping[str, str], Mapping[str, Any]]] = []
+    forecasts: list[tuple[Mapping[str, str], SeriesSummary]] = []
     for labels, task in active:
-        forecast = task.get("forecast")
-        if forecast and forecast.get("series"):
-            forecasts += [
-                ({**labels, "series": each["column"]}, each) for each in forecast["series"]
-            ]
+        forecast = task.forecast
+        if forecast and forecast.series:
+            forecasts += [({**labels, "series": each.column}, each) for each in forecast.series]
         elif forecast:
             forecasts.append((labels, forecast))
     if forecasts:
@@ -322,16 +318,16 @@ def _render_task_metrics(
 
 
 def _render_forecast_metrics(
-    forecasts: Sequence[tuple[Mapping[str, str], Mapping[str, Any]]],
+    forecasts: Sequence[tuple[Mapping[str, str], SeriesSummary]],
 ) -> Iterator[str]:
     """Render the metrics of forecast tasks, each given by its labels and its summary."""
     errors = [
         ({**labels, "method": method}, error)
         for labels, summary in forecasts
-        for method, error in summary["errors"].items()
+        for method, error in summary.errors.items()
     ]
-    stale = [(labels, summary["is_stale"]) for labels, summary in forecasts]
-    unusual = [(labels, summary["is_unusual"]) for labels, summary in forecasts]
+    stale = [(labels, summary.is_stale) for labels, summary in forecasts]
+    unusual = [(labels, summary.is_unusual) for labels, summary in forecasts]
     yield from _render_metric(
         "forecast_error", "gauge", "Mean absolute error on the held-out readings.", errors
     )
@@ -341,11 +337,11 @@ def _render_forecast_metrics(
     )
 
 
-def _find_oldest_offline_rows(coverage: Mapping[str, Any]) -> float | None:
+def _find_oldest_offline_rows(coverage: Coverage) -> float | None:
     times = [
-        device["as_of"]
-        for device in coverage["devices"]
-        if not device["is_online"] and device["as_of"] is not None
+        device.as_of
+        for device in coverage.devices
+        if not device.is_online and device.as_of is not None
     ]
     return min(times, default=None)
 
@@ -354,11 +350,11 @@ def _compute_age(at: float | None, now: float) -> float | None:
     return None if at is None else max(now - at, 0.0)
 
 
-def _labels(task: Mapping[str, Any]) -> dict[str, str]:
+def _labels(task: TaskStatus) -> dict[str, str]:
     """Return the Prometheus labels of a task: its name and, because names are not unique, a prefix
     of its id.
     """
-    return {"task": task["name"], "id": task["id"][:12]}
+    return {"task": task.name, "id": task.id[:12]}
 
 
 def _render_metric(name: str, kind: str, help: str, samples: Iterable[Sample]) -> Iterator[str]:

@@ -31,6 +31,7 @@ from ...local_api.api_client import check_task_supported
 from ...reports.plots import render_svg
 from ...status.waits import WaitCause
 from ...text.formatting import join_names
+from ..responses import Status, TaskStatus
 from ..responses.validation import ValidationStatus
 from ..routing import json_route, resolve_task
 from ..static import HEADERS
@@ -42,14 +43,11 @@ NO_SCORES_IMAGE: Final = '<svg xmlns="http://www.w3.org/2000/svg" width="400" he
 
 
 def routes(daemon: Daemon) -> list[Route]:
-    async def get_validation(request: Request) -> Mapping[str, Any]:
+    async def get_validation(request: Request) -> ValidationStatus:
         """Return the scores of each site on a model that was trained without it, or the reason why
         there are none.
         """
-        status: dict[str, Any] = msgspec.to_builtins(
-            describe_validation(daemon, *resolve_task(daemon, request))
-        )
-        return status
+        return describe_validation(daemon, *resolve_task(daemon, request))
 
     async def get_plot(request: Request) -> Response:
         """Return the forest plot of a task's validation by site, or an image that says that there
@@ -89,10 +87,8 @@ def describe_validation(
         return msgspec.structs.replace(
             status, why="Only a built-in model can be validated by site."
         )
-    device = daemon.status()
-    progress: Mapping[str, Any] = next(
-        (each for each in device["tasks"] if each["id"] == summary["id"]), {}
-    )
+    device = msgspec.convert(daemon.status(), Status)
+    progress = next((each for each in device.tasks if each.id == summary["id"]), None)
     if not task.is_validated:
         obstacle = _find_obstacle(task, summary, progress, device)
         if obstacle is None:
@@ -101,13 +97,13 @@ def describe_validation(
 
     arrays = daemon.node.get_model_arrays(task_id) or {}
     statistics = {name.removeprefix("statistics/"): array for name, array in arrays.items()}
-    names = {bytes.fromhex(member["id"]): member["name"] for member in device["members"]}
-    names[bytes.fromhex(device["peer"])] = device["name"]
+    names = {bytes.fromhex(member.id): member.name for member in device.members}
+    names[bytes.fromhex(device.peer)] = device.name
     report = read_report(task, statistics, names)
     if report is not None:
         footnotes = list_footnotes(report)
         for site in report.sites:
-            if site.name == device["name"] and summary["decision"] == "accepted":
+            if site.name == device.name and summary["decision"] == "accepted":
                 table = daemon.tables.resolve(task_id, task.name)
                 footnotes += _describe_own_rows(task, table, progress, site.rows)
         return msgspec.structs.replace(
@@ -122,29 +118,29 @@ def describe_validation(
         return msgspec.structs.replace(
             status, why=why, next=shlex.join(["chinwag", "task", "accept", task.name])
         )
-    why = progress.get("why") or ""
-    if not why or progress["wait"]["cause"] == WaitCause.TRAINING:
-        # The task's own text changes with every step.
-        why = "training the model, and one more without each site"
+    why = "training the model, and one more without each site"
+    # While the task trains, its own text changes with every step.
+    if progress and progress.why and progress.wait and progress.wait.cause != WaitCause.TRAINING:
+        why = progress.why
     return msgspec.structs.replace(
         status,
         state="waiting",
         why=f"{why[:1].upper()}{why[1:].rstrip('.')}.",
-        next=progress.get("next"),
+        next=progress.next if progress else None,
     )
 
 
 def _describe_own_rows(
-    task: Task, table: TaskTable, progress: Mapping[str, Any], n_scored: int
+    task: Task, table: TaskTable, progress: TaskStatus | None, n_scored: int
 ) -> list[str]:
     """Say whether all of this device's rows were scored, and how to include the rest. The other
     sites' files are not known here.
     """
-    if progress.get("rows") is None:
+    if progress is None or progress.rows is None:
         return []
     name = shlex.quote(task.name)
     sentences = []
-    n_held_out = progress["test_rows"]
+    n_held_out = progress.test_rows
     if n_held_out and table.test:
         sentences.append("This device did not score the rows of its test file.")
     elif n_held_out:
@@ -154,8 +150,7 @@ def _describe_own_rows(
         )
         sentences.append(f"To include them, run: chinwag task accept {name} --holdout 0")
 
-    snapshot = progress["snapshot"] or {}
-    n_waiting = snapshot.get("waiting_rows")
+    n_waiting = progress.snapshot.waiting_rows if progress.snapshot else 0
     if n_waiting:
         minimum = task.thresholds.min_rows
         sentences.append(
@@ -164,7 +159,7 @@ def _describe_own_rows(
         sentences.append(
             f"They wait for more rows. To accept that risk and include them now, run: chinwag approve {name}"
         )
-    elif n_scored != progress["rows"] or not progress["is_current"]:
+    elif n_scored != progress.rows or not progress.is_current:
         sentences.append(
             "These scores are not yet of this device's current rows. For the reason, run: chinwag status"
         )
@@ -177,7 +172,7 @@ def _describe_own_rows(
 
 
 def _find_obstacle(
-    task: Task, summary: Mapping[str, Any], progress: Mapping[str, Any], device: Mapping[str, Any]
+    task: Task, summary: Mapping[str, Any], progress: TaskStatus | None, device: Status
 ) -> tuple[str, str | None] | None:
     """Return the reason why this device cannot request a task's validation now and a remedy, or
     None if it can.
@@ -193,16 +188,18 @@ def _find_obstacle(
         return f"{task.name} cannot be validated: {obstacle}.", remedy
     if summary["is_closed"]:
         return f"{task.name} is closed.", "create the task again with --validate"
-    if summary["maintainer"] != device["peer"]:
+    if summary["maintainer"] != device.peer:
         author = summary["maintainer_name"] or "a member that takes it over"
         return (
             f"{task.name} has not been validated, and only its author can request that.",
             f"ask {author} to run chinwag validate {name}",
         )
 
-    contributors = progress.get("contributors") or ()
-    members = [member for member in device["members"] if member["name"] in contributors]
-    older = [member["name"] for member in members if SITE_VALIDATION not in member["capabilities"]]
+    contributors: list[str] = []
+    if progress is not None:
+        contributors = progress.contributors or []
+    members = [member for member in device.members if member.name in contributors]
+    older = [member.name for member in members if SITE_VALIDATION not in member.capabilities]
     if older:
         return (
             f"Chinwag on {join_names(older)} is too old for validation by site.",

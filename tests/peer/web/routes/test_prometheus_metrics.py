@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from peer.client.responses import view_response
 from peer.web.routes.prometheus_metrics import render_metrics
 
 RULES = Path(__file__).parents[4] / "examples/prometheus"
@@ -69,9 +70,8 @@ needs_promtool = pytest.mark.skipif(
 
 def render_blocked_task():
     feed = {"dataset": "power", "error": None, "warning": None, "updated_at": NOW, "rows": 5}
-    return render_metrics(
-        STATUS | {"tasks": [BLOCKED], "feeds": [feed]}, [], [], 0, 1, {PUMPS["id"]: NOW - 60}, NOW
-    )
+    status = view_response(STATUS | {"tasks": [BLOCKED], "feeds": [feed]})
+    return render_metrics(status, [], [], 0, 1, {PUMPS["id"]: NOW - 60}, NOW)
 
 
 def test_metrics_are_declared_once_and_labels_are_escaped() -> None:
@@ -89,9 +89,7 @@ def test_metrics_are_declared_once_and_labels_are_escaped() -> None:
         asked | {"declined": "later"},
         asked | {"decision": "accepted"},
     ]
-    found = render_metrics(
-        status, [{"state": "live"}, {"state": "live"}, {"state": "lost"}], tasks, 3
-    )
+    found = render_metrics(view_response(status), ["live", "live", "lost"], tasks, 3)
     lines = found.splitlines()
     assert found.endswith("\n")
     assert r'chinwag_info{name="the \"pi\"\\\n",version="0.2.0"} 1.0' in lines
