@@ -27,7 +27,8 @@ from .responses import ResponseModel
 if TYPE_CHECKING:
     from ..daemon.process_lifecycle import Daemon
 
-Endpoint = Callable[[Request], Awaitable[Mapping[str, Any] | Response]]
+EndpointResult = ResponseModel | Mapping[str, Any] | Response
+Endpoint = Callable[[Request], Awaitable[EndpointResult]]
 B = TypeVar("B", bound=RequestModel)
 
 
@@ -73,7 +74,7 @@ class ApiRoute(Route):
                 parameters[name] = unquote(value)
         return match, child_scope
 
-    def build_response(self, result: Mapping[str, Any] | Response) -> Response:
+    def build_response(self, result: EndpointResult) -> Response:
         """Wrap an endpoint's result in a JSON response, unless it is already an HTTP response."""
         return result if isinstance(result, Response) else JsonResponse(result)
 

@@ -156,11 +156,11 @@ def list_approvals(about):
     }
     requests = {}
     for kind, (fields, subject) in examples.items():
-        approval = {"devices": ["south"], "per_site": None, "dataset": "patients"} | fields
+        approval = approval_forms.ApprovalRequest(devices=["south"], dataset="patients", **fields)
         name = subject.name if subject else "mortality"
         form = approval_forms.build_approval_form(name, approval, subject)
-        requests[kind] = {"form": form.to_dict()}, [approval["exposes"]]
-        if approval["per_site"] is not None:
+        requests[kind] = {"form": form.to_dict()}, [approval.exposes]
+        if approval.per_site is not None:
             form = approval_forms.build_per_site_form(name, approval, subject)
             requests[f"{kind}, per-site answer"] = {"form": form.to_dict()}, [PER_SITE_EXPOSURE]
     return requests
@@ -408,7 +408,7 @@ def test_every_model_that_shows_values_names_them_as_its_risk():
 
 @pytest.mark.parametrize("counts", [{"changed": 2}, {"altered_in_column": 2}, {"left_alone": 2}])
 def test_approval_names_the_smallest_exposed_group(counts):
-    approval = describe_change(altered=78, **counts) | {"devices": []}
+    approval = approval_forms.ApprovalRequest(devices=[], **describe_change(altered=78, **counts))
     assert " 2 rows" in approval_forms.build_approval_form("trial", approval).risk
 
 
