@@ -17,7 +17,7 @@ import json
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import field
 from hashlib import sha256
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, NotRequired, TypedDict
 
 from protocol.light_dataclasses import dataclass
 
@@ -43,6 +43,54 @@ limit.
 
 CHECKPOINT_DIGITS: Final = 32
 """Hexadecimal digits in a printed checkpoint: 128 bits, which is short enough to copy by hand."""
+
+
+class DetailLine(TypedDict):
+    """The stored form of an `AuditEntry`. Flags that are false are left out."""
+
+    n: int
+    first: int
+    at: float
+    task: str
+    name: str
+    part: str
+    to: str | None
+    who: str
+    epoch: int
+    bytes: int
+    digest: str
+    grant: NotRequired[str]
+    is_result: NotRequired[bool]
+    is_own: NotRequired[bool]
+    is_masked: NotRequired[bool]
+
+
+SentTotal = TypedDict(
+    "SentTotal",
+    {
+        "task": str,
+        "name": str,
+        "to": str | None,
+        "who": str,
+        "times": int,
+        "bytes": int,
+        "from": float,
+        "until": float,
+        "own": NotRequired[int],
+    },
+)
+"""The stored total of the messages that were sent to one recipient for one task."""
+
+
+class SummaryLine(TypedDict):
+    """The stored summary of a day. `since` and `end` are hashes of the chain."""
+
+    n: int
+    first: int
+    at: float
+    since: str
+    end: str
+    sums: list[SentTotal]
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,26 +124,28 @@ class AuditEntry:
         """Serialize the entry as JSON for line `number` of the audit log. `first` is the first line
         after the log's last daily summary.
         """
-        fields: dict[str, Any] = {
-            "n": number,
-            "first": first,
-            "at": round(self.at, 3),
-            "task": self.task.hex(),
-            "name": self.name,
-        }
-        fields |= {
-            "part": self.part,
-            "to": self.to.hex() if self.to else None,
-            "who": self.who,
-            "epoch": self.epoch,
-        }
-        fields |= {"bytes": self.size, "digest": self.digest.hex()} | (
-            {"grant": self.grant} if self.grant else {}
+        fields = DetailLine(
+            n=number,
+            first=first,
+            at=round(self.at, 3),
+            task=self.task.hex(),
+            name=self.name,
+            part=self.part,
+            to=self.to.hex() if self.to else None,
+            who=self.who,
+            epoch=self.epoch,
+            bytes=self.size,
+            digest=self.digest.hex(),
         )
-        return _to_json(
-            fields
-            | {name: True for name in ("is_result", "is_own", "is_masked") if getattr(self, name)}
-        )
+        if self.grant:
+            fields["grant"] = self.grant
+        if self.is_result:
+            fields["is_result"] = True
+        if self.is_own:
+            fields["is_own"] = True
+        if self.is_masked:
+            fields["is_masked"] = True
+        return _to_json(fields)
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,54 +198,70 @@ def build_summary_line(number: int, lines: Iterable[str], end: bytes, since: byt
     `end` is the hash of the last of these lines, and `since` is the hash of the previous summary.
     """
     entries = [json.loads(line) for line in lines]
-    fields = {
-        "n": number,
-        "first": entries[-1]["first"],
-        "at": entries[-1]["at"],
-        "since": since.hex(),
-        "end": end.hex(),
-    }
-    return _to_json(fields | {"sums": _total_entries(entries)})
+    fields = SummaryLine(
+        n=number,
+        first=entries[-1]["first"],
+        at=entries[-1]["at"],
+        since=since.hex(),
+        end=end.hex(),
+        sums=_total_entries(entries),
+    )
+    return _to_json(fields)
 
 
-def _to_json(fields: dict[str, Any]) -> str:
+def _to_json(fields: DetailLine | SummaryLine) -> str:
     return json.dumps(fields, ensure_ascii=False, separators=(",", ":"))
 
 
 # Summaries
 
 
-def _total_entries(entries: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+def _total_entries(entries: Iterable[dict[str, Any]]) -> list[SentTotal]:
     """Total the messages and bytes sent per task and recipient from decoded audit log lines, most
     recent last.
 
     The latest display names are used. A total's `own` field, omitted when zero, counts messages
     derived from local data alone.
     """
-    sums: dict[tuple[str, str | None], dict[str, Any]] = {}
+    sums: dict[tuple[str, str | None], SentTotal] = {}
     for line in entries:
         for item in line.get("sums") or [
             line
             | {"times": 1, "from": line["at"], "until": line["at"], "own": int("is_own" in line)}
         ]:
             key = (item["task"], item["to"])
-            before = sums.pop(key, None) or {"times": 0, "bytes": 0, "from": item["from"]}
+            before = sums.pop(key, None) or _start_total(item["from"])
             own = before.get("own", 0) + item.get("own", 0)
             sums[key] = {
                 "task": item["task"],
                 "name": item["name"],
                 "to": item["to"],
-                "who": item["who"] or before.get("who", ""),
+                "who": item["who"] or before["who"],
                 "times": before["times"] + item["times"],
                 "bytes": before["bytes"] + item["bytes"],
                 "from": before["from"],
                 "until": item["until"],
-                **({"own": own} if own else {}),
             }
+            if own:
+                sums[key]["own"] = own
     return list(sums.values())
 
 
-def summarize_lines(lines: Iterable[str]) -> list[dict[str, Any]]:
+def _start_total(at: float) -> SentTotal:
+    """Return an empty total that begins at the Unix time `at`."""
+    return {
+        "task": "",
+        "name": "",
+        "to": None,
+        "who": "",
+        "times": 0,
+        "bytes": 0,
+        "from": at,
+        "until": at,
+    }
+
+
+def summarize_lines(lines: Iterable[str]) -> list[SentTotal]:
     """Total the messages and bytes sent per task and recipient from JSON audit log lines, most
     recent last.
 

@@ -410,7 +410,7 @@ def _pack(arrays: Arrays) -> bytes:
     )
 
 
-def _unpack(location: ArrayLocation, tensors: Path) -> dict[str, Any]:
+def _unpack(location: ArrayLocation, tensors: Path) -> Arrays:
     content, name = location
     try:
         if name is not None:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from ..text.user_messages import UserMessage
+from .status_fields import ActionFields
 from .waits import RemedyKind
 
 COMMANDS: Final[Mapping[str, tuple[str, ...]]] = {
@@ -50,7 +51,7 @@ COMMANDS: Final[Mapping[str, tuple[str, ...]]] = {
 """The instruction for each control, and the commands that do the same."""
 
 
-def describe_step(step: str) -> dict[str, Any]:
+def describe_step(step: str) -> ActionFields:
     """Return the step that an error suggests in the form of a wait's action.
 
     A step is a command line, which is looked up by its subcommand, or a sentence. A sentence that

@@ -11,12 +11,20 @@ import math
 import re
 import shlex
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from ..text.formatting import format_duration, join_names
 from ..text.user_messages import get_plain_text
 from .controls import describe_step
 from .references import format_reference
+from .status_fields import (
+    ActionFields,
+    BlockFields,
+    ProgressFields,
+    TaskWaitExplanation,
+    WaitExplanation,
+    WaitFields,
+)
 from .waits import BLOCKED_CAUSES, Remedy, RemedyKind, Wait, WaitCause
 
 NEEDS_UPDATE: Final = "made with a newer Chinwag; update to take part"
@@ -247,25 +255,19 @@ class Subject(NamedTuple):
 
 def describe_wait(
     wait: Wait | None, subject: Subject, now: float | None = None, *, as_sentence: bool = False
-) -> dict[str, Any]:
+) -> WaitExplanation:
     """Return the fields `wait`, `why` and `next` of a status, as JSON values. With `now`, `why`
     says how long the wait can last.
     """
     if wait is None:
         return {"wait": None, "why": None, "next": None}
-    fields: dict[str, Any] = {
-        "cause": wait.cause.value,
-        "devices": list(wait.devices),
-        "deadline": wait.deadline,
-    }
-    fields["progress"] = None
+    progress = None
     if wait.progress is not None:
-        fields["progress"] = wait.progress._asdict()
-    fields["action"] = None
+        progress = ProgressFields(done=wait.progress.done, total=wait.progress.total)
+    action = None
     next_step = None
     if wait.action is not None:
         action = _describe_remedy(wait.action, subject)
-        fields["action"] = action
         next_step = action["command"]
         if action["place"] is not None:
             next_step = f"{action['place']}: {next_step}"
@@ -274,13 +276,20 @@ def describe_wait(
         why = _complete_sentence(why)
     if wait.detail is not None:
         wait = wait._replace(detail=get_plain_text(wait.detail))
-    fields["text"] = _complete_sentence(_format_cause(wait, subject, now))
+    fields = WaitFields(
+        cause=wait.cause.value,
+        devices=list(wait.devices),
+        deadline=wait.deadline,
+        progress=progress,
+        action=action,
+        text=_complete_sentence(_format_cause(wait, subject, now)),
+    )
     if wait.can_skip is not None:
         why += _PARTIAL_ADVICE[wait.can_skip]
     return {"wait": fields, "why": why, "next": next_step}
 
 
-def describe_block(wait: Wait | None, subject: Subject, now: float) -> dict[str, Any] | None:
+def describe_block(wait: Wait | None, subject: Subject, now: float) -> BlockFields | None:
     """Return the field `blocked` of a status, which is None unless the wait holds up an
     aggregate.
     """
@@ -298,15 +307,14 @@ def describe_block(wait: Wait | None, subject: Subject, now: float) -> dict[str,
 
 def describe_task_wait(
     wait: Wait | None, subject: Subject, now: float, *, is_contributing: bool
-) -> dict[str, Any]:
+) -> TaskWaitExplanation:
     """Return the fields `wait`, `why`, `next` and `blocked` of a task's status."""
     fields = describe_wait(wait, subject, now)
-    fields["blocked"] = describe_block(wait, subject, now)
-    if fields["blocked"] is not None and not is_contributing:
-        fields["why"] = (
-            f"this device no longer contributes, but its rows are still in the model: {fields['why']}"
-        )
-    return fields
+    blocked = describe_block(wait, subject, now)
+    why = fields["why"]
+    if blocked is not None and not is_contributing:
+        why = f"this device no longer contributes, but its rows are still in the model: {why}"
+    return {"wait": fields["wait"], "why": why, "next": fields["next"], "blocked": blocked}
 
 
 def _complete_sentence(text: str) -> str:
@@ -315,7 +323,7 @@ def _complete_sentence(text: str) -> str:
     return f"{text[:1].upper()}{text[1:]}."
 
 
-def _describe_remedy(remedy: Remedy, subject: Subject) -> dict[str, Any]:
+def _describe_remedy(remedy: Remedy, subject: Subject) -> ActionFields:
     if remedy.kind is RemedyKind.REPAIR:
         assert remedy.argument is not None
         return describe_step(remedy.argument)

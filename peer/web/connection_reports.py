@@ -67,6 +67,8 @@ class ConnectionReporter:
         reports = []
         for link in self._diagnosis.list_missing():
             described = describe_wait(self._diagnosis.make_wait(link), subject, as_sentence=True)
+            assert described["why"] is not None
+            assert described["next"] is not None  # Every missing link has a remedy.
             ends = [end.hex() for end in link.ends]
             reports.append(
                 MissingLinkReport(devices=ends, why=described["why"], next=described["next"])
