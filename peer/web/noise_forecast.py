@@ -7,6 +7,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+import msgspec
+
 from protocol.cards.tasks import Task
 
 from ..core.privacy_budgets import DEFAULT_CAP, BudgetExceeded, PrivacyBudgets
@@ -29,37 +31,33 @@ class NoiseForecast(ResponseModel, frozen=True):
 
 def forecast_noise(
     task: Task, budgets: PrivacyBudgets, data: Mapping[str, Any], holdout: float
-) -> dict[str, Any]:
+) -> NoiseForecast:
     """Estimate a task's error from differential privacy noise, and check whether the local privacy
     budget covers the task.
 
-    Return a `NoiseForecast` as JSON values. The estimate assumes that every device has as many rows
-    as this one. `data` describes the local file, and `holdout` is the fraction of its rows set
-    aside for testing.
+    The estimate assumes that every device has as many rows as this one. `data` describes the local
+    file, and `holdout` is the fraction of its rows set aside for testing.
     """
     from ..learning.differential_privacy.error_forecast import describe_expected_error
 
     assert task.epsilon is not None
     dataset, label, rows = data["dataset"], data["source"], round(data["rows"] * (1 - holdout))
-    unused = {
-        "cap": DEFAULT_CAP,
-        "delta": DELTA,
-        "spent": 0.0,
-        "left": DEFAULT_CAP,
-        "has_exact_release": False,
-        "charges": [],
-    }
-    budget = next(
-        (each for each in budgets.describe() if each["dataset"] == dataset),
-        {"dataset": dataset, "label": label, **unused},
+    unused = Budget(
+        dataset=dataset,
+        label=label,
+        cap=DEFAULT_CAP,
+        delta=DELTA,
+        spent=0.0,
+        left=DEFAULT_CAP,
+        has_exact_release=False,
+        charges=[],
     )
+    known = msgspec.convert(budgets.describe(), list[Budget])
+    budget = next((each for each in known if each.dataset == dataset), unused)
     shortfall = None
     try:
         budgets.check(dataset, b"", epsilon_to_rho(task.epsilon))
     except BudgetExceeded as error:
         shortfall = str(error)
-    return {
-        "errors": describe_expected_error(task, rows) if rows else [],
-        "budget": budget,
-        "shortfall": shortfall,
-    }
+    errors = describe_expected_error(task, rows) if rows else []
+    return NoiseForecast(errors=errors, budget=budget, shortfall=shortfall)

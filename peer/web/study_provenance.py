@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
-from typing import Any
+
+from msgspec.structs import replace
 
 from ..core.studies.stored_state import StudyLog
 from ..text.formatting import format_list
+from .routes.study_schemas import StudyQuestion, StudySnapshot
 
 
 def add_provenance(
-    question: dict[str, Any],
+    question: StudyQuestion,
     log: StudyLog,
     number: int,
     list_names: Callable[[Iterable[bytes]], list[str]],
-) -> dict[str, Any]:
+) -> StudyQuestion:
     """Return the description of a question with its absent sites and its snapshot, and with a
     footnote that states them.
     """
@@ -26,20 +28,18 @@ def add_provenance(
     snapshot = None
     if entry.answer is not None and entry.snapshot is not None:
         discovery = log.entries[entry.snapshot]
-        snapshot = {"number": entry.snapshot, "at": discovery.at}
+        snapshot = StudySnapshot(number=entry.snapshot, at=discovery.at)
         unapproved = list_names(
             peer for peer in discovery.held_back if peer not in discovery.members
         )
         outdated = list_names(peer for peer in discovery.held_back if peer in entry.members)
-    described = question | {
-        "absent": sorted(offline + unapproved),
-        "outdated": outdated,
-        "snapshot": snapshot,
-    }
-    if question["display"] is None or not question["devices"]:
+    described = replace(
+        question, absent=sorted(offline + unapproved), outdated=outdated, snapshot=snapshot
+    )
+    if question.display is None or not question.devices:
         return described
 
-    sentences = [f"Sites: {format_list(question['devices'])}."]
+    sentences = [f"Sites: {format_list(question.devices)}."]
     if offline:
         sentences.append(f"Not included: {format_list(offline)}.")
     if unapproved:
@@ -55,7 +55,5 @@ def add_provenance(
         sentences.append(
             f"Earlier rows were used for {format_list(outdated)}, where a small change was waiting for approval or for more rows."
         )
-    described["display"] = question["display"] | {
-        "footnotes": [*question["display"]["footnotes"], " ".join(sentences)]
-    }
-    return described
+    footnotes = [*question.display.footnotes, " ".join(sentences)]
+    return replace(described, display=replace(question.display, footnotes=footnotes))

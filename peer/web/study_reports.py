@@ -8,9 +8,10 @@ import shlex
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
+from msgspec.structs import asdict, replace
 
 from protocol.membership.identity import PeerId
 from protocol.studies.queries import StudyColumn
@@ -29,10 +30,23 @@ from ..core.studies.coordinator import Studies
 from ..core.studies.question_revisions import get_revision
 from ..expressions.local_table import OTHER
 from ..expressions.query_text import format_query
+from ..home.config import UpdatePolicy
 from ..privacy.accounting import epsilon_to_rho, rho_to_epsilon
 from ..status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause, choose_wait
 from ..status.wording import Subject, describe_wait
 from ..text.user_messages import add_hint
+from .responses.waits import WaitStatus
+from .routes.study_schemas import (
+    AnswerDisplay,
+    Decision,
+    QuestionState,
+    StudyAnswerTable,
+    StudyColumnSummary,
+    StudyDevice,
+    StudyQuestion,
+    StudyState,
+    StudySummary,
+)
 from .study_provenance import add_provenance
 
 if TYPE_CHECKING:
@@ -54,6 +68,14 @@ SITE_WAITS: Final = {
     "quorum": (WaitCause.FEW_SITES, RemedyKind.ACCEPT_STUDY),
 }
 """The cause and the action for each reason why the analyst holds back a question."""
+
+
+class _Advice(NamedTuple):
+    """The reason why a study or a question waits, as a record and as text, and the next step."""
+
+    wait: WaitStatus | None
+    why: str | None
+    next: str | None
 
 
 class StudyReporter:
@@ -185,84 +207,93 @@ class StudyReporter:
         )
         return min(max(charged, answered) if self.analyst else charged, 1.0)
 
-    def describe(self) -> dict[str, Any]:
+    def describe(self) -> StudySummary:
         log = self.log
         card = log.card
         record = log.record
-        spent, enrolment = self.get_spent_share(), record.enrolment
-        needs_warning = not (card.epsilon or card.is_per_site or card.is_large)
+        enrolment = record.enrolment
+        state: StudyState = "enrolling"
+        if record.is_closed:
+            state = "closed"
+        elif record.version:
+            state = "running"
+        columns = self.get_schema() if self.analyst and not record.is_closed else card.columns
+        may_waive = not (card.epsilon or card.is_per_site or card.is_large)
         epsilon_spent = None
+        budget_left = None
         if card.epsilon:
+            spent = self.get_spent_share()
             epsilon_spent = round(rho_to_epsilon(spent * epsilon_to_rho(card.epsilon)), 4)
-        return {
-            "id": log.id.hex(),
-            "name": card.name,
-            "about": card.about,
-            "analyst": self._context.view.name(log.analyst),
-            "is_analyst": self.analyst is not None,
-            "state": "closed" if record.is_closed else "running" if record.version else "enrolling",
-            "decision": record.decision,
-            "source": enrolment.source if enrolment else None,
-            "has_plan": card.plan is not None,
-            "is_reviewed": enrolment is not None and enrolment.is_reviewed,
-            "columns": describe_columns(
-                self.get_schema() if self.analyst and not record.is_closed else card.columns
-            ),
-            "disclosure": self.disclosure,
-            "form": self.form.to_dict(),
-            "held_forms": [
-                self._build_question_form(number).to_dict() for number in self._list_held()
-            ],
-            "updates": card.update_policy,
-            "notes": [],
-            "optional_warning": OPTIONAL_WARNING if needs_warning else None,
-            "devices": self._list_devices(),
-            "unreadable": self._list_unreadable(),
-            "asked": log.asked,
-            "questions": card.questions,
-            "min_cell": card.min_cell,
-            "held": self._list_held(),
-            "epsilon": card.epsilon,
-            "privacy_unit": card.person,
-            "epsilon_spent": epsilon_spent,
-            "budget_left": round(1 - spent, 9) if card.epsilon else None,
-            "approval": self._describe_approval(),
-            **self._advise(),
-        }
+            budget_left = round(1 - spent, 9)
+        held = self._list_held()
+        advice = self._advise()
+        return StudySummary(
+            id=log.id.hex(),
+            name=card.name,
+            about=card.about,
+            analyst=self._context.view.name(log.analyst),
+            is_analyst=self.analyst is not None,
+            state=state,
+            decision=msgspec.convert(record.decision, Decision),
+            source=enrolment.source if enrolment else None,
+            has_plan=card.plan is not None,
+            is_reviewed=enrolment is not None and enrolment.is_reviewed,
+            columns=describe_columns(columns),
+            disclosure=self.disclosure,
+            form=self.form,
+            held_forms=[self._build_question_form(number) for number in held],
+            updates=msgspec.convert(card.update_policy, UpdatePolicy),
+            notes=[],
+            optional_warning=OPTIONAL_WARNING if may_waive else None,
+            devices=self._list_devices(),
+            unreadable=self._list_unreadable(),
+            asked=log.asked,
+            questions=card.questions,
+            min_cell=card.min_cell,
+            held=held,
+            epsilon=card.epsilon,
+            privacy_unit=card.person,
+            epsilon_spent=epsilon_spent,
+            budget_left=budget_left,
+            approval=self._describe_approval(),
+            wait=advice.wait,
+            why=advice.why,
+            next=advice.next,
+        )
 
-    def describe_question(self, number: int, *, with_answer: bool = True) -> dict[str, Any]:
+    def describe_question(self, number: int, *, with_answer: bool = True) -> StudyQuestion:
         number = self.log.follow_replacements(number)
-        entry, attempt = self.log.entries[number], self.member.state.attempt
-        answer, error = self.get_answer(number) if with_answer else None, entry.error
+        question = self.log.questions[number]
+        entry = self.log.entries[number]
+        attempt = self.member.state.attempt
+        answer = self.get_answer(number) if with_answer else None
+        error = entry.error
         if with_answer and entry.answer and answer is None:
             error = "The answer that the analyst sent cannot be read."
+        state: QuestionState = "waiting"
         if error:
             state = "refused"
         elif entry.answer:
             state = "answered"
         elif attempt and attempt.number == number:
             state = "running"
-        else:
-            state = "waiting"
         advice = self._describe_wait(None if entry.is_finished else self._explain_wait(number))
-        title = format_title(self.log.questions[number].query, _read_event(entry.answer or b""))
-        fields = {
-            "at": entry.at,
-            "state": state,
-            **advice,
-            "error": error,
-            "devices": self._list_names(entry.members),
-        }
-        fields["title"] = title
+        described = replace(
+            describe_answer(question, answer),
+            title=format_title(question.query, _read_event(entry.answer or b"")),
+            at=entry.at,
+            state=state,
+            wait=advice.wait,
+            why=advice.why,
+            next=advice.next,
+            error=error,
+            devices=self._list_names(entry.members),
+        )
         if error is not None and self._was_missed(number):
             # This device knows only when it received the question, and not how the question ended.
-            fields |= {"at": None, "state": "missed", "error": self._explain_miss(number)}
-        return add_provenance(
-            describe_answer(self.log.questions[number], answer) | fields,
-            self.log,
-            number,
-            self._list_names,
-        )
+            miss = self._explain_miss(number)
+            described = replace(described, at=None, state="missed", error=miss)
+        return add_provenance(described, self.log, number, self._list_names)
 
     def _was_missed(self, number: int) -> bool:
         members = self.log.entries[number].members
@@ -280,7 +311,7 @@ class StudyReporter:
 
     def _build_question_form(self, number: int) -> ShortForm:
         return build_question_form(
-            self.form, number, describe_answer(self.log.questions[number], None)["text"]
+            self.form, number, describe_answer(self.log.questions[number], None).text
         )
 
     def _list_held(self) -> list[int]:
@@ -293,9 +324,8 @@ class StudyReporter:
     def _describe_approval(self) -> dict[str, Any] | None:
         if not self.log.record.grant_name:
             return None
-        approval: dict[str, Any] | None = self.member.ledger.describe(self.log.id, self._now)[
-            "approval"
-        ]
+        report = self.member.ledger.describe(self.log.id, self._now)
+        approval: dict[str, Any] | None = report["approval"]
         return approval
 
     def _list_unreadable(self) -> list[str]:
@@ -305,23 +335,24 @@ class StudyReporter:
             devices.add(self._context.me)
         return self._list_names(devices)
 
-    def _list_devices(self) -> list[dict[str, Any]]:
+    def _list_devices(self) -> list[StudyDevice]:
         log, view, me = self.log, self._context.view, self._context.me
+        decisions: dict[bytes, str]
         if self.analyst:
             decisions = dict.fromkeys(self.analyst.reports, "offered")
         else:
             decisions = dict.fromkeys(log.cohort, "accepted")
         decisions |= log.record.decisions | {me: log.record.decision}
         devices = [
-            {
-                "name": view.name(PeerId(peer)),
-                "decision": decision,
-                "is_online": self._is_online(PeerId(peer)),
-                "is_in_cohort": decision == "accepted" if log.card.epsilon else peer in log.cohort,
-            }
+            StudyDevice(
+                name=view.name(PeerId(peer)),
+                decision=msgspec.convert(decision, Decision),
+                is_online=self._is_online(PeerId(peer)),
+                is_in_cohort=decision == "accepted" if log.card.epsilon else peer in log.cohort,
+            )
             for peer, decision in decisions.items()
         ]
-        return sorted(devices, key=lambda device: str(device["name"]))
+        return sorted(devices, key=lambda device: device.name)
 
     def _is_online(self, peer: PeerId) -> bool | None:
         """Return whether a device can be reached, or None if only the analyst of a large study can
@@ -335,7 +366,7 @@ class StudyReporter:
             return None
         return peer in self.analyst.reports
 
-    def _advise(self) -> dict[str, Any]:
+    def _advise(self) -> _Advice:
         """Return the fields that describe the study's wait. Without a wait, `next` suggests a way
         to use the study.
         """
@@ -347,20 +378,21 @@ class StudyReporter:
         if wait is not None:
             return advice
         if self.analyst is not None:
-            advice["next"] = f"chinwag ask describe --study {self.reference}"
+            step = f"chinwag ask describe --study {self.reference}"
         elif self.member.has_data:
-            advice["next"] = f"chinwag study log {self.reference}"
+            step = f"chinwag study log {self.reference}"
         else:
-            advice["next"] = f"chinwag study accept {self.reference} --data FILE"
-        return advice
+            step = f"chinwag study accept {self.reference} --data FILE"
+        return advice._replace(next=step)
 
-    def _describe_wait(self, wait: Wait | None) -> dict[str, Any]:
+    def _describe_wait(self, wait: Wait | None) -> _Advice:
         subject = Subject(self.log.card.name, self.log.id, noun="study", reference=self.reference)
         context = self._context
         wait = LinkDiagnosis(context.me, context.view, context.links).explain(wait)
-        return describe_wait(
-            wait, subject, self._now, as_sentence=wait is not None and wait.cause != WaitCause.ERROR
-        )
+        as_sentence = wait is not None and wait.cause != WaitCause.ERROR
+        fields = describe_wait(wait, subject, self._now, as_sentence=as_sentence)
+        status = msgspec.convert(fields["wait"], WaitStatus | None)
+        return _Advice(status, fields["why"], fields["next"])
 
     def _find_study_wait(self) -> Wait | None:
         log = self.log
@@ -520,11 +552,17 @@ def describe_size(card: StudyCard, n_known: int) -> list[str]:
     return []
 
 
-def describe_columns(columns: Iterable[StudyColumn]) -> list[dict[str, Any]]:
+def describe_columns(columns: Iterable[StudyColumn]) -> list[StudyColumnSummary]:
     return [
-        {"name": c.name, "is_numeric": c.is_numeric, "unit": c.unit, "low": c.low, "high": c.high}
-        | {"levels": [*(c.levels or ()), *[OTHER] * bool(c.has_other)]}
-        for c in columns
+        StudyColumnSummary(
+            name=column.name,
+            is_numeric=column.is_numeric,
+            unit=column.unit,
+            levels=[*(column.levels or ()), *[OTHER] * bool(column.has_other)],
+            low=column.low,
+            high=column.high,
+        )
+        for column in columns
     ]
 
 
@@ -541,20 +579,28 @@ def _read_event(answer: bytes) -> str | None:
         return None
 
 
-def describe_answer(question: Question, answer: Answer | None) -> dict[str, Any]:
-    """Return a JSON-serializable description of a statistical query and its result, both as raw
-    values and as text for display.
-    """
-    return {
-        "number": question.number,
-        "title": format_title(question.query, answer.event if answer else None),
-        "text": format_query(question.query),
-        "share": question.share,
-        "state": "answered",
-        "devices": [],
-        "absent": [],
-        "outdated": [],
-        **dict.fromkeys(("at", "wait", "why", "next", "error", "snapshot")),
-        "answer": msgspec.to_builtins(answer),
-        "display": format_display(answer, question.share) if answer else None,
-    }
+def describe_answer(question: Question, answer: Answer | None) -> StudyQuestion:
+    """Describe a statistical query and its result, both as raw values and as text for display."""
+    table = None
+    display = None
+    if answer is not None:
+        table = StudyAnswerTable(**asdict(answer))
+        display = msgspec.convert(format_display(answer, question.share), AnswerDisplay)
+    return StudyQuestion(
+        number=question.number,
+        title=format_title(question.query, answer.event if answer else None),
+        text=format_query(question.query),
+        at=None,
+        state="answered",
+        wait=None,
+        why=None,
+        next=None,
+        error=None,
+        devices=[],
+        absent=[],
+        outdated=[],
+        snapshot=None,
+        share=question.share,
+        answer=table,
+        display=display,
+    )

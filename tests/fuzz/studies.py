@@ -165,7 +165,7 @@ def fuzz_unreadable_files(data: bytes) -> None:
             ev.Received(link.id, message_frame(replace(member.state, unreadable=unreadable)))
         )
         status = StudyReporter(studies, study.id, device.now()).describe()
-        assert len(status["unreadable"]) == len(set(unreadable))
+        assert len(status.unreadable) == len(set(unreadable))
         assert readiness is None or member.get_readiness(number) == readiness
 
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import msgspec
+
+from ...text.user_messages import UserMessage
 
 Number = float | None
 """A numeric value, or None if it is unavailable or not a number."""
@@ -22,6 +24,11 @@ class ResponseModel(msgspec.Struct, frozen=True, kw_only=True):
     Some released responses order their keys differently from their OpenAPI schema. Generated
     clients depend on the order of the schema, and `--json` prints that of the response.
     """
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the JSON values of the response, for code that the daemon shares with clients."""
+        fields: dict[str, Any] = msgspec.to_builtins(order_keys(self), builtin_types=[UserMessage])
+        return fields
 
 
 def order_keys(value: object) -> object:

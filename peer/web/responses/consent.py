@@ -52,6 +52,11 @@ class GrantTold(Allowed, frozen=True, kw_only=True):
     record: str | None
     shut: str | None
 
+    key_order = (
+        "id name about leaves ends columns hours only until every_s not_on_battery not_metered "
+        "publish is_whole record shut"
+    )
+
 
 class GrantSigned(Allowed, frozen=True, kw_only=True):
     """The owner's consent terms for a task as signed by this device, with the signing time and

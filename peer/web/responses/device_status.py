@@ -90,6 +90,8 @@ class Member(ResponseModel, frozen=True):
     platform: str | UnsetType | None = UNSET
     python: str | UnsetType | None = UNSET
 
+    key_order = "id name is_online is_capable is_current capabilities"
+
 
 class MembershipNotice(ResponseModel, frozen=True):
     """A warning about membership. `hint` says when or where to run the command `next`.

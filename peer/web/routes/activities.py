@@ -115,4 +115,4 @@ def _describe_studies(daemon: Daemon) -> list[dict[str, Any]]:
     from ..study_reports import StudyReporter
 
     now = Seconds(daemon.clock.now())
-    return [StudyReporter(studies, study, now).describe() for study in studies.members]
+    return [StudyReporter(studies, study, now).describe().to_dict() for study in studies.members]

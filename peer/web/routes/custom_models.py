@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
 import numpy as np
-from msgspec import Meta
+from msgspec import UNSET, Meta, UnsetType
 from numpy.typing import NDArray
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response, StreamingResponse
@@ -176,6 +176,26 @@ class UpdateHeader(RequestModel, frozen=True):
     is_retry: bool = False
 
 
+class TurnHeader(msgspec.Struct, kw_only=True):
+    """A script's next instruction. If `has_weights` is true, the script also needs the weights of
+    the current checkpoint. Only "train" and "stop" have the fields that describe a checkpoint.
+    """
+
+    state: str
+    why: str | None
+    next: str | None
+    action: str
+    round: int | UnsetType = UNSET
+    base: str | UnsetType = UNSET
+    version: str | UnsetType = UNSET
+    notice: str | UnsetType | None = UNSET
+    has_weights: bool = False
+    metrics: dict[str, float] | UnsetType = UNSET
+    devices: int | UnsetType = UNSET
+    examples: int | UnsetType = UNSET
+    is_buffered: bool | UnsetType = UNSET
+
+
 class FiniteStream(StreamingResponse):
     """A streamed response whose content is ready. It ends by itself, so it needs no task that
     watches for a disconnection.
@@ -331,11 +351,10 @@ class ScriptApi:
         if buffer is None:
             return FiniteStream(_stream_turn(protocol, query), media_type=BINARY)
         turn = _describe_turn(protocol, query)
-        if turn["has_weights"]:
-            buffer.weights[:] = _get_weights(protocol, turn["action"]).state[0].data.cast("B")
-        return Response(
-            msgspec.json.encode(turn | {"is_buffered": True}) + b"\n", media_type=BINARY
-        )
+        if turn.has_weights:
+            buffer.weights[:] = _get_weights(protocol, turn.action).state[0].data.cast("B")
+        turn.is_buffered = True
+        return Response(msgspec.json.encode(turn) + b"\n", media_type=BINARY)
 
     async def seed(self, request: Request) -> TaskNamed:
         """Upload a model's initial weights as an empty line followed by float32 values.
@@ -535,35 +554,26 @@ def _choose_action(protocol: RoundProtocol, query: TurnQuery) -> str:
     return "train" if protocol.script == "training" and run.is_active else "wait"
 
 
-def _describe_turn(protocol: RoundProtocol, query: TurnQuery) -> dict[str, Any]:
-    """Return a script's next instruction. If its `has_weights` is true, the script also needs the
-    weights of the current checkpoint.
-    """
+def _describe_turn(protocol: RoundProtocol, query: TurnQuery) -> TurnHeader:
     checkpoint = protocol.run.checkpoint
     action = _choose_action(protocol, query)
-    header: dict[str, Any] = dict(
-        zip(("state", "why", "next"), protocol.run.describe_state(), strict=True), action=action
-    )
+    state, why, next_step = protocol.run.describe_state()
+    header = TurnHeader(state=state, why=why, next=next_step, action=action)
     if checkpoint is None or action not in ("train", "stop"):
-        return header | {"has_weights": False}
+        return header
     progress = checkpoint.progress
     turn = protocol.turn
-    header |= {
-        "round": progress.round,
-        "base": turn.base.hex(),
-        "version": turn.version,
-        "notice": protocol.run.notice,
-    }
-    header |= {
-        "has_weights": turn.version != query.have or action == "stop",
-        "metrics": {},
-    }
-    for latest in progress.history[-1:]:
-        header |= {
-            "metrics": latest.metrics,
-            "devices": latest.devices,
-            "examples": latest.examples,
-        }
+    header.round = progress.round
+    header.base = turn.base.hex()
+    header.version = turn.version
+    header.notice = protocol.run.notice
+    header.has_weights = turn.version != query.have or action == "stop"
+    header.metrics = {}
+    if progress.history:
+        latest = progress.history[-1]
+        header.metrics = latest.metrics
+        header.devices = latest.devices
+        header.examples = latest.examples
     return header
 
 
@@ -579,10 +589,10 @@ async def _stream_turn(
     protocol: RoundProtocol, query: TurnQuery
 ) -> AsyncIterator[bytes | memoryview]:
     header = _describe_turn(protocol, query)
-    if not header["has_weights"]:
+    if not header.has_weights:
         yield msgspec.json.encode(header) + b"\n"
         return
-    checkpoint = _get_weights(protocol, header["action"])
+    checkpoint = _get_weights(protocol, header.action)
     checkpoint.readers += 1
     try:
         yield msgspec.json.encode(header) + b"\n"

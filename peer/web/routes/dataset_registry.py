@@ -79,10 +79,13 @@ class DatasetAdded(ResponseModel, frozen=True):
 
 
 def routes(daemon: Daemon) -> list[ApiRoute]:
-    async def list_datasets(request: Request) -> Mapping[str, Any]:
+    def describe_datasets() -> DatasetList:
+        return DatasetList(msgspec.convert(daemon.datasets.describe(), list[DatasetSummary]))
+
+    async def list_datasets(request: Request) -> DatasetList:
         """List the named datasets and what uses them."""
         await daemon.datasets.synchronize()
-        return {"datasets": daemon.datasets.describe()}
+        return describe_datasets()
 
     async def add(request: Request) -> Mapping[str, Any]:
         """Register a file as a dataset, or point a dataset at another file."""
@@ -96,16 +99,16 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         """Upload the request body as a further dataset, without changing the default one."""
         return await receive_upload(request, daemon.data_file.add_upload)
 
-    async def select(request: Request) -> Mapping[str, Any]:
+    async def select(request: Request) -> DatasetList:
         """Make a dataset the default one. Accepted tasks stay with their files."""
         await daemon.data_file.select(daemon.datasets.require(request.path_params["id"]))
         return await list_datasets(request)
 
-    async def remove(request: Request) -> Mapping[str, Any]:
+    async def remove(request: Request) -> DatasetList:
         """Remove an unused dataset, and delete its file if it is a stored upload."""
         await daemon.datasets.synchronize()
         await daemon.data_file.remove(request.path_params["id"])
-        return {"datasets": daemon.datasets.describe()}
+        return describe_datasets()
 
     binary = "application/octet-stream"
     return [

@@ -389,7 +389,7 @@ def _create_preview_routes(daemon: Daemon) -> list[Route]:
         """Preview a task's data with a different file or column mapping."""
         return await build_preview(request, await read_json_body(request, Acceptance))
 
-    async def complete_mapping(request: Request) -> Mapping[str, Any]:
+    async def complete_mapping(request: Request) -> ColumnMapping:
         """Return the column mapping with which a task would read a file. The file is not read, and
         nothing is saved.
         """
@@ -399,7 +399,7 @@ def _create_preview_routes(daemon: Daemon) -> list[Route]:
             task, summary["name"], params.source, params.map, params.test, params.holdout
         )
         dataset = daemon.datasets.find_former_dataset(task, summary["name"])
-        return {"map": table.map, "former_dataset": dataset.id if dataset else None}
+        return ColumnMapping(map=table.map, former_dataset=dataset.id if dataset else None)
 
     async def build_preview(request: Request, params: Acceptance) -> Mapping[str, Any]:
         task, summary = resolve_task(daemon, request)

@@ -350,7 +350,7 @@ class DeviceEndpoints:
             identity.certificate.invited_by,
             identity.peer,
         )
-        return Joined(network=identity.network.hex(), peer=identity.peer.hex(), words=words)
+        return Joined(network=identity.network.hex(), peer=identity.peer.hex(), words=list(words))
 
     async def pending(self, request: Request) -> Pending:
         """List the new devices whose verification words the owner has not yet compared."""
@@ -361,7 +361,7 @@ class DeviceEndpoints:
                 derive_verification_words, identity.network, identity.peer, guest.peer
             )
             short = format_short_id(guest.peer)
-            guests.append(Guest(guest.peer.hex(), short, guest.name, guest.since, words))
+            guests.append(Guest(guest.peer.hex(), short, guest.name, guest.since, list(words)))
         return Pending(pending=guests)
 
     async def confirm(self, request: Request) -> PeerNamed:

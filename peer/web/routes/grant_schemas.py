@@ -8,9 +8,12 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+import msgspec
+
 from ...consent.grants import Grant, PublishTarget, format_time_of_day, parse_time_of_day
 from ...local_api.api_client import ControlError, Exit
 from ..requests import RequestModel
+from ..responses import GrantTold, Partner, PlainGrant
 
 
 class NewOutlet(RequestModel, frozen=True):
@@ -78,34 +81,33 @@ def parse_full_id(text: str) -> bytes | None:
     return bytes.fromhex(text) if re.fullmatch("[0-9a-f]{64}", text) else None
 
 
-def describe_grant(task: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
-    """Return the owner's consent terms for a task, with a task summary, as JSON values. `names`
-    maps peer ids to names.
+def describe_grant(task: Mapping[str, Any], names: Mapping[str, str]) -> GrantTold:
+    """Return the owner's consent terms for a task, with a task summary. `names` maps peer ids to
+    names.
     """
-    grant = task["grant"]
-    if grant["hours"] is not None:
-        hours = [format_time_of_day(minute) for minute in grant["hours"]]
-    else:
-        hours = None
-    if grant["only"] is not None:
-        only = [{"id": peer, "name": names.get(peer, "")} for peer in grant["only"]]
-    else:
-        only = None
-    summary = {key: task[key] for key in ("id", "name", "about", "leaves", "ends")}
-    columns = [column["name"] for column in task["columns"]]
-    terms = {
-        name: grant[name]
-        for name in (
-            "until",
-            "every_s",
-            "not_on_battery",
-            "not_metered",
-            "publish",
-            "is_whole",
-            "record",
-            "shut",
-        )
-    }
-    if "standing" in grant:
-        terms["standing"] = grant["standing"]
-    return summary | {"columns": columns, "hours": hours, "only": only} | terms
+    grant = msgspec.convert(task["grant"], PlainGrant)
+    hours = None
+    if grant.hours is not None:
+        hours = (format_time_of_day(grant.hours[0]), format_time_of_day(grant.hours[1]))
+    only = None
+    if grant.only is not None:
+        only = [Partner(id=peer, name=names.get(peer, "")) for peer in grant.only]
+    return GrantTold(
+        id=task["id"],
+        name=task["name"],
+        about=task["about"],
+        leaves=task["leaves"],
+        ends=task["ends"],
+        columns=[column["name"] for column in task["columns"]],
+        until=grant.until,
+        hours=hours,
+        every_s=grant.every_s,
+        only=only,
+        not_on_battery=grant.not_on_battery,
+        not_metered=grant.not_metered,
+        publish=grant.publish,
+        standing=grant.standing,
+        is_whole=grant.is_whole,
+        record=grant.record,
+        shut=grant.shut,
+    )

@@ -16,6 +16,10 @@ from ..responses.waits import WaitStatus
 
 Decision = Literal["offered", "accepted", "optional", "left"]
 
+StudyState = Literal["enrolling", "running", "closed"]
+
+QuestionState = Literal["waiting", "running", "answered", "refused", "missed"]
+
 
 class NewStudy(RequestModel, frozen=True):
     """A request to create a federated analytics study, or only to preview it if `dry_run` is true.
@@ -116,6 +120,8 @@ class StudyColumnSummary(ResponseModel, frozen=True):
     low: float | None
     high: float | None
 
+    key_order = "name is_numeric unit low high"
+
 
 class StudySnapshot(ResponseModel, frozen=True):
     """The start or refresh whose rows an answer used: its `number` in the log, and when it was
@@ -139,6 +145,8 @@ class StudyProposal(ResponseModel, frozen=True):
     columns: list[StudyColumnSummary]
     disclosure: list[str]
     form: ShortForm
+
+    key_order = "id name about columns"
 
 
 class StudyDevice(ResponseModel, frozen=True):
@@ -164,7 +172,7 @@ class StudySummary(StudyProposal, frozen=True):
 
     analyst: str
     is_analyst: bool
-    state: Literal["enrolling", "running", "closed"]
+    state: StudyState
     decision: Decision
     source: str | None
     is_reviewed: bool
@@ -188,6 +196,11 @@ class StudySummary(StudyProposal, frozen=True):
     wait: WaitStatus | None
     why: str | None
     next: str | None
+
+    key_order = (
+        "id name about analyst is_analyst state decision source has_plan is_reviewed columns "
+        "disclosure form held_forms updates notes"
+    )
 
 
 class StudyAccepted(StudySummary, frozen=True):
@@ -231,6 +244,8 @@ class AnswerDisplay(ResponseModel, frozen=True):
     warnings: list[str]
     has_plot: bool
 
+    key_order = "warnings"
+
 
 class StudyQuestion(ResponseModel, frozen=True):
     """A statistical query in a study, with its state and result.
@@ -243,7 +258,7 @@ class StudyQuestion(ResponseModel, frozen=True):
     title: str
     text: str
     at: float | None
-    state: Literal["waiting", "running", "answered", "refused", "missed"]
+    state: QuestionState
     """A question is "missed" if it ran without this device, for example before it joined. `at` is
     then null.
     """
@@ -264,6 +279,8 @@ class StudyQuestion(ResponseModel, frozen=True):
     share: float | None
     answer: StudyAnswerTable | None
     display: AnswerDisplay | None
+
+    key_order = "number title text share state devices absent outdated"
 
 
 class StudyQuestions(ResponseModel, frozen=True):

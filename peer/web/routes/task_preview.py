@@ -114,7 +114,7 @@ class Plan(ResponseModel, frozen=True):
 
 
 def routes(daemon: Daemon) -> list[Route]:
-    async def plan(request: Request) -> Mapping[str, Any]:
+    async def plan(request: Request) -> Plan:
         """Choose the privacy mode and start condition of a proposed task, and preview it. Nothing
         is created.
         """
@@ -131,19 +131,20 @@ def routes(daemon: Daemon) -> list[Route]:
         enforce_tree_limits(daemon, task)
         trees = suggest_tree_model(card)
         record = derive_task_record(task)
-        return {
-            "card": card,
-            "published": [*list_published(task), *describe_structure(task)],
-            "disclosure": record.list_details(),
-            "removal": describe_removal(task),
-            "form": build_task_form(task, record, describe_removal(task)).to_dict(),
-            "open_reason": draft.open_reason,
-            "warnings": list(draft.warnings),
-            "members": status["members"],
-            "update_policies": describe_update_policies(task.quorum),
-            "recommendation": {"model": trees, "reason": f"{TREE_ADVICE}."} if trees else None,
-            "forecast": await _forecast(daemon, task),
-        }
+        removal = describe_removal(task)
+        return Plan(
+            card=card,
+            published=[*list_published(task), *describe_structure(task)],
+            disclosure=record.list_details(),
+            removal=removal,
+            form=build_task_form(task, record, removal),
+            open_reason=draft.open_reason,
+            warnings=list(draft.warnings),
+            members=msgspec.convert(status["members"], list[Member]),
+            update_policies=describe_update_policies(task.quorum),
+            recommendation=Recommendation(trees, f"{TREE_ADVICE}.") if trees else None,
+            forecast=await _forecast(daemon, task),
+        )
 
     async def define(request: Request) -> Mapping[str, Any]:
         """Profile the default data file with derived columns and a population, and propose a task.
@@ -222,7 +223,7 @@ async def _describe_target(daemon: Daemon, name: str) -> NewTarget:
     return msgspec.convert(profile["card"]["target"], NewTarget)
 
 
-async def _forecast(daemon: Daemon, task: Task) -> dict[str, Any] | None:
+async def _forecast(daemon: Daemon, task: Task) -> NoiseForecast | None:
     """Estimate a task's error from differential privacy noise, and check that the privacy budget
     covers the task.
 

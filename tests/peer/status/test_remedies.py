@@ -46,9 +46,11 @@ class Situation:
     def get_wait(self):
         if isinstance(self.subject, SimulatedStudy):
             studies = self.viewer.node.extensions.get(Studies)
-            return StudyReporter(
-                studies, self.subject.id, self.viewer.now(), lambda: self.relays
-            ).describe()["wait"]
+            return (
+                StudyReporter(studies, self.subject.id, self.viewer.now(), lambda: self.relays)
+                .describe()
+                .to_dict()["wait"]
+            )
         return self.viewer.get_status(self.subject)["wait"]
 
     def take(self, action):

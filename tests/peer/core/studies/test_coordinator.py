@@ -43,7 +43,11 @@ def assert_pooled_mean(answer, devices):
 
 
 def report(study, device):
-    return StudyReporter(device.node.extensions.get(Studies), study.id, device.now()).describe()
+    return (
+        StudyReporter(device.node.extensions.get(Studies), study.id, device.now())
+        .describe()
+        .to_dict()
+    )
 
 
 def test_every_member_logs_the_pooled_answer_and_repeats_are_cached():

@@ -18,7 +18,7 @@ def test_late_site_sees_earlier_questions_as_asked_before_it_joined():
     study.wait(number)
     study.accept(world.devices[3:])
     study.wait(number, device=world.devices[3])
-    entry = make_reporter(study, world.devices[3]).describe_question(number)
+    entry = make_reporter(study, world.devices[3]).describe_question(number).to_dict()
     assert (entry["state"], entry["at"], entry["devices"]) == ("missed", None, ["a", "b", "c"])
     assert "before this device joined" in entry["error"]
 
@@ -30,7 +30,7 @@ def test_status_says_that_a_correction_is_still_waiting():
     corrected[0, 0] += 0.125
     world.set_rows(world.devices[2], Rows(corrected, rows.y))
     assert study.wait(study.start()).devices == 3
-    status = make_reporter(study, study.analyst).describe()
+    status = make_reporter(study, study.analyst).describe().to_dict()
     assert status["why"].startswith("A change on c is still waiting")
     assert "on c: chinwag approve" in status["next"]
 
@@ -45,12 +45,14 @@ def test_broker_outage_is_not_blamed_on_the_other_sites():
         "is_connected": False,
         "trouble": "the connection was refused",
     }
-    entry = make_reporter(study, study.analyst, lambda: [relay]).describe_question(number)
+    entry = make_reporter(study, study.analyst, lambda: [relay]).describe_question(number).to_dict()
     assert entry["why"].startswith(
         "This device cannot reach the broker wss://broker.example:443/mqtt: the connection was refused."
     )
     assert entry["next"] == "chinwag relay"
-    connected = make_reporter(
-        study, study.analyst, lambda: [relay | {"is_connected": True}]
-    ).describe_question(number)
+    connected = (
+        make_reporter(study, study.analyst, lambda: [relay | {"is_connected": True}])
+        .describe_question(number)
+        .to_dict()
+    )
     assert "c (offline)" in connected["why"]

@@ -21,9 +21,11 @@ from tests.soak.studies import SimulatedStudy
 
 def describe(study, number):
     analyst = study.analyst
-    return StudyReporter(
-        analyst.node.extensions.get(Studies), study.id, analyst.now()
-    ).describe_question(number)
+    return (
+        StudyReporter(analyst.node.extensions.get(Studies), study.id, analyst.now())
+        .describe_question(number)
+        .to_dict()
+    )
 
 
 def list_approval_requests(world):

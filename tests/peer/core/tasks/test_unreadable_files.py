@@ -128,7 +128,11 @@ def test_open_task_keeps_the_statistics_of_a_device_that_restarts_with_a_locked_
 
 
 def describe_study(study, device):
-    return StudyReporter(device.node.extensions.get(Studies), study.id, device.now()).describe()
+    return (
+        StudyReporter(device.node.extensions.get(Studies), study.id, device.now())
+        .describe()
+        .to_dict()
+    )
 
 
 def lock_study_file(site):
