@@ -1,5 +1,6 @@
 """Estimated numbers of devices and rows are reported as such."""
 
+from peer.client.responses import view_response
 from peer.reports.card_html import _describe_training
 
 
@@ -10,7 +11,7 @@ def test_status_says_about_for_an_estimate(chinwag, daemon, sample):
 
 
 def test_model_card_says_about_for_an_estimate():
-    card = {"model": "lda", "peers": 300.0, "rows": 9000.4}
-    assert "on 9,000 rows on 300 devices" in _describe_training(card)
+    card = {"model": "lda", "variant": "shared", "peers": 300.0, "rows": 9000.4}
+    assert "on 9,000 rows on 300 devices" in _describe_training(view_response(card))
     card |= {"is_peers_estimated": True, "is_rows_estimated": True}
-    assert "on about 9,000 rows on about 300 devices" in _describe_training(card)
+    assert "on about 9,000 rows on about 300 devices" in _describe_training(view_response(card))
