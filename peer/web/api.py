@@ -185,12 +185,10 @@ class Api:
 
     # Browser sessions
 
-    async def create_login_link(self, request: Request) -> Mapping[str, Any]:
+    async def create_login_link(self, request: Request) -> Link:
         """Create a single-use login link for the web page."""
-        return {
-            "url": f"http://{request.headers['host']}/#t={self._sessions.create_login_token()}",
-            "valid_s": int(LOGIN_TOKEN_TTL_S),
-        }
+        url = f"http://{request.headers['host']}/#t={self._sessions.create_login_token()}"
+        return Link(url=url, valid_s=int(LOGIN_TOKEN_TTL_S))
 
     async def log_in(self, request: Request) -> Response:
         """Exchange a login link's token, or the remote-access password, for a session cookie."""
@@ -223,7 +221,7 @@ class Api:
 
     def _build_login_response(self, cookie: str) -> Response:
         return JsonResponse(
-            {"name": self._daemon.status()["name"]},
+            Entered(name=self._daemon.status()["name"]),
             headers=self._sessions.build_login_headers(cookie),
         )
 
@@ -278,7 +276,7 @@ class Api:
 
     # Tasks
 
-    async def add_task(self, request: Request) -> Mapping[str, Any]:
+    async def add_task(self, request: Request) -> TaskNamed:
         """Create a task and offer it to every device in the network."""
         from .routes import task_lifecycle
 
@@ -297,7 +295,7 @@ class Api:
                 "This device has reached its limit on the number of tasks.", None, Exit.FAILED
             )
         await task_lifecycle.supersede_abandoned(self._daemon, card_id(card), task)
-        return {"id": task_id}
+        return TaskNamed(id=task_id)
 
     async def accept_task(self, request: Request) -> Mapping[str, Any]:
         """Accept a task after checking that the local data fits it.
@@ -316,7 +314,8 @@ class Api:
     ) -> Mapping[str, Any]:
         from .routes import custom_models
 
-        return await custom_models.accept_custom_task(self._daemon, task, params.cluster)
+        accepted = await custom_models.accept_custom_task(self._daemon, task, params.cluster)
+        return accepted.to_dict()
 
     async def _accept_built_in(
         self, request: Request, task: TaskId, summary: Mapping[str, Any], params: Acceptance
@@ -367,22 +366,22 @@ class Api:
             await submit_command(self._daemon, AcceptTask(task, params.at_once))
         return {"id": task.hex(), "report": report}
 
-    async def leave_task(self, request: Request) -> Mapping[str, Any]:
+    async def leave_task(self, request: Request) -> TaskNamed:
         """Leave a task, or refuse to take part in it."""
         params = await read_json_body(request, Departure)
         task, _ = resolve_task(self._daemon, request)
         await submit_command(self._daemon, LeaveTask(task, params.erase, params.at_once))
-        return {"id": task.hex()}
+        return TaskNamed(id=task.hex())
 
-    async def grants(self, request: Request) -> Mapping[str, Any]:
+    async def grants(self, request: Request) -> activities.AllGrants:
         """List the owner's consent terms for each accepted task, and the activities of every kind
         for which this device shares.
         """
         names = {peer["id"]: peer["name"] for peer in self._daemon.peers()}
         grants = [describe_grant(task, names) for task in self._daemon.tasks() if task.get("grant")]
-        return {"grants": grants, "activities": activities.describe_sharing(self._daemon)}
+        return activities.AllGrants(grants, activities.describe_sharing(self._daemon))
 
-    async def set_grant(self, request: Request) -> Mapping[str, Any]:
+    async def set_grant(self, request: Request) -> TaskNamed:
         """Set the owner's restrictions on when, how often and with whom this device shares data for
         a task.
         """
@@ -396,30 +395,30 @@ class Api:
         else:
             peers = None
         await submit_command(self._daemon, SetGrant(task, params.to_grant(peers)))
-        return {"id": task.hex()}
+        return TaskNamed(id=task.hex())
 
-    async def pause(self, request: Request) -> Mapping[str, Any]:
+    async def pause(self, request: Request) -> Paused:
         """Pause all sharing of data derived from this device's rows."""
         await submit_command(self._daemon, PauseSharing())
-        return {"paused_since": self._daemon.status().get("paused_since")}
+        return Paused(paused_since=self._daemon.status().get("paused_since"))
 
-    async def resume(self, request: Request) -> Mapping[str, Any]:
+    async def resume(self, request: Request) -> Paused:
         """Resume sharing after a pause."""
         await submit_command(self._daemon, ResumeSharing())
-        return {"paused_since": self._daemon.status().get("paused_since")}
+        return Paused(paused_since=self._daemon.status().get("paused_since"))
 
     # Daemon control
 
-    async def reload(self, request: Request) -> Mapping[str, Any]:
+    async def reload(self, request: Request) -> Reloaded:
         """Reload config.toml and relay.json."""
-        return {"changed": await self._daemon.reload()}
+        return Reloaded(changed=await self._daemon.reload())
 
-    async def stop(self, request: Request) -> Mapping[str, Any]:
+    async def stop(self, request: Request) -> Stopping:
         """Stop the daemon."""
         # The response is still delivered, because the server finishes open requests before it
         # stops.
         self._daemon.stop()
-        return {"stopping": True}
+        return Stopping(stopping=True)
 
 
 async def _on_control_error(request: Request, error: Exception) -> Response:

@@ -127,7 +127,7 @@ def _refuse_series(task: str, series: str) -> RequestRefused:
 
 
 def routes(daemon: Daemon) -> list[Route]:
-    async def get_forecast(request: Request) -> Mapping[str, Any]:
+    async def get_forecast(request: Request) -> Forecast:
         """Return the forecast for each step after this device's last reading, with its scores and
         the unusual readings.
         """
@@ -142,12 +142,12 @@ def routes(daemon: Daemon) -> list[Route]:
             msgspec.structs.replace(each, summary=each.summary.as_of(now))
             for each in selected.series
         ]
-        return msgspec.structs.asdict(selected) | {
-            "summary": selected.summary.as_of(now),
-            "series": series,
-        }
+        selected = msgspec.structs.replace(
+            selected, summary=selected.summary.as_of(now), series=series
+        )
+        return Forecast(**msgspec.structs.asdict(selected))
 
-    async def use(request: Request) -> Mapping[str, Any]:
+    async def use(request: Request) -> ServedForecast:
         """Switch a forecast task of version 0.5 to the mixture on this device, or back. Newer tasks
         always serve the mixture.
         """
@@ -159,9 +159,9 @@ def routes(daemon: Daemon) -> list[Route]:
         daemon.tables.save(
             task, card["name"], msgspec.structs.replace(table, serves_mixture=choice.serves_mixture)
         )
-        return {"serves_mixture": choice.serves_mixture}
+        return ServedForecast(serves_mixture=choice.serves_mixture)
 
-    async def set_kind(request: Request) -> Mapping[str, Any]:
+    async def set_kind(request: Request) -> ChosenKind:
         """State what a series measures on this device. The task then reads its log again."""
         choice = await read_json_body(request, KindChoice)
         task, card = _resolve_forecast_task(daemon, request)
@@ -174,7 +174,7 @@ def routes(daemon: Daemon) -> list[Route]:
         await daemon.try_rows(task, table)
         daemon.tables.save(task, card["name"], table)
         await submit_command(daemon, RowsChanged(task))
-        return msgspec.structs.asdict(choice)
+        return ChosenKind(series=choice.series, kind=choice.kind)
 
     async def propose(request: Request) -> Mapping[str, Any]:
         """Propose a forecast task for a column of the default dataset. Nothing is created."""

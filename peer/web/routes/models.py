@@ -117,15 +117,21 @@ def _describe_count(daemon: Daemon, request: Request) -> dict[str, float | bool]
 def routes(daemon: Daemon) -> list[Route]:
     reports = ModelReports(daemon)
 
-    async def list_families(request: Request) -> Mapping[str, Any]:
+    async def list_families(request: Request) -> ModelFamilies:
         """List the predictive model families."""
-        kinds = {name: kind for name, kind in list_all_kinds().items() if kind.has_target}
-        return {
-            "models": [
-                {field: getattr(kind, field, name) for field in ModelFamily.__struct_fields__}
-                for name, kind in kinds.items()
-            ]
-        }
+        families = [
+            ModelFamily(
+                name=name,
+                title=kind.title,
+                does=kind.does,
+                has_gaps=kind.has_gaps,
+                has_negatives=kind.has_negatives,
+                settings=list(kind.settings),
+            )
+            for name, kind in list_all_kinds().items()
+            if kind.has_target
+        ]
+        return ModelFamilies(models=families)
 
     async def report(request: Request) -> Mapping[str, Any]:
         """Score the baseline and the local, shared and personalized models on this device's test
@@ -133,7 +139,7 @@ def routes(daemon: Daemon) -> list[Route]:
         """
         return await reports.get(request, parse_query(request, TargetChoice).target)
 
-    async def use(request: Request) -> Mapping[str, Any]:
+    async def use(request: Request) -> Serving:
         """Set the model variant, class weights and decision threshold with which this device makes
         predictions for a task.
         """
@@ -142,7 +148,7 @@ def routes(daemon: Daemon) -> list[Route]:
         check_task_supported(card)
         table = choice.apply(daemon.tables.resolve(task, card["name"]), card)
         daemon.tables.save(task, card["name"], table)
-        return table.serving
+        return Serving(table.use, table.class_weight, table.threshold)
 
     async def export(request: Request) -> Response:
         """Download the served model. A personalized or local model is fitted to this device's rows

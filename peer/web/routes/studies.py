@@ -36,7 +36,7 @@ from ...core.studies.coordinator import Studies
 from ...core.studies.stored_state import Enrolment
 from ...daemon.dataset_catalog import list_study_columns
 from ...expressions.errors import StudyError, require_per_site
-from ...home.config import load_config
+from ...home.config import UpdatePolicy, load_config
 from ...home.dataset_mappings import describe_saved_mapping
 from ...local_api.api_client import ControlError, Exit, match_tasks
 from ...reports.plots import render_svg
@@ -44,6 +44,7 @@ from ...text.user_messages import UserMessage, add_hint, describe_message, get_e
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
+from ..responses.base import MessageDetails
 from ..routing import ApiRoute, json_route, parse_query, read_json_body, submit_command
 from ..static import HEADERS
 from ..study_reports import StudyReporter, describe_answer, describe_columns, describe_size
@@ -272,21 +273,18 @@ class StudyApi:
 
     # Studies
 
-    async def list_studies(self, request: Request) -> Mapping[str, Any]:
+    async def list_studies(self, request: Request) -> schemas.StudyList:
         """List the federated analytics studies that this device knows."""
-        return {
-            "studies": [
-                self._describe(self._make_reporter(study)) for study in self._studies.members
-            ]
-        }
+        reporters = [self._make_reporter(study) for study in self._studies.members]
+        return schemas.StudyList(studies=[self._describe(study) for study in reporters])
 
-    async def describe(self, request: Request) -> Mapping[str, Any]:
+    async def describe(self, request: Request) -> schemas.StudySummary:
         """Return an analytics study's terms, participants and privacy budget, and the reason for
         any delay.
         """
         return self._describe(self.find_study(request))
 
-    async def create(self, request: Request) -> Mapping[str, Any]:
+    async def create(self, request: Request) -> schemas.StudyProposal:
         """Create an analytics study that this device will query, and invite the other devices. This
         contributes no local data.
         """
@@ -324,26 +322,28 @@ class StudyApi:
             await submit_command(
                 self._daemon, ExtensionCommand(Studies.name, "create", {"card": signed})
             )
-        fields = {
-            "id": card_id(signed).hex(),
-            "name": card.name,
-            "about": card.about,
-            "columns": describe_columns(card.columns),
-        }
         if card.epsilon is None and any(
             not column.is_numeric and column.levels is None for column in card.columns
         ):
             notes.append(SPELLINGS_NOTE.format(min_cell=card.min_cell))
         notes += self._list_plan_notes(terms)
         notes += describe_size(card, 1 + len(self._studies.context.view.neighbours))
-        fields |= {"updates": card.update_policy, "notes": notes}
         view = self._studies.context.view
         analyst = view.name(identity.peer)
         record = derive_study_record(card, analyst)
         form = build_study_form(
             card, analyst, record, [view.name(peer) for peer in view.neighbours]
         )
-        return fields | {"disclosure": record.list_details(), "form": form.to_dict()}
+        return schemas.StudyProposal(
+            id=card_id(signed).hex(),
+            name=card.name,
+            about=card.about,
+            updates=msgspec.convert(card.update_policy, UpdatePolicy),
+            notes=notes,
+            columns=describe_columns(card.columns),
+            disclosure=record.list_details(),
+            form=form,
+        )
 
     async def check(self, request: Request) -> Mapping[str, Any]:
         """Read a dataset as a study would, and list the values that the analyst spells differently.
@@ -384,7 +384,7 @@ class StudyApi:
             "unconfirmed_units": report["unconfirmed_units"],
         }
 
-    async def accept(self, request: Request) -> Mapping[str, Any]:
+    async def accept(self, request: Request) -> schemas.StudyAccepted:
         """Contribute a dataset to a study, after checking that it has the study's columns."""
         params = await read_json_body(request, schemas.StudyAcceptance)
         study = self._find_open_study(request)
@@ -424,34 +424,22 @@ class StudyApi:
             disclosure=disclosure,
             spellings=spellings,
         )
+        notes = [*describe_saved_mapping(mapping, params.map), *report["notes"], *warnings]
         problem = study.member.find_budget_problem(study.member.get_unspent())
         if problem:
-            notes = [
-                add_hint(
-                    f"The dataset's budget does not cover the whole study. {problem}",
-                    f"To raise it: {problem.next}",
-                )
-            ]
-        else:
-            notes = []
-        return study.describe() | {
-            "rows": report["rows"],
-            "notes": [
-                *describe_saved_mapping(mapping, params.map),
-                *report["notes"],
-                *warnings,
-                *notes,
-            ],
-        }
+            statement = f"The dataset's budget does not cover the whole study. {problem}"
+            notes.append(add_hint(statement, f"To raise it: {problem.next}"))
+        summary = msgspec.structs.replace(study.describe(), notes=notes)
+        return schemas.StudyAccepted(**msgspec.structs.asdict(summary), rows=report["rows"])
 
-    async def leave(self, request: Request) -> Mapping[str, Any]:
+    async def leave(self, request: Request) -> schemas.StudySummary:
         """Decline or leave an analytics study, and delete the snapshot of local data that was taken
         for it.
         """
         await self._submit(study := self.find_study(request), "leave")
         return study.describe()
 
-    async def start(self, request: Request) -> Mapping[str, Any]:
+    async def start(self, request: Request) -> schemas.StudyQuestion:
         """Start or refresh an analytics study.
 
         This queues a query that fixes the participants, snapshots their data and finds its
@@ -470,7 +458,7 @@ class StudyApi:
             ),
         )
 
-    async def close(self, request: Request) -> Mapping[str, Any]:
+    async def close(self, request: Request) -> schemas.StudySummary:
         """Close an analytics study on all devices. Its past queries and results remain
         available.
         """
@@ -479,7 +467,7 @@ class StudyApi:
 
     # Questions
 
-    async def ask(self, request: Request) -> Mapping[str, Any]:
+    async def ask(self, request: Request) -> schemas.StudyQuestion:
         """Queue a statistical query in a study, or return an identical earlier query. A dry run
         only estimates the error of the result.
         """
@@ -507,7 +495,7 @@ class StudyApi:
                 )
         return await self._queue(study, question, snapshot)
 
-    async def check_questions(self, request: Request) -> Mapping[str, Any]:
+    async def check_questions(self, request: Request) -> schemas.QuestionErrors:
         """Check the questions of an analysis plan in their order, without asking any."""
         from ...analytics.plans.plan_check import Allowance, check_requests
 
@@ -531,9 +519,11 @@ class StudyApi:
         errors = await asyncio.to_thread(
             check_requests, log.id, log.card, study.get_schema(), params.questions, *context
         )
-        return {"errors": errors, "details": [describe_message(error) for error in errors]}
+        messages = [describe_message(error) for error in errors]
+        details = [None if each is None else MessageDetails(**each) for each in messages]
+        return schemas.QuestionErrors(errors=errors, details=details)
 
-    async def get_plans(self, request: Request) -> Mapping[str, Any]:
+    async def get_plans(self, request: Request) -> schemas.StudyPlans:
         """Return the analysis plan that the analyst attached to a study, and a plan that repeats
         the study's answered questions.
         """
@@ -546,19 +536,18 @@ class StudyApi:
             if entry.answer is not None
         ]
         attached = None if log.card.plan is None else log.card.plan.decode(errors="replace")
-        return {"attached": attached, "from_log": write_plan(log.card, queries)}
+        return schemas.StudyPlans(attached=attached, from_log=write_plan(log.card, queries))
 
-    async def list_questions(self, request: Request) -> Mapping[str, Any]:
+    async def list_questions(self, request: Request) -> schemas.StudyQuestions:
         """List all statistical queries of a study, without their results."""
         study = self.find_study(request)
         numbers = [
             number for number, entry in study.log.entries.items() if entry.replaced_by is None
         ]
-        return {
-            "questions": [study.describe_question(number, with_answer=False) for number in numbers]
-        }
+        questions = [study.describe_question(number, with_answer=False) for number in numbers]
+        return schemas.StudyQuestions(questions=questions)
 
-    async def get_question(self, request: Request) -> Mapping[str, Any]:
+    async def get_question(self, request: Request) -> schemas.StudyQuestion:
         """Return a study's statistical query with its result, waiting up to `wait_s` seconds for it
         to finish.
         """
@@ -570,14 +559,14 @@ class StudyApi:
             await asyncio.sleep(POLL_S)
         return study.describe_question(number)
 
-    async def review(self, request: Request) -> Mapping[str, Any]:
+    async def review(self, request: Request) -> schemas.StudyQuestion:
         """Approve or decline the use of this device's data for a pending statistical query."""
         params = await read_json_body(request, schemas.QuestionReview)
         (study, number) = self._find_question(request)
         await self._submit(study, "review", number=number, is_approved=params.approve)
         return study.describe_question(number)
 
-    async def cancel(self, request: Request) -> Mapping[str, Any]:
+    async def cancel(self, request: Request) -> schemas.StudyQuestion:
         """Cancel a statistical query that is waiting in a study's queue."""
         study, number = self._find_question(request)
         await self._submit(study, "cancel", number=number)
@@ -596,10 +585,10 @@ class StudyApi:
         from ...reports.study_report import render_report
 
         study = self.find_study(request)
-        entries = [study.describe_question(number) for number in study.log.entries]
+        entries = [study.describe_question(number).to_dict() for number in study.log.entries]
         options = parse_query(request, schemas.ReportOptions)
         page = await asyncio.to_thread(
-            render_report, study.describe(), entries, is_rounded=options.rounded
+            render_report, study.describe().to_dict(), entries, is_rounded=options.rounded
         )
         return Response(
             page,
@@ -629,14 +618,15 @@ class StudyApi:
             lambda: self._daemon.status()["relays"],
         )
 
-    def _describe(self, study: StudyReporter) -> dict[str, Any]:
+    def _describe(self, study: StudyReporter) -> schemas.StudySummary:
         """Describe a study, with the reason why standing consent has not accepted it if its analyst
         has such consent.
         """
         summary = study.describe()
         reason = self._acceptor.reasons.get(study.log.id)
-        if reason is not None and summary["decision"] == "offered" and summary["why"] is None:
-            summary["why"] = f"Your standing consent does not cover this study. {reason}"
+        if reason is not None and summary.decision == "offered" and summary.why is None:
+            why = f"Your standing consent does not cover this study. {reason}"
+            return msgspec.structs.replace(summary, why=why)
         return summary
 
     def find_study(self, request: Request) -> StudyReporter:
@@ -755,7 +745,7 @@ class StudyApi:
 
     async def _queue(
         self, study: StudyReporter, question: Question, snapshot: int | None = None
-    ) -> Mapping[str, Any]:
+    ) -> schemas.StudyQuestion:
         log = study.log
         if (number := find_repeat(study.member, question)) is not None:
             return study.describe_question(number)

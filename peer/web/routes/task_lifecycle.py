@@ -162,7 +162,7 @@ class LifecycleEndpoints:
     def __init__(self, daemon: Daemon) -> None:
         self._daemon = daemon
 
-    async def start(self, request: Request) -> Mapping[str, Any]:
+    async def start(self, request: Request) -> TaskNamed:
         """Let a task start training without waiting for the remaining expected devices. Only its
         author may do this.
         """
@@ -181,15 +181,15 @@ class LifecycleEndpoints:
                 message, f"chinwag task revise {task.hex()[:8]} --min-peers N", Exit.REFUSED
             )
         await send_notice(self._daemon, "start", task)
-        return {"id": task.hex()}
+        return TaskNamed(id=task.hex())
 
-    async def close(self, request: Request) -> Mapping[str, Any]:
+    async def close(self, request: Request) -> TaskNamed:
         """End a task on all devices, which keep their models. Only its author may do this."""
         task, _ = resolve_task(self._daemon, request)
         await send_notice(self._daemon, "close", task)
-        return {"id": task.hex()}
+        return TaskNamed(id=task.hex())
 
-    async def take_over(self, request: Request) -> Mapping[str, Any]:
+    async def take_over(self, request: Request) -> TaskNamed:
         """Take over the task of a revoked author, so that this device can start, revise and close
         it, and new members receive it.
         """
@@ -205,9 +205,9 @@ class LifecycleEndpoints:
             remedy = f"if it is lost, on the network's founder: {shlex.join(['chinwag', 'revoke', summary['author_name']])}"
             raise ControlError(message, remedy, Exit.REFUSED)
         await send_notice(self._daemon, "take-over", task)
-        return {"id": task.hex()}
+        return TaskNamed(id=task.hex())
 
-    async def revise(self, request: Request) -> Mapping[str, Any]:
+    async def revise(self, request: Request) -> Revised:
         """Supersede a task by a revision of the same name. Only its author may do this, and must
         then accept the revision.
         """
@@ -262,12 +262,7 @@ class LifecycleEndpoints:
             await send_notice(self._daemon, "close", task_id, successor=revision)
         warnings = warn_of_older_members(self._daemon.status(), summary)
         keeps_consent = is_covered_by_consent(task, revised)
-        return {
-            "id": revision.hex(),
-            "task": describe(revision, revised),
-            "keeps_consent": keeps_consent,
-            "warnings": warnings,
-        }
+        return Revised(revision.hex(), describe(revision, revised), keeps_consent, warnings)
 
     async def compare(self, request: Request) -> Mapping[str, Any]:
         """List the local classes and frequent categories that a task definition lacks. Nothing
@@ -289,7 +284,7 @@ class LifecycleEndpoints:
             f"{NOTICES}.compare", msgspec.to_builtins(params) | settings
         )
 
-    async def propose(self, request: Request) -> Mapping[str, Any]:
+    async def propose(self, request: Request) -> TaskNamed:
         """Add classes and categories to a task definition on all devices, and return the id of the
         extended task.
         """
@@ -298,7 +293,7 @@ class LifecycleEndpoints:
         await send_notice(
             self._daemon, "propose", task, classes=params.classes, categories=params.categories
         )
-        return {"id": resolve_task(self._daemon, request)[0].hex()}
+        return TaskNamed(id=resolve_task(self._daemon, request)[0].hex())
 
     def _resolve_extensible(self, request: Request) -> tuple[TaskId, Mapping[str, Any]]:
         """Return the id and summary of the task to which a request would add classes or categories.

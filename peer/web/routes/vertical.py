@@ -171,6 +171,8 @@ class OfferedTable(ResponseModel, frozen=True):
     disclosure: str
     notes: list[str]
 
+    key_order = "columns rows width notes"
+
 
 TableRequest = TypeVar("TableRequest", bound=JoinedTable | VerticalSource)
 
@@ -259,7 +261,7 @@ class VerticalApi:
     def _coordinator(self) -> VerticalCoordinator:
         return self._daemon.node.extensions.get(VerticalCoordinator)
 
-    async def offer(self, request: Request) -> Mapping[str, Any]:
+    async def offer(self, request: Request) -> OfferedTable:
         """Offer a local table to another device for vertical learning. That device learns only the
         column names and the feature count.
         """
@@ -285,12 +287,13 @@ class VerticalApi:
                         VERTICAL, "offer", {"to": to, "offer": replace(offer, table=table)}
                     ),
                 )
-        summary = {
-            "columns": list(inspection.table.columns),
-            "rows": inspection.rows,
-            "width": inspection.width,
-        }
-        return summary | {"notes": inspection.notes, "disclosure": OFFER_DISCLOSURE}
+        return OfferedTable(
+            columns=list(inspection.table.columns),
+            rows=inspection.rows,
+            width=inspection.width,
+            disclosure=OFFER_DISCLOSURE,
+            notes=list(inspection.notes),
+        )
 
     async def create(self, request: Request) -> Mapping[str, Any]:
         """Create a vertical learning task that this device coordinates. It replaces an untrained
