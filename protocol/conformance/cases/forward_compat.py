@@ -18,6 +18,7 @@ from ..case import Level, add_case, case
 from ..fixtures import ROWS, Kit
 from ..peer_test_harness import Trial
 from ..verdicts import Failed
+from .card_fields import TaskFields
 from .data_changes_and_leaving import check_not_contributing
 from .dissemination import (
     CARD_MESSAGES,
@@ -33,7 +34,7 @@ from .exchange_fixtures import ROWS as OURS
 from .peer_records import make_record
 from .sample_messages import pack, to_fields
 from .task_fixtures import OWNER, TaskFixture
-from .tasks import make_task
+from .tasks import make_task, make_unchecked_card
 
 UNKNOWN_FIELD: Final[Mapping[str, Any]] = {
     "colour": {"red": 0.5, "names": ["rot", "röd"], "is_warm": True, "code": 2**40, "key": b"\0"}
@@ -240,7 +241,7 @@ for _what, _changes in KNOWN.items():
 
 # Unknown enumeration values.
 
-UNKNOWN_VALUES: Final[Mapping[str, Mapping[str, Any]]] = {
+UNKNOWN_VALUES: Final[Mapping[str, TaskFields]] = {
     "an unknown model": {"model": "forest", "target": {"name": "", "classes": ["one"]}},
     "an unknown encoding": {"encoding": "f8"},
     "an unknown round protocol": {"protocol": "clustered"},
@@ -253,15 +254,15 @@ UNKNOWN_VALUES: Final[Mapping[str, Mapping[str, Any]]] = {
 }
 
 
-def _add_unknown_value_case(what: str, changes: Mapping[str, Any]) -> None:
+def _add_unknown_value_case(what: str, changes: TaskFields) -> None:
     def run(t: Trial) -> None:
-        check_card_forwarded(t, "task", make_card(t, "task", lambda fields: {**fields, **changes}))
+        check_card_forwarded(t, "task", make_unchecked_card(t, changes))
 
     add_case("7.1.8", f"a task with {what} is forwarded", run, profile=RECORDS, level=Level.SHOULD)
 
 
-for _what, _changes in UNKNOWN_VALUES.items():
-    _add_unknown_value_case(_what, _changes)
+for _what, _fields in UNKNOWN_VALUES.items():
+    _add_unknown_value_case(_what, _fields)
 
 
 @case(

@@ -4,43 +4,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from functools import partial
-from typing import Any, Final
+from collections.abc import Mapping
+from typing import Final
 
 from protocol.cards.submodel_rules import MAX_OUTPUTS
 from protocol.cards.task_requirements import LEDGER, SUBMODEL_OPTIONS, SUBMODELS
-from protocol.cards.tasks import Task
-from protocol.signed_envelopes import sign_card
 
-from ..case import Level, add_case
-from ..peer_test_harness import Trial
-from .dissemination import RECORDS, check_card_forwarded, check_card_ignored
-from .sample_messages import pack, to_fields
-from .tasks import make_task
+from .card_fields import TargetFields, TaskFields
+from .card_rules import CardRules
 
-Fields = Mapping[str, Any]
-
-TARGET: Final[Fields] = {"name": "z", "classes": []}
-SECURE: Final[Fields] = {
+TARGET: Final[TargetFields] = {"name": "z", "classes": []}
+SECURE: Final[TaskFields] = {
     "privacy": "sums",
     "updates": "batched",
     "needs": [LEDGER, SUBMODELS],
     "thresholds": {"min_rows": 1, "min_peers": 6},
 }
-ALL_OPTIONS: Final[Fields] = {
+ALL_OPTIONS: Final[TaskFields] = {
     "clusters": 2,
     "extra_targets": [TARGET],
     "optional_columns": True,
     "columns": [{"name": "a", "is_gappy": True}],
 }
 
-VALID: Final[Mapping[str, Fields]] = {
+VALID: Final[Mapping[str, TaskFields]] = {
     "an open task with clusters, several targets and optional columns": ALL_OPTIONS,
     "a batched task with clusters, several targets and optional columns": {**SECURE, **ALL_OPTIONS},
 }
 
-INVALID: Final[Mapping[str, Fields]] = {
+INVALID: Final[Mapping[str, TaskFields]] = {
     "clusters that omits `submodels`": {"clusters": 2, "needs": None},
     "`prunes_clusters` but no `clusters`": {"prunes_clusters": True},
     "clusters and shared scores that omits `submodel-options`": {
@@ -65,35 +57,8 @@ INVALID: Final[Mapping[str, Fields]] = {
     },
 }
 
-
-def _run_check(check: Callable[[Trial, str, bytes], None], changes: Fields, t: Trial) -> None:
-    """Sign a test task definition with the field overrides `changes`, and call `check` to test how
-    the peer reacts to it.
-
-    The definition is not validated, so that tests can send invalid ones.
-    """
-    # A peer without this capability may forward such cards unchecked.
-    t.handshake(needs=(SUBMODEL_OPTIONS,))
-    author = t.kit.new_member()
-    fields = {**to_fields(make_task(t, author)), "needs": [SUBMODELS], **changes}
-    body = {
-        name: fields[name] for name in Task.__dataclass_fields__ if fields.get(name) is not None
-    }
-    check(t, "task", sign_card("task", pack(body), author.key))
-
-
+_rules = CardRules("17.1.1", SUBMODEL_OPTIONS, {"needs": [SUBMODELS]})
 for _what, _changes in VALID.items():
-    add_case(
-        "17.1.1",
-        f"{_what} is forwarded",
-        partial(_run_check, check_card_forwarded, _changes),
-        profile=RECORDS,
-        level=Level.SHOULD,
-    )
+    _rules.add_valid_case(f"{_what} is forwarded", _changes)
 for _what, _changes in INVALID.items():
-    add_case(
-        "17.1.1",
-        f"a task with {_what} is ignored",
-        partial(_run_check, check_card_ignored, _changes),
-        profile=RECORDS,
-    )
+    _rules.add_invalid_case(f"a task with {_what} is ignored", _changes)

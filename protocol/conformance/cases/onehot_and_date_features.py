@@ -7,15 +7,17 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from math import cos, pi, sin
-from typing import Any, Final
+from typing import Final
 
 from protocol.cards.task_requirements import DERIVED_COLUMNS
 from protocol.cards.tasks import DATE_PARTS, MAX_LISTED, MAX_TEXTS, Column
 from protocol.signed_envelopes import sign_card
+from protocol.wire import build
 
 from ..case import Level, add_case, case
 from ..fixtures import Kit
 from ..peer_test_harness import Trial
+from .card_fields import ColumnFields
 from .dissemination import RECORDS, check_card_forwarded, check_card_ignored
 from .exchange_fixtures import check_arrays_close
 from .forward_compat import check_withheld_from_legacy
@@ -25,32 +27,26 @@ from .tasks import make_task
 
 # Task card validation.
 
-ICU: Final[Mapping[str, Any]] = {
-    "name": "ward: ICU",
-    "is_gappy": False,
-    "source": "ward",
-    "texts": ["ICU"],
-}
-OTHER: Final[Mapping[str, Any]] = {
+NAMED: Final[ColumnFields] = {"name": "ward: ICU", "is_gappy": False}
+ICU: Final[ColumnFields] = {**NAMED, "source": "ward", "texts": ["ICU"]}
+OTHER: Final[ColumnFields] = {
     **ICU,
     "name": "ward: other",
     "texts": ["ICU", "Surgery", ""],
     "is_other": True,
 }
-MONDAY: Final[Mapping[str, Any]] = {
+MONDAY: Final[ColumnFields] = {
     "name": "booked: monday",
     "is_gappy": True,
     "source": "booked",
     "part": "monday",
 }
-PARTS: Final = [{**MONDAY, "name": f"booked: {part}", "part": part} for part in DATE_PARTS]
+PARTS: Final[list[ColumnFields]] = [
+    {**MONDAY, "name": f"booked: {part}", "part": part} for part in DATE_PARTS
+]
 
 
-def without(column: Mapping[str, Any], *names: str) -> dict[str, Any]:
-    return {name: value for name, value in column.items() if name not in names}
-
-
-def make_category_columns(count: int) -> list[Mapping[str, Any]]:
+def make_category_columns(count: int) -> list[ColumnFields]:
     """Return feature definitions that list `count` category values in total, for testing a task's
     limit on categories.
     """
@@ -61,33 +57,34 @@ def make_category_columns(count: int) -> list[Mapping[str, Any]]:
 
 
 def make_card(
-    t: Trial, columns: Sequence[Mapping[str, Any]], needs: Sequence[str] = (DERIVED_COLUMNS,)
+    t: Trial, columns: Sequence[ColumnFields], needs: Sequence[str] = (DERIVED_COLUMNS,)
 ) -> bytes:
     """Return a signed task definition with the given columns."""
     author = t.kit.new_member()
     ordered = [
-        {name: column[name] for name in Column.__dataclass_fields__ if name in column}
+        {name: column.get(name) for name in Column.__dataclass_fields__ if name in column}
         for column in columns
     ]
-    body = {
-        **to_fields(make_task(t, author)),
-        "columns": ordered,
-        **({"needs": needs} if needs else {}),
-    }
+    body = {**to_fields(make_task(t, author)), "columns": ordered}
+    if needs:
+        body["needs"] = needs
     return sign_card("task", pack(body), author.key)
 
 
-GOOD: Final[Mapping[str, Sequence[Mapping[str, Any]]]] = {
+GOOD: Final[Mapping[str, Sequence[ColumnFields]]] = {
     "one-hot columns": [ICU, OTHER],
     "a column for each part of a date": PARTS,
     f"{MAX_LISTED:,} categories": make_category_columns(MAX_LISTED),
 }
 
-BAD: Final[Mapping[str, tuple[str, Sequence[Mapping[str, Any]]]]] = {
+BAD: Final[Mapping[str, tuple[str, Sequence[ColumnFields]]]] = {
     "a column that has both `texts` and `part`": ("7.1.9", [{**ICU, "part": "monday"}]),
-    "a `source` but neither `texts` nor `part`": ("7.1.9", [without(ICU, "texts")]),
-    "`texts` but no `source`": ("7.1.9", [without(ICU, "source")]),
-    "`part` but no `source`": ("7.1.9", [without(MONDAY, "source")]),
+    "a `source` but neither `texts` nor `part`": ("7.1.9", [{**NAMED, "source": "ward"}]),
+    "`texts` but no `source`": ("7.1.9", [{**NAMED, "texts": ["ICU"]}]),
+    "`part` but no `source`": (
+        "7.1.9",
+        [{"name": "booked: monday", "is_gappy": True, "part": "monday"}],
+    ),
     "`is_other` but no `texts`": ("7.1.9", [{"name": "a", "is_gappy": False, "is_other": False}]),
     "a one-hot column with a range": ("7.1.9", [{**ICU, "low": 0.0, "high": 1.0}]),
     "a one-hot column marked `is_category`": ("7.1.9", [{**ICU, "is_category": True}]),
@@ -97,14 +94,14 @@ BAD: Final[Mapping[str, tuple[str, Sequence[Mapping[str, Any]]]]] = {
     f"{MAX_LISTED + 1:,} categories": ("7.1.10", make_category_columns(MAX_LISTED + 1)),
     "a category name of 65 bytes": ("2.5.6", [{**ICU, "texts": ["x" * 65]}]),
     "an empty category list": ("2.5.6", [{**ICU, "texts": []}]),
-    "a column whose source is a number": ("2.5.6", [{**ICU, "source": 1}]),
+    "a column whose source is a number": ("2.5.6", [{**ICU, "source": 1}]),  # type: ignore[typeddict-item]
 }
 """Invalid columns and the clause they violate. Older peers do not know these rules and may forward
 such cards.
 """
 
 
-def _add_valid_case(what: str, columns: Sequence[Mapping[str, Any]]) -> None:
+def _add_valid_case(what: str, columns: Sequence[ColumnFields]) -> None:
     add_case(
         "4.6.1",
         f"a task with {what} is forwarded",
@@ -114,7 +111,7 @@ def _add_valid_case(what: str, columns: Sequence[Mapping[str, Any]]) -> None:
     )
 
 
-def _add_invalid_case(what: str, clause: str, columns: Sequence[Mapping[str, Any]]) -> None:
+def _add_invalid_case(what: str, clause: str, columns: Sequence[ColumnFields]) -> None:
     add_case(
         clause,
         f"a task with {what} is ignored without penalty",
@@ -152,7 +149,7 @@ TOLERANCE: Final = 1e-9
 
 def check_encoding(
     t: Trial,
-    columns: Sequence[Mapping[str, Any]],
+    columns: Sequence[ColumnFields],
     cells: Sequence[Sequence[str]],
     wanted: Sequence[Sequence[float]],
 ) -> None:
@@ -163,10 +160,7 @@ def check_encoding(
     """
     rows = [(*features, float(k)) for k, features in enumerate(wanted)]
     table = [(*row, k) for k, row in enumerate(cells)]
-    features = tuple(
-        Column(**{**column, "texts": tuple(column["texts"])} if "texts" in column else column)
-        for column in columns
-    )
+    features = tuple(build(Column, dict(column)) for column in columns)
     fixture = accept_task(t, table, columns=features, needs=(DERIVED_COLUMNS,))
     size = len(rows[0])
     arrays = make_manifest(rows=(), starter=(), sums=(size,), second=(size * (size + 1) // 2,))
@@ -188,7 +182,8 @@ def one_hot_encoding(t: Trial) -> None:
 
 @case("7.1.10", "a missing value is a listed category or counts as other", profile=OWNER)
 def missing_category(t: Trial) -> None:
-    missing, other = {**ICU, "name": "ward: missing", "texts": [""]}, {**OTHER, "texts": ["ICU"]}
+    missing: ColumnFields = {**ICU, "name": "ward: missing", "texts": [""]}
+    other: ColumnFields = {**OTHER, "texts": ["ICU"]}
     check_encoding(t, [missing, other], wards(*["ICU", ""] * 6), [(0, 0), (1, 1)] * 6)
 
 
@@ -199,7 +194,7 @@ def missing_category(t: Trial) -> None:
     level=Level.SHOULD,
 )
 def spelling_variants(t: Trial) -> None:
-    two_words = {**ICU, "texts": ["Day Clinic"]}
+    two_words: ColumnFields = {**ICU, "texts": ["Day Clinic"]}
     check_encoding(
         t,
         [two_words],

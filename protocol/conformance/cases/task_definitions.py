@@ -2,35 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from functools import partial
-from typing import Any, Final
+from collections.abc import Mapping
+from typing import Final
 
 from protocol.cards.task_requirements import DEFINITIONS
-from protocol.cards.tasks import Task
-from protocol.signed_envelopes import sign_card
 
-from ..case import Level, add_case
-from ..peer_test_harness import Trial
-from .dissemination import RECORDS, check_card_forwarded, check_card_ignored
-from .sample_messages import pack, to_fields
-from .tasks import make_task
+from .card_fields import DefinitionFields, NodeFields, TaskFields
+from .card_rules import CardRules
 
-Fields = Mapping[str, Any]
-
-AGE: Final[Fields] = {"name": "age", "is_numeric": True}
-IS_ADULT: Final[Fields] = {
+AGE: Final[dict[str, str | bool]] = {"name": "age", "is_numeric": True}
+IS_ADULT: Final[NodeFields] = {
     "operation": "test",
     "test": {"column": "age", "operator": ">=", "numbers": [18.0], "labels": []},
 }
-VALID_DEFINITIONS: Final[Fields] = {
+VALID_DEFINITIONS: Final[DefinitionFields] = {
     "columns": [AGE],
     "variables": [{"name": "adult", "nodes": [IS_ADULT]}],
     "where": [IS_ADULT],
 }
-VALID: Final[Fields] = {"needs": [DEFINITIONS], "definitions": VALID_DEFINITIONS}
+VALID: Final[TaskFields] = {"needs": [DEFINITIONS], "definitions": VALID_DEFINITIONS}
 
-INVALID: Final[Mapping[str, Fields]] = {
+INVALID: Final[Mapping[str, TaskFields]] = {
     "no requirement `definitions`": {"needs": None},
     "a derived column with the name of a source column": {
         "definitions": {**VALID_DEFINITIONS, "variables": [{"name": "age", "nodes": [IS_ADULT]}]}
@@ -40,31 +32,7 @@ INVALID: Final[Mapping[str, Fields]] = {
     },
 }
 
-
-def _run_check(check: Callable[[Trial, str, bytes], None], changes: Fields, t: Trial) -> None:
-    """Sign a task card with the field overrides `changes`, and call `check` to test how the peer
-    reacts to it.
-    """
-    t.handshake(needs=(DEFINITIONS,))
-    author = t.kit.new_member()
-    fields = {**to_fields(make_task(t, author)), **VALID, **changes}
-    body = {
-        name: fields[name] for name in Task.__dataclass_fields__ if fields.get(name) is not None
-    }
-    check(t, "task", sign_card("task", pack(body), author.key))
-
-
-add_case(
-    "7.1.14",
-    "a task with definitions is forwarded",
-    partial(_run_check, check_card_forwarded, {}),
-    profile=RECORDS,
-    level=Level.SHOULD,
-)
+_rules = CardRules("7.1.14", DEFINITIONS, VALID)
+_rules.add_valid_case("a task with definitions is forwarded", {})
 for _what, _changes in INVALID.items():
-    add_case(
-        "7.1.14",
-        f"a task with definitions and {_what} is ignored",
-        partial(_run_check, check_card_ignored, _changes),
-        profile=RECORDS,
-    )
+    _rules.add_invalid_case(f"a task with definitions and {_what} is ignored", _changes)

@@ -20,6 +20,7 @@ from ..case import Level, add_case, case
 from ..fixtures import STATISTICS
 from ..peer_test_harness import Trial
 from ..verdicts import Failed
+from .card_fields import ColumnFields, TargetFields, TaskFields
 from .dissemination import (
     RECORDS,
     add_malformed_card_cases,
@@ -45,6 +46,13 @@ def make_task(t: Trial, author: Identity, **changes: Any) -> Task:
 def make_task_card(t: Trial, **changes: Any) -> bytes:
     author = t.kit.new_member()
     return sign_card("task", make_task(t, author, **changes).encode(), author.key)
+
+
+def make_unchecked_card(t: Trial, changes: TaskFields) -> bytes:
+    """Sign a variant of the default test task without validating the changed fields."""
+    author = t.kit.new_member()
+    body = pack({**to_fields(make_task(t, author)), **changes})
+    return sign_card("task", body, author.key)
 
 
 add_malformed_card_cases("task", "4.6.1", lambda t, me: make_task(t, me).encode())
@@ -122,12 +130,12 @@ def other_author(t: Trial) -> None:
 
 # Invalid tasks.
 
-A = {"name": "a", "is_gappy": False}
-B = {"name": "b", "is_gappy": False}
-NUMBER: Mapping[str, Any] = {"name": "y", "classes": []}
-CLASSES: Mapping[str, Any] = {"name": "y", "classes": ["no", "yes"]}
+A: ColumnFields = {"name": "a", "is_gappy": False}
+B: ColumnFields = {"name": "b", "is_gappy": False}
+NUMBER: TargetFields = {"name": "y", "classes": []}
+CLASSES: TargetFields = {"name": "y", "classes": ["no", "yes"]}
 
-BAD: Mapping[str, Mapping[str, Any]] = {
+BAD: Mapping[str, TaskFields] = {
     "two columns of one name": {"columns": [A, A]},
     "a target named like a column": {"columns": [A, B], "target": {**NUMBER, "name": "b"}},
     "two classes of one name": {
@@ -153,11 +161,11 @@ BAD: Mapping[str, Mapping[str, Any]] = {
 }
 
 
-NOTHING: Mapping[str, Any] = {"name": "", "classes": []}
-RANGED = {**A, "low": 0.0, "high": 1.0}
-TEXTS = {**A, "is_category": True}
+NOTHING: TargetFields = {"name": "", "classes": []}
+RANGED: ColumnFields = {**A, "low": 0.0, "high": 1.0}
+TEXTS: ColumnFields = {**A, "is_category": True}
 
-UNFIT: Mapping[str, tuple[str, Mapping[str, Any]]] = {
+UNFIT: Mapping[str, tuple[str, TaskFields]] = {
     "pca that predicts a number": ("7.1.5", {"model": "pca"}),
     "pca that predicts classes": ("7.1.5", {"model": "pca", "target": {**CLASSES, "name": ""}}),
     "ridge with a setting that it does not take": ("7.1.5", {"settings": {"size": 2}}),
@@ -177,11 +185,9 @@ description.
 """
 
 
-def _add_invalid_case(what: str, changes: Mapping[str, Any], clause: str | None = None) -> None:
+def _add_invalid_case(what: str, changes: TaskFields, clause: str | None = None) -> None:
     def run(t: Trial) -> None:
-        author = t.kit.new_member()
-        body = pack({**to_fields(make_task(t, author)), **changes})
-        check_card_rejected(t, "task", sign_card("task", body, author.key))
+        check_card_rejected(t, "task", make_unchecked_card(t, changes))
 
     semantic = (
         "two columns",
@@ -207,7 +213,7 @@ for _what, (_clause, _changes) in UNFIT.items():
     _add_invalid_case(_what, _changes, _clause)
 
 
-GOOD: Mapping[str, Mapping[str, Any]] = {
+GOOD: Mapping[str, TaskFields] = {
     "classes and ranges": {
         "model": "lda",
         "columns": [{**A, "unit": "°C", "low": -1e300, "high": 1e300}, {**B, "is_gappy": True}],
@@ -222,11 +228,9 @@ GOOD: Mapping[str, Mapping[str, Any]] = {
 }
 
 
-def _add_valid_case(what: str, changes: Mapping[str, Any]) -> None:
+def _add_valid_case(what: str, changes: TaskFields) -> None:
     def run(t: Trial) -> None:
-        author = t.kit.new_member()
-        body = pack({**to_fields(make_task(t, author)), **changes})
-        check_card_forwarded(t, "task", sign_card("task", body, author.key))
+        check_card_forwarded(t, "task", make_unchecked_card(t, changes))
 
     add_case("4.6.1", f"a task with {what} is forwarded", run, profile=RECORDS, level=Level.SHOULD)
 

@@ -12,25 +12,24 @@ import numpy as np
 
 from protocol.cards.task_requirements import DERIVED_COLUMNS
 from protocol.cards.tasks import Column
-from protocol.signed_envelopes import sign_card
 
 from ...case import Level, add_case, case
 from ...fixtures import Kit
 from ...peer_test_harness import Trial
+from ..card_fields import ColumnFields, TargetFields, TaskFields
 from ..dissemination import RECORDS, check_card_forwarded, check_card_ignored
-from ..sample_messages import pack, to_fields
 from ..task_fixtures import OWNER, make_manifest
-from ..tasks import make_task
+from ..tasks import make_unchecked_card
 from .cohort_fixtures import CARD, RANGE, accept_secagg_task, connect_secagg, start_first_cohort
 
 # Task card validation.
 
-A: Final = {"name": "a", "is_gappy": False, "low": -1.0, "high": 1.0}
-NUMBER: Final[Mapping[str, Any]] = {"name": "y", "classes": [], "low": -1.0, "high": 1.0}
+A: Final[ColumnFields] = {"name": "a", "is_gappy": False, "low": -1.0, "high": 1.0}
+NUMBER: Final[TargetFields] = {"name": "y", "classes": [], "low": -1.0, "high": 1.0}
 THREE: Final = {"min_rows": 20, "min_peers": 3}
-NOTHING: Final = {"name": "", "classes": []}
+NOTHING: Final[TargetFields] = {"name": "", "classes": []}
 
-GOOD: Final[Mapping[str, Any]] = {
+GOOD: Final[TaskFields] = {
     "columns": [A],
     "target": NUMBER,
     "privacy": "sums",
@@ -38,7 +37,7 @@ GOOD: Final[Mapping[str, Any]] = {
 }
 """Field overrides for a valid secure aggregation task."""
 
-BAD: Final[Mapping[str, Mapping[str, Any]]] = {
+BAD: Final[Mapping[str, TaskFields]] = {
     "a column has no range": {"columns": [{"name": "a", "is_gappy": False, "low": -1.0}]},
     "the target has no range": {"target": {"name": "y", "classes": []}},
     "the target's range is empty": {"target": {**NUMBER, "low": 1.0}},
@@ -57,17 +56,11 @@ forward such cards.
 """
 
 
-def make_card(t: Trial, **changes: Any) -> bytes:
-    """Return a signed task definition with the given field overrides."""
-    author = t.kit.new_member()
-    return sign_card("task", pack({**to_fields(make_task(t, author)), **changes}), author.key)
-
-
-def _add_ignored_case(what: str, changes: Mapping[str, Any]) -> None:
+def _add_ignored_case(what: str, changes: TaskFields) -> None:
     def run(t: Trial) -> None:
         # Require the capability, since a target without it treats the card as a newer version.
         connect_secagg(t, t.kit.new_member())
-        check_card_ignored(t, "task", make_card(t, **{**GOOD, **changes}))
+        check_card_ignored(t, "task", make_unchecked_card(t, GOOD | changes))
 
     add_case("7.1.12", f"a task in which {what} is ignored without penalty", run, profile=RECORDS)
 
@@ -78,7 +71,7 @@ for _what, _changes in BAD.items():
 
 @case("4.6.1", "a secure aggregation task is forwarded", profile=RECORDS, level=Level.SHOULD)
 def valid_task_forwarded(t: Trial) -> None:
-    check_card_forwarded(t, "task", make_card(t, **GOOD))
+    check_card_forwarded(t, "task", make_unchecked_card(t, GOOD))
 
 
 # Clipping and scaling.
