@@ -4,7 +4,7 @@ aggregate (SPEC 5.9).
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from itertools import combinations
 from typing import Any, Final
 
@@ -15,9 +15,12 @@ from protocol.frames import message_frame
 from protocol.messages import Collect, Entry, Share
 from protocol.secagg import masking
 from protocol.secagg.cohort import Cohort, derive_round_id, member_set_digest
-from protocol.tensors import Manifest, TensorSpec, digest
+from protocol.tensors import Arrays, Manifest, TensorSpec, digest
 
 from .fixtures import Kit
+from .vector_records import (
+    PointVector,
+)
 
 ARRAYS: Final = Manifest(
     (TensorSpec("rows", ()), TensorSpec("sums", (2,)), TensorSpec("squares", (2,)))
@@ -33,19 +36,19 @@ INPUTS: Final = (
 
 MAX_ROWS: Final = 1000
 
-INITIAL_STATES: Final[tuple[Mapping[str, Any], ...]] = (
+INITIAL_STATES: Final[tuple[Arrays, ...]] = (
     {},
     {"step": np.array(3.0), "centres": np.array([[0.5, -0.0], [8.0, 1e-300]])},
 )
 """Example initial states of an aggregation step."""
 
 
-def iter_point_vectors() -> Iterator[dict[str, Any]]:
+def iter_point_vectors() -> Iterator[PointVector]:
     """Yield test vectors that pair the model parameters at the start of a secure aggregation round
     with their expected hash.
     """
     for arrays in INITIAL_STATES:
-        yield {"arrays": arrays, "point": masking.hash_arrays(arrays)}
+        yield PointVector(arrays, masking.hash_arrays(arrays))
 
 
 def iter_aggregation_vectors(kit: Kit) -> Iterator[dict[str, Any]]:

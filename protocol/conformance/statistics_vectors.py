@@ -5,7 +5,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
@@ -33,6 +33,12 @@ from .reference_statistics import (
     derive_moments,
 )
 from .sample_tables import describe_open_task, describe_secure_task, format_table, make_table
+from .vector_records import (
+    SessionMember,
+    SessionStep,
+    SessionVector,
+    StatisticsVector,
+)
 
 DIGITS: Final = 12
 """Significant digits of the statistics. The further ones depend on the order of additions, and so
@@ -40,7 +46,7 @@ on the computer.
 """
 
 
-def iter_statistics_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
+def iter_statistics_vectors(kit: Kit) -> Iterator[StatisticsVector]:
     """Yield a card, a table and its statistics for each model that is computed in one pass over
     numeric features.
     """
@@ -49,22 +55,22 @@ def iter_statistics_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
         table = make_table(model, 13, task.target.classes)
         statistics = compute_statistics(task, table)
         schema = build_manifest(statistics).digest(card_id(card), "statistics")
-        yield {
-            "model": model,
-            "card": card,
-            "csv": format_table(table),
-            "schema": schema,
-            "statistics": _round(statistics),
-        }
+        yield StatisticsVector(
+            model=model,
+            card=card,
+            csv=format_table(table),
+            schema=schema,
+            statistics=_round(statistics),
+        )
 
 
-def iter_session_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
+def iter_session_vectors(kit: Kit) -> Iterator[SessionVector]:
     for model in ("ridge", "lda"):
         for has_single_words in (True, False):
             yield _build_session(kit, model, has_single_words)
 
 
-def _build_session(kit: Kit, model: str, has_single_words: bool) -> dict[str, Any]:
+def _build_session(kit: Kit, model: str, has_single_words: bool) -> SessionVector:
     identities = sorted(
         [kit.founder, kit.target, kit.peer("guest")], key=lambda identity: identity.peer
     )
@@ -80,12 +86,20 @@ def _build_session(kit: Kit, model: str, has_single_words: bool) -> dict[str, An
         for index, peer in enumerate(peers, 1)
     }
 
+    first_inputs = [
+        encode_first_input(task, table, has_single_words=has_single_words) for table in tables
+    ]
+    moments = derive_moments(task, decode_power_sums(task, np.sum(first_inputs, axis=0)))
+    fractional_bits = None
+    if has_single_words:
+        fractional_bits = masking.fractional_bits("statistics", 1, sum(map(len, tables)))
+
     account = Account((scope,), Stage.PROTECTED, 0, ())
     offer = Offer(scope, Status.READY, 0, (), is_fresh=True, attendance=Attendance((), (), ()))
     version = Version(scope, 1, task.quorum, peers, bytes(range(len(peers))))
     permit = Plan(version, dict.fromkeys(peers, Role.NEW)).digest(scope, 0)
     cohort = Cohort(1, peers[0], peers)
-    members: list[dict[str, Any]] = []
+    members = []
     for identity, table in zip(identities, tables, strict=True):
         key = keys[identity.peer]
         entry = Entry(
@@ -96,54 +110,44 @@ def _build_session(kit: Kit, model: str, has_single_words: bool) -> dict[str, An
             key.public_key().public_bytes_raw(),
             permit=permit,
         )
-        member: dict[str, Any] = {
-            "peer": identity.peer,
-            "csv": format_table(table),
-            "statements": [
+        member = SessionMember(
+            peer=identity.peer,
+            csv=format_table(table),
+            statements=[
                 sign_statement(identity, account, 1),
                 sign_statement(identity, offer, 2),
             ],
-            "seed": key.private_bytes_raw(),
-            "entry": message_frame(entry),
-        }
+            seed=key.private_bytes_raw(),
+            entry=message_frame(entry),
+            statistics=_round(compute_statistics(task, table, moments)),
+        )
         members.append(member)
 
-    first_inputs = [
-        encode_first_input(task, table, has_single_words=has_single_words) for table in tables
-    ]
-    moments = derive_moments(task, decode_power_sums(task, np.sum(first_inputs, axis=0)))
-    fractional_bits = None
-    if has_single_words:
-        fractional_bits = masking.fractional_bits("statistics", 1, sum(map(len, tables)))
-    second_inputs = []
-    for member, table in zip(members, tables, strict=True):
-        statistics = _round(compute_statistics(task, table, moments))
-        member["statistics"] = statistics
-        second_inputs.append(encode_second_input(statistics, fractional_bits))
+    second_inputs = [encode_second_input(member.statistics, fractional_bits) for member in members]
 
     roster = cohort.digest(scope)
     first = Collect(b"x" * 16, scope, roster, "statistics", 0, masking.NO_POINT)
     second = Collect(
         b"y" * 16, scope, roster, "statistics", 1, masking.hash_arrays({"moments": moments})
     )
-    return {
-        "model": model,
-        "card": card,
-        "members": members,
-        "version": version.encode(),
-        "version_id": version.id,
-        "permit": permit,
-        "roster": roster,
-        "moments": moments,
-        "fractional_bits": fractional_bits,
-        "steps": [_build_step(first, first_inputs, keys), _build_step(second, second_inputs, keys)],
-        "result": _round(compute_result(task, tables)),
-    }
+    return SessionVector(
+        model=model,
+        card=card,
+        members=members,
+        version=version.encode(),
+        version_id=version.id,
+        permit=permit,
+        roster=roster,
+        moments=moments,
+        fractional_bits=fractional_bits,
+        steps=[_build_step(first, first_inputs, keys), _build_step(second, second_inputs, keys)],
+        result=_round(compute_result(task, tables)),
+    )
 
 
 def _build_step(
     request: Collect, inputs: list[FixedPointVector], keys: Mapping[PeerId, X25519PrivateKey]
-) -> dict[str, Any]:
+) -> SessionStep:
     aggregation_id = derive_round_id(request.roster, request.part, request.step, request.point)
     masked = []
     for peer, words in zip(keys, inputs, strict=True):
@@ -153,14 +157,14 @@ def _build_step(
             if other != peer
         }
         masked.append(masking.mask_input(words, aggregation_id, peer, secrets))
-    return {
-        "point": request.point,
-        "id": aggregation_id,
-        "collect": message_frame(request),
-        "inputs": [words.astype("<i8").tobytes() for words in inputs],
-        "masked": masked,
-        "total": np.sum(inputs, axis=0).astype("<i8").tobytes(),
-    }
+    return SessionStep(
+        point=request.point,
+        id=aggregation_id,
+        collect=message_frame(request),
+        inputs=[words.astype("<i8").tobytes() for words in inputs],
+        masked=masked,
+        total=np.sum(inputs, axis=0).astype("<i8").tobytes(),
+    )
 
 
 def _round(statistics: Arrays) -> Arrays:

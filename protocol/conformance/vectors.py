@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, Final
 
+import msgspec
 import numpy as np
 
 from protocol.audit_checkpoints import HEAD, LogHead, sign_checkpoint
@@ -38,15 +39,47 @@ from protocol.membership.peer_records import PeerRecord, open_record, sign_recor
 from protocol.membership.revocations import REVOCATION, RevocationBody, Revocations
 from protocol.messages import CHUNK_TYPE, Done, Join, Joined, Message, Ping, Witness, decode_message
 from protocol.signed_envelopes import Signed, card_id, open_card, sign_card
-from protocol.tensors import BadTensor, Manifest, TensorSpec, chunks, decode, digest, encode
+from protocol.tensors import (
+    Array,
+    Arrays,
+    BadTensor,
+    Manifest,
+    TensorSpec,
+    chunks,
+    decode,
+    digest,
+    encode,
+)
 from protocol.wire import Structure, WireError
 from protocol.wire import decode as decode_structure
 
 from .cases import weak_keys
+from .cases.card_fields import TaskFields
+from .cases.onehot_and_date_features import ICU, MONDAY, OTHER
 from .cases.sample_messages import iter_malformed, pack, sample_messages, to_fields
 from .fixtures import ROWS, STATISTICS, Kit
 from .secagg_vectors import iter_aggregation_vectors, iter_point_vectors
 from .statistics_vectors import iter_session_vectors, iter_statistics_vectors
+from .vector_records import (
+    ArraySpec,
+    CardVector,
+    ChunkEvent,
+    ClosedEvent,
+    ConnectionEvent,
+    ConnectionStep,
+    ConnectionVector,
+    ExchangeStep,
+    ExchangeVector,
+    GreetedEvent,
+    Int8Vector,
+    MemberIdentity,
+    MessageEvent,
+    PayloadVector,
+    RefusedPayload,
+    RefusedStructure,
+    RevocationVector,
+    StructureVector,
+)
 
 MADE_AT: Final = 1_800_000_000
 
@@ -86,7 +119,7 @@ ABOUT: Final[Mapping[str, str]] = {
 def generate_vectors() -> dict[str, bytes]:
     """Generate all vector files and return their contents keyed by file name."""
     kit = Kit(MADE_AT, SEED)
-    content: dict[str, Any] = {
+    content = {
         "index.json": {"protocol": 1, "made_at": MADE_AT, "files": dict(ABOUT)},
         "structures.json": list(_structure_vectors(kit)),
         "refused.json": list(_malformed_vectors(kit)),
@@ -103,43 +136,37 @@ def generate_vectors() -> dict[str, bytes]:
         "statistics.json": list(iter_statistics_vectors(kit)),
         "sessions.json": list(iter_session_vectors(kit)),
     }
-    return {
-        name: json.dumps(_to_json(value), indent=1, ensure_ascii=False).encode() + b"\n"
-        for name, value in content.items()
-    }
+    return {name: _encode_file(value) for name, value in content.items()}
 
 
-def _to_json(value: Any) -> Any:
-    match value:
-        case bytes():
-            return value.hex()
-        case Mapping():
-            return {name: _to_json(v) for name, v in value.items()}
-        case list() | tuple():
-            return [_to_json(v) for v in value]
-        case np.ndarray():
-            return value.tolist()
-    return value
+def _encode_file(content: object) -> bytes:
+    plain = msgspec.to_builtins(content, builtin_types=(bytes,), enc_hook=_convert_array)
+    text = json.dumps(plain, indent=1, ensure_ascii=False, default=bytes.hex)
+    return text.encode() + b"\n"
+
+
+def _convert_array(array: Array) -> Any:
+    return array.tolist()
 
 
 # Structures.
 
 
-def _structure_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
+def _structure_vectors(kit: Kit) -> Iterator[StructureVector]:
     for kind, message in sample_messages(kit).items():
-        yield {
-            "structure": kind.__name__,
-            "fields": to_fields(message),
-            "bytes": message.encode(),
-            "frame": message_frame(message),
-        }
+        yield StructureVector(
+            structure=kind.__name__,
+            fields=to_fields(message),
+            encoded=message.encode(),
+            frame=message_frame(message),
+        )
     witness = Witness(card=sign_checkpoint(_CHECKPOINT, kit.target.key))
-    yield {
-        "structure": "Witness",
-        "fields": to_fields(witness),
-        "bytes": witness.encode(),
-        "frame": message_frame(witness),
-    }
+    yield StructureVector(
+        structure="Witness",
+        fields=to_fields(witness),
+        encoded=witness.encode(),
+        frame=message_frame(witness),
+    )
     others: list[Structure] = [
         kit.task,
         RevocationBody(kit.target.peer, MADE_AT),
@@ -147,26 +174,24 @@ def _structure_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
         _CHECKPOINT,
     ]
     for other in others:
-        yield {
-            "structure": type(other).__name__,
-            "fields": to_fields(other),
-            "bytes": other.encode(),
-        }
+        yield StructureVector(
+            structure=type(other).__name__, fields=to_fields(other), encoded=other.encode()
+        )
 
 
-def _malformed_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
+def _malformed_vectors(kit: Kit) -> Iterator[RefusedStructure]:
     for kind, message in sample_messages(kit).items():
         for clause, wrong, payload in iter_malformed(message):
             try:
                 decode_message(kind.TYPE, payload)
             except WireError as fault:
-                yield {
-                    "structure": kind.__name__,
-                    "bytes": payload,
-                    "wrong": wrong,
-                    "fault": type(fault).__name__,
-                    "clause": clause,
-                }
+                yield RefusedStructure(
+                    structure=kind.__name__,
+                    encoded=payload,
+                    wrong=wrong,
+                    fault=type(fault).__name__,
+                    clause=clause,
+                )
             else:
                 raise AssertionError(f"{kind.__name__}: {wrong} was taken")
 
@@ -174,7 +199,7 @@ def _malformed_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
 # Connections.
 
 
-def _connection_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
+def _connection_vectors(kit: Kit) -> Iterator[ConnectionVector]:
     hello = message_frame(kit.hello())
     ping = message_frame(Ping())
     done = message_frame(Done(xid=b"x" * 16))
@@ -235,39 +260,33 @@ def _connection_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
         yield _record_connection(kit, side, name, pieces)
 
 
-def _record_connection(kit: Kit, side: str, name: str, pieces: list[bytes]) -> dict[str, Any]:
+def _record_connection(kit: Kit, side: str, name: str, pieces: list[bytes]) -> ConnectionVector:
     hello = kit.hello(agent="reference") if side != "joiner" else None
     connection = Connection(
         side in ("listener", "door"), hello, is_member=side in ("listener", "dialer")
     )
-    steps: list[dict[str, Any]] = [{"receives": b"", "events": [], "sends": connection.start(0.0)}]
+    steps = [ConnectionStep(receives=b"", events=[], sends=connection.start(0.0))]
     for piece in pieces:
         events, sends = connection.receive(piece, 1.0)
-        steps.append({"receives": piece, "events": [_event(e) for e in events], "sends": sends})
+        steps.append(
+            ConnectionStep(receives=piece, events=[_event(e) for e in events], sends=sends)
+        )
     message = message_frame(hello) if hello is not None else b""
-    return {
-        "side": side,
-        "name": name,
-        "says": message,
-        "steps": steps,
-        "state": connection.state.name,
-    }
+    return ConnectionVector(
+        side=side, name=name, says=message, steps=steps, state=connection.state.name
+    )
 
 
-def _event(event: Any) -> dict[str, Any]:
+def _event(event: Any) -> ConnectionEvent:
     match event:
         case HelloReceived(hello):
-            return {"event": "greeted", "versions": list(hello.versions)}
+            return GreetedEvent(hello.versions)
         case MessageReceived(message):
-            return {
-                "event": "message",
-                "structure": type(message).__name__,
-                "fields": to_fields(message),
-            }
+            return MessageEvent(type(message).__name__, to_fields(message))
         case ChunkReceived(xid, data):
-            return {"event": "chunk", "xid": xid, "data": data}
+            return ChunkEvent(xid, data)
         case Closed(code, by_us, _):
-            return {"event": "closed", "code": int(code), "by_us": by_us}
+            return ClosedEvent(int(code), by_us)
     raise AssertionError(event)
 
 
@@ -294,16 +313,16 @@ MANIFESTS: Final[Mapping[str, tuple[str, Manifest]]] = {
 }
 
 
-def _specs(manifest: Manifest) -> list[dict[str, Any]]:
-    return [{"name": s.name, "shape": list(s.shape), "rule": s.rule} for s in manifest.tensors]
+def _specs(manifest: Manifest) -> list[ArraySpec]:
+    return [ArraySpec(s.name, s.shape, s.rule) for s in manifest.tensors]
 
 
-def _values(manifest: Manifest, seed: int) -> dict[str, Any]:
+def _values(manifest: Manifest, seed: int) -> Arrays:
     rng = np.random.Generator(np.random.PCG64(seed))
     return {s.name: np.round(rng.normal(size=s.shape) * 8, 3) for s in manifest.tensors}
 
 
-def _payload_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
+def _payload_vectors(kit: Kit) -> Iterator[PayloadVector]:
     for number, (name, (part, manifest)) in enumerate(MANIFESTS.items()):
         sets = {
             "drawn": _values(manifest, number),
@@ -315,23 +334,21 @@ def _payload_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
         for which, values in sets.items():
             for encoding in ("f64", "f32", "f16", "int8"):
                 payload = encode(manifest, values, encoding, 1)
-                yield {
-                    "name": f"{name}: {which}",
-                    "task": kit.task_id,
-                    "part": part,
-                    "arrays": _specs(manifest),
-                    "schema": manifest.digest(kit.task_id, part),
-                    "values": [np.asarray(values[s.name]).tolist() for s in manifest.tensors],
-                    "encoding": encoding,
-                    "payload": payload,
-                    "digest": digest(payload),
-                    "decoded": [
-                        np.asarray(v).tolist() for v in decode(manifest, payload, encoding).values()
-                    ],
-                }
+                yield PayloadVector(
+                    name=f"{name}: {which}",
+                    task=kit.task_id,
+                    part=part,
+                    arrays=_specs(manifest),
+                    schema=manifest.digest(kit.task_id, part),
+                    values=[values[s.name] for s in manifest.tensors],
+                    encoding=encoding,
+                    payload=payload,
+                    digest=digest(payload),
+                    decoded=list(decode(manifest, payload, encoding).values()),
+                )
 
 
-def _refused_payloads() -> Iterator[dict[str, Any]]:
+def _refused_payloads() -> Iterator[RefusedPayload]:
     manifest = Manifest((TensorSpec("v", (3,)),))
     numbers = np.array([1.0, -2.0, 0.5])
     nan, infinite = float("nan"), float("inf")
@@ -355,12 +372,9 @@ def _refused_payloads() -> Iterator[dict[str, Any]]:
         try:
             decode(manifest, payload, encoding)
         except BadTensor:
-            yield {
-                "arrays": _specs(manifest),
-                "encoding": encoding,
-                "payload": payload,
-                "wrong": wrong,
-            }
+            yield RefusedPayload(
+                arrays=_specs(manifest), encoding=encoding, payload=payload, wrong=wrong
+            )
         else:
             raise AssertionError(f"{wrong} was taken")
 
@@ -368,7 +382,7 @@ def _refused_payloads() -> Iterator[dict[str, Any]]:
 _ENCODINGS: Final = ("f64", "f32", "f16", "int8")
 
 
-def _int8() -> Iterator[dict[str, Any]]:
+def _int8() -> Iterator[Int8Vector]:
     for values in (
         [1.0, -0.5, 0.25],
         [0.0, 0.0],
@@ -380,20 +394,20 @@ def _int8() -> Iterator[dict[str, Any]]:
         payload = encode(Manifest((TensorSpec("v", numbers.shape),)), {"v": numbers}, "int8", 1)
         scale = float(np.frombuffer(payload[:4], "<f4")[0])
         steps = numbers / scale if scale else np.zeros_like(numbers)
-        yield {
-            "values": values,
-            "scale": scale,
-            "scale_bytes": payload[:4],
-            "down": np.floor(steps).astype(int).tolist(),
-            "up": np.ceil(steps).astype(int).tolist(),
-            "p_up": (steps - np.floor(steps)).tolist(),
-        }
+        yield Int8Vector(
+            values=values,
+            scale=scale,
+            scale_bytes=payload[:4],
+            down=np.floor(steps).astype(int).tolist(),
+            up=np.ceil(steps).astype(int).tolist(),
+            p_up=(steps - np.floor(steps)).tolist(),
+        )
 
 
 # Signed cards and identities.
 
 
-def _card_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
+def _card_vectors(kit: Kit) -> Iterator[CardVector]:
     root_key = kit.founder.root_key
     assert root_key is not None
     me, revoked = kit.new_member(), RevocationBody(kit.new_member().peer, MADE_AT)
@@ -405,7 +419,7 @@ def _card_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
     }
     for kind, card in good.items():
         signer, body = open_card(kind, card)
-        yield {"kind": kind, "card": card, "id": card_id(card), "signer": signer, "body": body}
+        yield CardVector(kind=kind, card=card, id=card_id(card), signer=signer, body=body)
         signed = decode_structure(Signed, card)
         flipped = bytes([signed.signature[0] ^ 1]) + signed.signature[1:]
         yield _bad_card(
@@ -423,55 +437,36 @@ def _card_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
                 f"a key that anybody can sign for: {what}",
                 weak_keys.forge_card(kind, signed.body, key),
             )
-    for what, changes in _IGNORED.items():
-        card = sign_card(TASK, pack({**to_fields(kit.task), **changes}), kit.founder.key)
-        yield {"kind": TASK, "card": card, "ignored": what}
+    for what, fields in _IGNORED.items():
+        card = sign_card(TASK, pack({**to_fields(kit.task), **fields}), kit.founder.key)
+        yield CardVector(kind=TASK, card=card, ignored=what)
     for what, (kind, changes) in _NEWER.items():
         message = decode_structure(BODIES[kind], open_card(kind, good[kind])[1])
         body = pack({**to_fields(message), **changes})
         card = sign_card(
             kind, body, {"record": me.key, "task": kit.founder.key, REVOCATION: root_key}[kind]
         )
-        yield {
-            "kind": kind,
-            "card": card,
-            "id": card_id(card),
-            "signer": open_card(kind, card)[0],
-            "body": body,
-            "later": what,
-        }
+        yield CardVector(
+            kind=kind,
+            card=card,
+            id=card_id(card),
+            signer=open_card(kind, card)[0],
+            body=body,
+            later=what,
+        )
 
 
 _CHECKPOINT: Final = LogHead(812, bytes(range(32)), MADE_AT)
 """An example audit log checkpoint."""
 
-_ONE_HOT: Final[Mapping[str, Any]] = {
-    "name": "ward: ICU",
-    "is_gappy": False,
-    "source": "ward",
-    "texts": ["ICU"],
-}
-_OTHER: Final[Mapping[str, Any]] = {
-    **_ONE_HOT,
-    "name": "ward: other",
-    "texts": ["ICU", "Surgery", ""],
-    "is_other": True,
-}
-_MONDAY: Final[Mapping[str, Any]] = {
-    "name": "booked: monday",
-    "is_gappy": True,
-    "source": "booked",
-    "part": "monday",
-}
-
-_IGNORED: Final[Mapping[str, Mapping[str, Any]]] = {
-    "a made column, and no need": {"columns": [_ONE_HOT]},
+_IGNORED: Final[Mapping[str, TaskFields]] = {
+    "a made column, and no need": {"columns": [ICU]},
     "a column made of one text twice": {
-        "columns": [{**_ONE_HOT, "texts": ["ICU", "ICU"]}],
+        "columns": [{**ICU, "texts": ["ICU", "ICU"]}],
         "needs": [DERIVED_COLUMNS],
     },
     "a column made of the target": {
-        "columns": [{**_ONE_HOT, "source": "y"}],
+        "columns": [{**ICU, "source": "y"}],
         "needs": [DERIVED_COLUMNS],
     },
 }
@@ -484,20 +479,20 @@ _NEWER: Final[Mapping[str, tuple[str, Mapping[str, Any]]]] = {
     "a need": ("task", {"needs": ["to-fly"]}),
     "columns made of texts and dates": (
         "task",
-        {"columns": [_ONE_HOT, _OTHER, _MONDAY], "needs": [DERIVED_COLUMNS]},
+        {"columns": [ICU, OTHER, MONDAY], "needs": [DERIVED_COLUMNS]},
     ),
 }
 
 
-def _bad_card(kind: str, wrong: str, card: bytes) -> dict[str, Any]:
+def _bad_card(kind: str, wrong: str, card: bytes) -> CardVector:
     try:
         open_card(kind, card)
     except WireError as fault:
-        return {"kind": kind, "card": card, "wrong": wrong, "fault": type(fault).__name__}
+        return CardVector(kind=kind, card=card, wrong=wrong, fault=type(fault).__name__)
     raise AssertionError(f"{wrong} was taken")
 
 
-def _revocations(kit: Kit) -> Iterator[dict[str, Any]]:
+def _revocations(kit: Kit) -> Iterator[RevocationVector]:
     root_key, inviter = kit.founder.root_key, kit.inviter("revoked")
     assert root_key is not None
     assert inviter.authority_key is not None
@@ -521,13 +516,9 @@ def _revocations(kit: Kit) -> Iterator[dict[str, Any]]:
         for card in cards:
             state.add(card)
         kept = sorted(card_id(card) for card in state.cards())
-        yield {
-            "name": name,
-            "root": kit.founder.root,
-            "cards": cards,
-            "kept": kept,
-            "digest": state.digest(),
-        }
+        yield RevocationVector(
+            name=name, root=kit.founder.root, cards=cards, kept=kept, digest=state.digest()
+        )
 
 
 def _invite(kit: Kit) -> Invite:
@@ -558,16 +549,16 @@ def _identity(kit: Kit) -> dict[str, Any]:
     }
 
 
-def _member(member: Identity) -> dict[str, Any]:
-    return {
-        "seed": seed_of(member.key),
-        "key": raw_public_key(member.key),
-        "peer": member.peer,
-        "short": format_short_id(member.peer),
-        "leaf": member.leaf,
-        "inviter": member.inviter,
-        "authority": member.authority,
-    }
+def _member(member: Identity) -> MemberIdentity:
+    return MemberIdentity(
+        seed=seed_of(member.key),
+        key=raw_public_key(member.key),
+        peer=member.peer,
+        short=format_short_id(member.peer),
+        leaf=member.leaf,
+        inviter=member.inviter,
+        authority=member.authority,
+    )
 
 
 def _record(kit: Kit) -> PeerRecord:
@@ -586,8 +577,7 @@ class _Side:
     """
 
     epoch_: Epoch
-    arrays: dict[str, Any]
-    steps: list[dict[str, Any]] = field(default_factory=list)
+    arrays: Arrays
 
     def offer(self, subject: Subject) -> Offer:
         payload = encode(STATISTICS, self.arrays, "f64", None)
@@ -601,7 +591,7 @@ class _Side:
         return None
 
 
-def _exchange_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
+def _exchange_vectors(kit: Kit) -> Iterator[ExchangeVector]:
     me, other = kit.founder.peer, kit.target.peer
     epoch, subject, xid = Epoch(7, me), Subject(kit.task_id, "statistics"), b"x" * 16
     theirs = ((3.0, 1.0, -2.0), (0.0, -1.0, 1.0))
@@ -616,7 +606,7 @@ def _exchange_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
         ("with a share of three quarters", False, shared),
     )
     for name, is_resolved, planned in kinds:
-        steps: list[dict[str, Any]] = []
+        steps: list[ExchangeStep] = []
         machines = {
             "initiator": Exchanges(me, sides["initiator"], {}, {}),
             "responder": Exchanges(other, sides["responder"], {}, {}),
@@ -631,7 +621,8 @@ def _exchange_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
             for step, message, chunk in _steps(who, effect):
                 steps.append(step)
                 if isinstance(message, Done) and lost:
-                    step["is_lost"], lost = True, False
+                    steps[-1] = msgspec.structs.replace(step, is_lost=True)
+                    lost = False
                     pending += [("initiator", e) for e in machines["initiator"].link_lost(1)]
                     machines["responder"].link_lost(1)
                     pending += [("initiator", e) for e in machines["initiator"].resolve(2, other)]
@@ -643,48 +634,35 @@ def _exchange_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
                 if chunk is not None:
                     pending += [(to, e) for e in machines[to].receive_chunk(link, xid, chunk, 0.0)]
         state = {who: encode(STATISTICS, side.arrays, "f64", None) for who, side in sides.items()}
-        yield {
-            "name": name,
-            "task": kit.task_id,
-            "arrays": _specs(STATISTICS),
-            "initiator": me,
-            "responder": other,
-            "held": state,
-            "share": planned.share if planned else 0.5,
-            "steps": steps,
-        }
+        yield ExchangeVector(
+            name=name,
+            task=kit.task_id,
+            arrays=_specs(STATISTICS),
+            initiator=me,
+            responder=other,
+            held=state,
+            share=planned.share if planned else 0.5,
+            steps=steps,
+        )
 
 
-def _steps(
-    who: str, effect: Effect
-) -> Iterator[tuple[dict[str, Any], Message | None, bytes | None]]:
+def _steps(who: str, effect: Effect) -> Iterator[tuple[ExchangeStep, Message | None, bytes | None]]:
+    """Yield each step of an effect, with the message or the chunk that reaches the other side."""
     match effect:
         case SendMessage(_, message, _):
-            yield (
-                {"from": who, "says": type(message).__name__, "frame": message_frame(message)},
-                message,
-                None,
-            )
+            step = ExchangeStep(who, says=type(message).__name__, frame=message_frame(message))
+            yield step, message, None
         case SendPayload(_, xid, payload, _):
             for piece in chunks(xid, payload):
-                yield (
-                    {"from": who, "says": "chunk", "frame": encode_frame(CHUNK_TYPE, piece)},
-                    None,
-                    piece[16:],
-                )
+                step = ExchangeStep(who, says="chunk", frame=encode_frame(CHUNK_TYPE, piece))
+                yield step, None, piece[16:]
         case Prepared(xid, _, _, _, delta):
-            yield (
-                {"from": who, "makes_durable": "xid and delta", "xid": xid, "delta": _delta(delta)},
-                None,
-                None,
-            )
+            step = ExchangeStep(who, makes_durable="xid and delta", xid=xid, delta=_delta(delta))
+            yield step, None, None
         case UpdateCommitted(xid, _, _, delta, is_initiator):
             what = "delta added, xid forgotten" if is_initiator else "delta added, xid remembered"
-            yield (
-                {"from": who, "makes_durable": what, "xid": xid, "delta": _delta(delta)},
-                None,
-                None,
-            )
+            step = ExchangeStep(who, makes_durable=what, xid=xid, delta=_delta(delta))
+            yield step, None, None
 
 
 def _delta(arrays: Any) -> bytes:
