@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 import numpy as np
 from cryptography import x509
@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from protocol.backward_compat import LATER_CARDS
-from protocol.cards.tasks import Column, Target, Task, Thresholds
+from protocol.cards.tasks import Column, Settings, Target, Task, Thresholds
 from protocol.membership.identity import (
     Identity,
     found_network,
@@ -30,7 +30,7 @@ from protocol.membership.identity import (
 from protocol.membership.peer_records import PeerRecord, sign_record
 from protocol.messages import Hello
 from protocol.signed_envelopes import card_id, sign_card
-from protocol.tensors import Manifest, TensorSpec
+from protocol.tensors import Arrays, Manifest, TensorSpec
 
 ROWS: Final = ((1.0, -2.0, 3.0), (0.5, 4.0, -1.0), (-1.5, 0.25, 2.0), (2.0, 1.0, 0.0))
 """The target's training rows (features a and b, label y). Their sums are exact in binary64 in any
@@ -58,6 +58,22 @@ in a short time.
 """
 
 TASK_NAME: Final = "conformance"
+
+
+class TaskChanges(TypedDict, total=False):
+    """The keyword arguments with which `Kit.make_task` varies the default task."""
+
+    model: str
+    columns: tuple[Column, ...]
+    target: Target
+    settings: Settings
+    privacy: str
+    thresholds: Thresholds
+    needs: tuple[str, ...]
+    updates: str
+    is_evaluated: bool
+    is_extensible: bool
+    wait_for_absent: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,9 +264,7 @@ class Kit:
         return self.default_part.schema
 
     @staticmethod
-    def statistics(
-        rows: Sequence[Sequence[float]] = ROWS, starter: float = 0.0
-    ) -> Mapping[str, Any]:
+    def statistics(rows: Sequence[Sequence[float]] = ROWS, starter: float = 0.0) -> Arrays:
         """Compute the sufficient statistics of rows that list the features followed by the label
         (SPEC 7.3.3).
         """

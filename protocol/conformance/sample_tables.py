@@ -14,6 +14,8 @@ from protocol.cards.tasks import Column, Settings, Target, Thresholds
 from protocol.model_registry import KINDS
 from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S
 
+from .fixtures import TaskChanges
+
 Table = list[dict[str, Any]]
 """Rows that map column names to numbers, texts, or None for a blank."""
 
@@ -79,7 +81,7 @@ def make_numeric_table(seed: str, n_rows: int, magnitudes: Sequence[float]) -> T
     return table
 
 
-def describe_open_task(model: str) -> dict[str, Any]:
+def describe_open_task(model: str) -> TaskChanges:
     """Return the fields of an open task on the tables of `make_table`. Its classes are sorted
     neither by value nor as text.
     """
@@ -88,7 +90,12 @@ def describe_open_task(model: str) -> dict[str, Any]:
         "estimates": Target("y", ()),
     }
     target = targets.get(KINDS[model].does, Target("", ()))
-    fields = {"model": model, "columns": COLUMNS, "target": target, "needs": (DERIVED_COLUMNS,)}
+    fields: TaskChanges = {
+        "model": model,
+        "columns": COLUMNS,
+        "target": target,
+        "needs": (DERIVED_COLUMNS,),
+    }
     if model in ("multinomial-nb", "bernoulli-nb"):
         # These models exclude negative values.
         fields["columns"] = tuple(column for column in COLUMNS if column.name != "drift")
@@ -98,7 +105,7 @@ def describe_open_task(model: str) -> dict[str, Any]:
     return fields
 
 
-def describe_secure_task(model: str) -> dict[str, Any]:
+def describe_secure_task(model: str) -> TaskChanges:
     """Return the fields of the same task in the format that `chinwag task new` gives three or more
     devices.
     """

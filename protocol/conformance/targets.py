@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from queue import Empty, Queue
 from threading import RLock, Thread
-from typing import IO, Any, Final, Protocol
+from typing import IO, Final, Protocol
 
 from .transports import describe_error, write_accept_args
 from .verdicts import SetupFailed
@@ -111,6 +111,15 @@ class Program:
         return [*self.command, str(folder), "--once", "--join"]
 
 
+@dataclass(frozen=True, slots=True)
+class _Event:
+    """A line in which a program reports that it is listening, or has carried out a command."""
+
+    name: str
+    refusal: str | None
+    link: str | None
+
+
 class ProgramTarget:
     """A process that reads its owner's commands from standard input, and answers with lines of
     JSON.
@@ -124,7 +133,7 @@ class ProgramTarget:
         for address in dial:
             self._argv += ["--dial", address]
         self._process: subprocess.Popen[bytes] | None = None
-        self._events: Queue[dict[str, Any] | None] = Queue()
+        self._events: Queue[_Event | None] = Queue()
         self._reader: Thread | None = None
         self._crash: str | None = None
         self._lock = RLock()  # Cases that run in the background give commands too.
@@ -194,14 +203,14 @@ class ProgramTarget:
         if action == "accept":
             task, path, share = write_accept_args(str(self._folder), *arguments)
             arguments = (task, Path(path).name, share)
-        refusal = self._give_command(action, *arguments).get("but")
+        refusal = self._give_command(action, *arguments).refusal
         return None if refusal is None else f"the target cannot {action}: {refusal}"
 
     def invite(self, may_invite: bool) -> str | None:
-        link = self._give_command("inviter" if may_invite else "invite").get("link")
+        link = self._give_command("inviter" if may_invite else "invite").link
         return None if link is None else str(link)
 
-    def _give_command(self, *words: str) -> dict[str, Any]:
+    def _give_command(self, *words: str) -> _Event:
         with self._lock:
             if self._process is None or self._process.stdin is None:
                 raise SetupFailed("the target is not running")
@@ -210,7 +219,7 @@ class ProgramTarget:
                 self._process.stdin.flush()
             return self._await_event("done", f"handling {words[0]}")
 
-    def _await_event(self, name: str, activity: str) -> dict[str, Any]:
+    def _await_event(self, name: str, activity: str) -> _Event:
         deadline = time.monotonic() + REPLY_TIMEOUT_S
         while True:
             try:
@@ -224,10 +233,10 @@ class ProgramTarget:
                 tail = read_log_tail(self._log)
                 self._crash = f"the target exited while {activity}. {tail}".strip()
                 raise SetupFailed(self._crash)
-            if event["event"] == name:
+            if event.name == name:
                 return event
 
-    def _read_output(self, output: IO[bytes], events: Queue[dict[str, Any] | None]) -> None:
+    def _read_output(self, output: IO[bytes], events: Queue[_Event | None]) -> None:
         """Copy the target's output to its log, and queue its answers. None marks the end."""
         with output, self._log.open("ab", buffering=0) as log:
             for line in output:
@@ -235,5 +244,5 @@ class ProgramTarget:
                 with suppress(ValueError):
                     event = json.loads(line)
                     if isinstance(event, dict) and event.get("event") in ("listening", "done"):
-                        events.put(event)
+                        events.put(_Event(event["event"], event.get("but"), event.get("link")))
         events.put(None)

@@ -28,7 +28,7 @@ from protocol.messages import (
     Refuse,
     Resolve,
 )
-from protocol.tensors import chunks, decode, encode
+from protocol.tensors import Arrays, chunks, decode, encode
 
 from ..case import case
 from ..fixtures import STATISTICS, Kit
@@ -60,7 +60,7 @@ class AnsweredProposal:
     trial: Trial
     wire: Wire
     proposal: Propose
-    ours: dict[str, Any]
+    ours: Arrays
 
     @property
     def payload(self) -> bytes:
@@ -86,7 +86,7 @@ class AnsweredProposal:
         for piece in chunks(self.proposal.xid, self.payload if payload is None else payload):
             self.wire.send(encode_frame(CHUNK_TYPE, piece))
 
-    def receive_state(self) -> dict[str, Any]:
+    def receive_state(self) -> Arrays:
         """Receive the tested peer's statistics in this averaging exchange, verify their hash and
         return the decoded arrays.
         """
@@ -95,7 +95,7 @@ class AnsweredProposal:
             raise Failed("the payload does not match the digest in PROPOSE")
         return dict(decode(STATISTICS, payload, "f64"))
 
-    def run_until_commit(self) -> dict[str, Any]:
+    def run_until_commit(self) -> Arrays:
         """Accept the tested peer's averaging proposal, swap arrays and verify its commit request
         without answering it.
 
@@ -151,7 +151,7 @@ def start_responding(t: Trial, wire: Wire | None = None) -> AnsweredProposal:
     return AnsweredProposal(t, wire, second, dict(Kit.statistics(ROWS, starter=1.0)))
 
 
-def peek_next_state(exchange: AnsweredProposal) -> dict[str, Any]:
+def peek_next_state(exchange: AnsweredProposal) -> Arrays:
     """Read the tested peer's current statistics without changing them, by accepting its next
     averaging proposal and then aborting.
     """

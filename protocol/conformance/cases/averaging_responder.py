@@ -25,6 +25,7 @@ from protocol.messages import (
     Refuse,
     Resolve,
 )
+from protocol.tensors import Arrays
 
 from ..case import Level, add_case, case
 from ..peer_test_harness import Trial, Wire
@@ -34,7 +35,7 @@ from .exchange_fixtures import ScriptedExchange, check_arrays_close, make_exchan
 EXCHANGE: Final = "exchange"
 
 
-def check_unchanged(exchange: ScriptedExchange, before: dict[str, Any]) -> None:
+def check_unchanged(exchange: ScriptedExchange, before: Arrays) -> None:
     check_arrays_close(exchange.peek_as_new_peer(), before, "the state must be unchanged")
 
 

@@ -11,7 +11,7 @@ import numpy as np
 
 from protocol.cards.tasks import Column, Settings, Target, Thresholds
 from protocol.messages import Accept, Refuse
-from protocol.tensors import Manifest, TensorSpec
+from protocol.tensors import Arrays, Manifest, TensorSpec
 
 from ..case import case
 from ..fixtures import ROWS, Kit
@@ -37,7 +37,7 @@ def make_statistics_exchange(fixture: TaskFixture, **about: Any) -> ScriptedExch
     )
 
 
-def complete_exchange(exchange: ScriptedExchange) -> dict[str, Any]:
+def complete_exchange(exchange: ScriptedExchange) -> Arrays:
     """Run a pairwise averaging exchange to completion, and return the averaged arrays that the
     tested peer should now hold.
     """
@@ -46,7 +46,7 @@ def complete_exchange(exchange: ScriptedExchange) -> dict[str, Any]:
     return mix_states(exchange.ours, theirs)
 
 
-def accept_and_exchange(t: Trial) -> tuple[TaskFixture, ScriptedExchange, dict[str, Any]]:
+def accept_and_exchange(t: Trial) -> tuple[TaskFixture, ScriptedExchange, Arrays]:
     """Make the tested peer join a new task and average statistics with it once. Return the task,
     the exchange and the expected averages.
     """
@@ -55,7 +55,7 @@ def accept_and_exchange(t: Trial) -> tuple[TaskFixture, ScriptedExchange, dict[s
     return fixture, exchange, complete_exchange(exchange)
 
 
-def wait_for_state(exchange: ScriptedExchange, wanted: dict[str, Any], what: str) -> None:
+def wait_for_state(exchange: ScriptedExchange, wanted: Arrays, what: str) -> None:
     """Poll until the tested peer's statistics match the arrays `wanted`, giving it time to reload
     its data. Raises Failed on timeout.
     """
@@ -264,7 +264,7 @@ def accept_categories_task(t: Trial, *texts: str) -> TaskFixture:
 def make_set_exchange(fixture: TaskFixture, *texts: str) -> ScriptedExchange:
     return fixture.make_exchange(
         fixture.part_spec(arrays=SETS),
-        {"rows": 2.0, "starter": 1.0, "categories": encode_categories(*texts)},
+        {"rows": np.array(2.0), "starter": np.array(1.0), "categories": encode_categories(*texts)},
     )
 
 

@@ -15,7 +15,7 @@ from protocol.exchange import Epoch
 from protocol.frames import encode_frame
 from protocol.membership.identity import Identity
 from protocol.messages import CHUNK_TYPE, Aborted, Accept, Commit, Done, Propose, Refuse, Resolve
-from protocol.tensors import chunks, decode, encode
+from protocol.tensors import Arrays, chunks, decode, encode
 
 from ..fixtures import Kit, PartSpec
 from ..peer_test_harness import Trial, Wire
@@ -51,7 +51,7 @@ class ScriptedExchange:
     about: PartSpec
     epoch: Epoch
     xid: bytes
-    ours: dict[str, Any]
+    ours: Arrays
     weight: int = 1
     patience_s: float = 0.0
 
@@ -109,7 +109,7 @@ class ScriptedExchange:
             raise Failed(f"Refuse.reason is {refusal.reason!r}, not {reason!r}")
         return refusal
 
-    def swap(self, **changes: Any) -> tuple[dict[str, Any], bytes]:
+    def swap(self, **changes: Any) -> tuple[Arrays, bytes]:
         """Run an averaging exchange up to, but not including, the commit.
 
         Return the tested peer's arrays and the digest that COMMIT must carry.
@@ -145,7 +145,7 @@ class ScriptedExchange:
         (wire or self.wire).send_messages(Resolve(xid=self.xid, task=self.about.task))
         (wire or self.wire).expect(Aborted, xid=self.xid)
 
-    def peek_state(self) -> dict[str, Any]:
+    def peek_state(self) -> Arrays:
         """Return the tested peer's current arrays without changing them, by starting an averaging
         exchange and aborting it.
         """
@@ -154,7 +154,7 @@ class ScriptedExchange:
         self.wire.send_messages(Aborted(xid=self.xid))
         return state
 
-    def peek_as_new_peer(self) -> dict[str, Any]:
+    def peek_as_new_peer(self) -> Arrays:
         """Connect as a new peer and return the tested peer's current arrays, by starting an
         averaging exchange and aborting it.
         """
@@ -178,16 +178,14 @@ def make_exchange(
     )
 
 
-def mix_states(ours: dict[str, Any], theirs: dict[str, Any], share: float = 0.5) -> dict[str, Any]:
+def mix_states(ours: Arrays, theirs: Arrays, share: float = 0.5) -> Arrays:
     """Return the tested peer's expected arrays after pairwise averaging: `theirs` moved towards
     `ours` by the fraction `share`.
     """
     return {name: theirs[name] + (ours[name] - theirs[name]) * share for name in theirs}
 
 
-def check_arrays_close(
-    actual: dict[str, Any], wanted: dict[str, Any], what: str, within: float = 1e-12
-) -> None:
+def check_arrays_close(actual: Arrays, wanted: Arrays, what: str, within: float = 1e-12) -> None:
     for name, value in wanted.items():
         if not np.allclose(actual[name], value, rtol=within, atol=within):
             raise Failed(f"{what}: {name} is {actual[name]}, not {value}")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 
@@ -12,7 +12,7 @@ from protocol.exchange import Epoch
 from protocol.frames import encode_frame
 from protocol.membership.identity import Identity
 from protocol.messages import CHUNK_TYPE, Accept, Fetch, Message, Records, Refuse, Result
-from protocol.tensors import chunks, decode, encode
+from protocol.tensors import Array, Arrays, chunks, decode, encode
 
 from ..case import case
 from ..fixtures import Kit
@@ -46,7 +46,7 @@ def accept_kmeans_task(t: Trial) -> TaskFixture:
     )
 
 
-def expected_statistics() -> dict[str, Any]:
+def expected_statistics() -> dict[str, Array]:
     """Return the per-cluster statistics that the tested peer should compute in one k-means
     iteration starting from CENTRES (SPEC 7.7.1).
     """
@@ -101,9 +101,7 @@ def send_centres(wire: Wire, request: Fetch, epoch: Epoch) -> None:
         wire.send(encode_frame(CHUNK_TYPE, piece))
 
 
-def fetch_centres(
-    wire: Wire, t: Trial, fixture: TaskFixture
-) -> tuple[Epoch, dict[str, Any]] | None:
+def fetch_centres(wire: Wire, t: Trial, fixture: TaskFixture) -> tuple[Epoch, Arrays] | None:
     """Download the centroids from which the tested peer started its current k-means iteration.
 
     Return (gossip averaging run id, arrays with the iteration number and centroids), or None if the

@@ -27,7 +27,7 @@ from protocol.messages import (
     Resolve,
     Result,
 )
-from protocol.tensors import chunks, decode, encode
+from protocol.tensors import Arrays, chunks, decode, encode
 
 from ..case import Level, case
 from ..fixtures import STATISTICS, Kit
@@ -48,7 +48,7 @@ MARKER_ROWS: Final = 777.0
 """A row count that occurs in no other epoch and therefore identifies an injected result."""
 
 
-def fetch_result(t: Trial, wire: Wire | None = None) -> tuple[Result, dict[str, Any]] | None:
+def fetch_result(t: Trial, wire: Wire | None = None) -> tuple[Result, Arrays] | None:
     """Fetch the tested peer's statistics. Return the RESULT message and its arrays, or None if the
     tested peer refuses.
     """
@@ -68,9 +68,7 @@ def fetch_result(t: Trial, wire: Wire | None = None) -> tuple[Result, dict[str, 
     return answer, dict(decode(STATISTICS, payload, "f64"))
 
 
-def converge(
-    t: Trial, exchange: ScriptedExchange | None = None
-) -> tuple[ScriptedExchange, dict[str, Any]]:
+def converge(t: Trial, exchange: ScriptedExchange | None = None) -> tuple[ScriptedExchange, Arrays]:
     """Repeat pairwise averaging with the tested peer until its state converges. Return the first
     exchange and the converged arrays.
     """
@@ -163,7 +161,7 @@ def without_a_starter(t: Trial) -> None:
     _check_not_served(t, state)
 
 
-def _check_not_served(t: Trial, arrays: dict[str, Any]) -> None:
+def _check_not_served(t: Trial, arrays: Arrays) -> None:
     found = fetch_result(t)
     if found is not None and all(
         np.allclose(found[1][name], value, rtol=1e-9) for name, value in arrays.items()
@@ -171,7 +169,7 @@ def _check_not_served(t: Trial, arrays: dict[str, Any]) -> None:
         raise Failed("the target served a state that has not converged")
 
 
-def _wait_for_result(t: Trial, epoch: Epoch) -> tuple[Result, dict[str, Any]]:
+def _wait_for_result(t: Trial, epoch: Epoch) -> tuple[Result, Arrays]:
     """Poll until the tested peer serves the converged statistics of the averaging period `epoch`.
 
     Return the RESULT message and its arrays.

@@ -17,7 +17,7 @@ from protocol.cards.tasks import Task
 from protocol.exchange import Epoch
 from protocol.messages import TaskCard
 from protocol.signed_envelopes import card_id
-from protocol.tensors import Manifest, TensorSpec
+from protocol.tensors import Arrays, Manifest, TensorSpec
 
 from ..fixtures import STATISTICS, PartSpec
 from ..peer_test_harness import Trial
@@ -91,7 +91,7 @@ class TaskFixture:
         return PartSpec(self.id, part, arrays, encoding)
 
     def make_exchange(
-        self, about: PartSpec, ours: dict[str, Any], *, epoch: Epoch | None = None, weight: int = 1
+        self, about: PartSpec, ours: Arrays, *, epoch: Epoch | None = None, weight: int = 1
     ) -> ScriptedExchange:
         """Prepare an averaging exchange between the tested peer and a new simulated peer.
 

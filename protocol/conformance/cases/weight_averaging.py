@@ -8,7 +8,7 @@ determine those it sends in the next.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -16,6 +16,7 @@ import numpy as np
 
 from protocol.cards.tasks import Settings, Target
 from protocol.messages import Aborted
+from protocol.tensors import Array, Arrays
 
 from ..case import case
 from ..peer_test_harness import Trial
@@ -45,7 +46,7 @@ WEIGHTS: Final = make_manifest(coef=(2, 3), intercept=(3,))
 DRIFT: Final = make_manifest(rows=(), starter=(), size=(), coef=(2, 3), intercept=(3,))
 """Manifests for a `logistic` task with these columns and classes (SPEC 7.3.2, 7.5.10, 7.5.6)."""
 
-ZERO_WEIGHTS: Final[Mapping[str, Any]] = {"coef": np.zeros((2, 3)), "intercept": np.zeros(3)}
+ZERO_WEIGHTS: Final[Arrays] = {"coef": np.zeros((2, 3)), "intercept": np.zeros(3)}
 
 CONTROL_SHARE: Final = 0.5 / (0.3 * 60)
 """Fraction of a weight update that is added to the control variate h: 0.5 / (g₀ T) for `logistic`
@@ -56,13 +57,13 @@ TOLERANCE: Final = 1e-4
 """Relative tolerance for float32 rounding and summation order."""
 
 
-def compute_statistics(rows: Iterable[tuple[float, float, str]]) -> dict[str, Any]:
+def compute_statistics(rows: Iterable[tuple[float, float, str]]) -> dict[str, Array]:
     listed = list(rows)
     z, classes = np.array([row[:2] for row in listed]), [row[2] for row in listed]
     counts = np.array([float(classes.count(name)) for name in CLASSES])
     return {
-        "rows": float(len(z)),
-        "starter": 1.0,
+        "rows": np.array(float(len(z))),
+        "starter": np.array(1.0),
         "counts": counts,
         "sums": z.sum(0),
         "squares": (z**2).sum(0),
@@ -79,7 +80,7 @@ class Scale:
     factor: Any
 
     @classmethod
-    def from_statistics(cls, statistics: Mapping[str, Any]) -> Scale:
+    def from_statistics(cls, statistics: Arrays) -> Scale:
         mean = statistics["sums"] / statistics["rows"]
         return cls(mean, 4 / np.sqrt(2 * (statistics["squares"] / statistics["rows"] - mean**2)))
 
@@ -105,15 +106,20 @@ class TrainingSetup:
             about, {**ZERO_WEIGHTS, **ours}, epoch=self.statistics_exchange.epoch, weight=3
         )
 
-    def weights(self) -> dict[str, Any]:
+    def weights(self) -> Arrays:
         """Read the tested peer's weights without changing them."""
         return self.exchange().peek_state()
 
-    def drift(self) -> dict[str, Any]:
+    def drift(self) -> Arrays:
         """Read the tested peer's running average of control variates (gradient corrections for
         non-IID data) without changing it.
         """
-        zeros = {"rows": 3.0, "starter": 0.0, "size": 0.0, **ZERO_WEIGHTS}
+        zeros = {
+            "rows": np.array(3.0),
+            "starter": np.zeros(()),
+            "size": np.zeros(()),
+            **ZERO_WEIGHTS,
+        }
         return self.fixture.make_exchange(
             self.fixture.part_spec("drift", DRIFT, "f32"),
             zeros,
@@ -147,7 +153,7 @@ def set_up_training(
     return TrainingSetup(given, Scale.from_statistics(state), exchange)
 
 
-def check_relatively_close(found: Mapping[str, Any], wanted: Mapping[str, Any], what: str) -> None:
+def check_relatively_close(found: Arrays, wanted: Arrays, what: str) -> None:
     """Check that arrays match within TOLERANCE, relative to each array's largest magnitude."""
     for name, value in wanted.items():
         if not np.allclose(
@@ -222,7 +228,7 @@ def scale_fixed_within_epoch(t: Trial) -> None:
     weights = setup.weights()
     newcomer = setup.fixture.make_exchange(
         setup.statistics_exchange.about,
-        compute_statistics(FAR_AWAY) | {"starter": 0.0},
+        compute_statistics(FAR_AWAY) | {"starter": np.array(0.0)},
         epoch=setup.statistics_exchange.epoch,
     )
     converge(t, newcomer)
@@ -251,8 +257,8 @@ def make_mlp_exchange(t: Trial, rows: Sequence[tuple[float, float, float]]) -> S
     z = np.array(rows)
     sums, squares = z.sum(0), (z**2).sum(0)
     state = {
-        "rows": float(len(z)),
-        "starter": 1.0,
+        "rows": np.array(float(len(z))),
+        "starter": np.array(1.0),
         "sums": sums[:2],
         "squares": squares[:2],
         "target": [sums[2], squares[2]],
@@ -307,7 +313,7 @@ def deterministic_initialization(t: Trial) -> None:
 # Drift correction.
 
 
-def build_control_variate(t: Trial) -> tuple[TrainingSetup, dict[str, Any]]:
+def build_control_variate(t: Trial) -> tuple[TrainingSetup, Arrays]:
     """Give the tested peer a nonzero control variate (gradient correction) by averaging weights
     once and then restarting averaging.
 
@@ -324,7 +330,7 @@ def build_control_variate(t: Trial) -> tuple[TrainingSetup, dict[str, Any]]:
     return set_up_training(t, given=first.fixture), control
 
 
-def expected_drift(rows: int, control: Mapping[str, Any]) -> dict[str, Any]:
+def expected_drift(rows: int, control: Arrays) -> dict[str, Array]:
     """Return the arrays that a peer should contribute when control variates (gradient corrections)
     are averaged.
 

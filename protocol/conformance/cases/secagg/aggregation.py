@@ -292,8 +292,8 @@ def inconsistent_aggregate(t: Trial) -> None:
     cohort.arrays = make_manifest(rows=(), counts=(2,), sums=(2, 2), squares=(2, 2))
     for participant in cohort.members:
         participant.inputs = {
-            "rows": 3.0,
-            "counts": [1.0, 1.0],
+            "rows": np.array(3.0),
+            "counts": np.array([1.0, 1.0]),
             "sums": np.zeros((2, 2)),
             "squares": np.zeros((2, 2)),
         }

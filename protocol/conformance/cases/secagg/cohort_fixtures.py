@@ -8,7 +8,7 @@ other, because the test harness computes all their inputs.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
@@ -33,9 +33,9 @@ from protocol.secagg import masking
 from protocol.secagg.cohort import Cohort, derive_round_id, member_set_digest
 from protocol.secagg.groups import ROOT_GROUP
 from protocol.secagg.session import SUMS
-from protocol.tensors import Manifest, chunks, decode
+from protocol.tensors import Array, Arrays, Manifest, chunks, decode
 
-from ...fixtures import ROWS, STATISTICS, Kit
+from ...fixtures import ROWS, STATISTICS, Kit, TaskChanges
 from ...peer_test_harness import Chunk, Trial, Wire
 from ...verdicts import Failed
 from ..exchange_fixtures import POLL_S, READY_S
@@ -53,7 +53,7 @@ MAX_ROWS: Final = 1000
 MEMBERS: Final = 4
 """The task's thresholds. Most cohorts consist of the target and three members with fresh inputs."""
 
-CARD: Final[Mapping[str, Any]] = {
+CARD: Final[TaskChanges] = {
     "privacy": "sums",
     "columns": tuple(Column(name, False, None, -RANGE, RANGE) for name in ("a", "b")),
     "target": Target("y", (), -RANGE, RANGE),
@@ -75,7 +75,7 @@ def without_starter(arrays: Manifest) -> Manifest:
     return Manifest(tuple(spec for spec in arrays.tensors if spec.name != "starter"))
 
 
-def compute_statistics(rows: Iterable[Sequence[float]]) -> dict[str, Any]:
+def compute_statistics(rows: Iterable[Sequence[float]]) -> dict[str, Array]:
     """Return the sufficient statistics of rows scaled to the task's range (SPEC 7.3.1, 7.3.3,
     7.3.11).
     """
@@ -98,7 +98,7 @@ class CohortMember:
     me: Identity
     wire: Wire
     last: bytes | None = None
-    inputs: Mapping[str, Any] = field(default_factory=lambda: compute_statistics(OURS))
+    inputs: Arrays = field(default_factory=lambda: compute_statistics(OURS))
 
 
 def connect_member(t: Trial, me: Identity | None = None, *capabilities: str) -> CohortMember:
@@ -412,7 +412,7 @@ class ScriptedCohort:
             raise Failed("the masks do not cancel: the check words are not zero")
         return total
 
-    def check_input(self, masked_input: bytes, state: Mapping[str, Any]) -> None:
+    def check_input(self, masked_input: bytes, state: Arrays) -> None:
         """Check that the tested peer's masked input encodes the expected arrays."""
         rest = self.aggregate(masked_input) - sum(
             masking.quantize(self.arrays, participant.inputs, self.fractional_bits)
@@ -422,14 +422,12 @@ class ScriptedCohort:
         if np.abs(rest - wanted).max() > TOLERANCE * 2.0**self.fractional_bits:
             raise Failed(f"the target contributed {rest.tolist()}, not {wanted.tolist()}")
 
-    def mean(self, state: Mapping[str, Any]) -> dict[str, Any]:
+    def mean(self, state: Arrays) -> dict[str, Array]:
         """Return the expected aggregation result: the mean of the simulated members' inputs and the
         tested peer's unmasked arrays `state`.
         """
         every = [state, *(participant.inputs for participant in self.members)]
-        return {
-            name: sum(np.asarray(arrays[name]) for arrays in every) / len(every) for name in state
-        }
+        return {name: np.mean([arrays[name] for arrays in every], axis=0) for name in state}
 
 
 def make_cohort(
@@ -520,7 +518,7 @@ def fetch_aggregate(t: Trial, fixture: TaskFixture) -> tuple[Result, bytes] | No
     return (answer, wire.receive_payload(xid, answer.size)) if isinstance(answer, Result) else None
 
 
-def wait_for_aggregate(t: Trial, fixture: TaskFixture, roster: Cohort) -> dict[str, Any]:
+def wait_for_aggregate(t: Trial, fixture: TaskFixture, roster: Cohort) -> Arrays:
     """Poll until the tested peer serves the result of the secure aggregation session `roster`, and
     return its arrays.
     """

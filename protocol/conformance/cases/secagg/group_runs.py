@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 
@@ -35,7 +35,7 @@ from protocol.secagg.group_run_messages import (
 from protocol.secagg.groups import GROUPS, is_in_group
 
 from ...case import case
-from ...fixtures import ROWS
+from ...fixtures import ROWS, TaskChanges
 from ...peer_test_harness import Trial, Wire
 from ...verdicts import Failed
 from ..dissemination import revoke_by_root, send_revocations
@@ -55,7 +55,7 @@ def accept_evaluated_task(t: Trial) -> TaskFixture:
     t.handshake(needs=(GROUP_RUNS,))
     shift = int.from_bytes(t.kit.xid()[:4], "big") / 2**33
     rows = [[value / 2 + shift for value in row] for row in ROWS]
-    fields: dict[str, Any] = {
+    fields: TaskChanges = {
         **CARD,
         "thresholds": Thresholds(MIN_ROWS, GROUP_SIZE),
         "updates": "batched",

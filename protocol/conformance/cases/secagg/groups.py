@@ -4,15 +4,13 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
 
 from protocol.frames import encode_frame
 from protocol.messages import CHUNK_TYPE, Entry, Fetch, Records, Refuse, Result, Total
 from protocol.secagg.cohort import MAX_COHORT_SIZE
 from protocol.secagg.groups import GROUPS, ROOT_GROUP, are_in_group, id_prefix_bits, is_in_group
-from protocol.tensors import chunks, decode, digest, encode
+from protocol.tensors import Arrays, chunks, decode, digest, encode
 
 from ...case import Level, case
 from ...fixtures import ROWS, STATISTICS
@@ -64,7 +62,7 @@ def make_group_cohort(t: Trial, fixture: TaskFixture) -> ScriptedCohort:
 
 def fetch_group_aggregate(
     t: Trial, fixture: TaskFixture, group: str | None
-) -> tuple[Result, dict[str, Any]] | None:
+) -> tuple[Result, Arrays] | None:
     """Fetch from the tested peer the secure aggregation result of the peers whose ids start with
     the bits `group`.
 
@@ -83,7 +81,7 @@ def fetch_group_aggregate(
 
 def wait_for_group_aggregate(
     t: Trial, fixture: TaskFixture, group: str | None, *, number: int | None
-) -> dict[str, Any]:
+) -> Arrays:
     """Poll until the tested peer serves a peer group's secure aggregation result from session
     `number`, and return its arrays.
 
@@ -204,7 +202,10 @@ def aggregate_served(t: Trial) -> None:
     found = wait_for_group_aggregate(t, fixture, target_group(t), number=cohort.roster.number)
     check_arrays_close(
         found,
-        {**cohort.mean(compute_statistics(ROWS)), "starter": 1 / len(cohort.roster.members)},
+        {
+            **cohort.mean(compute_statistics(ROWS)),
+            "starter": np.array(1 / len(cohort.roster.members)),
+        },
         "the total",
     )
 

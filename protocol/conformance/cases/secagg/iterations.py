@@ -50,10 +50,10 @@ def next_centres(t: Trial) -> None:
     cohort.arrays = KMEANS_MANIFEST
     for participant in cohort.members:
         participant.inputs = {
-            "rows": 3.0,
-            "counts": [3.0, 0.0],
-            "sums": [[0.5, -0.25], [0.0, 0.0]],
-            "squares": [1.0, 0.75],
+            "rows": np.array(3.0),
+            "counts": np.array([3.0, 0.0]),
+            "sums": np.array([[0.5, -0.25], [0.0, 0.0]]),
+            "squares": np.array([1.0, 0.75]),
         }
     total = masking.dequantize_mean(
         KMEANS_MANIFEST,
@@ -112,7 +112,7 @@ def next_weights(t: Trial) -> None:
     cohort.arrays = make_manifest(rows=(), counts=(3,), sums=(2,), squares=(2,))
     for participant in cohort.members:
         participant.inputs = {
-            "rows": 3.0,
+            "rows": np.array(3.0),
             "counts": np.ones(3),
             "sums": np.array([0.5, -0.25]),
             "squares": np.array([1.0, 0.75]),
@@ -120,8 +120,8 @@ def next_weights(t: Trial) -> None:
     cohort.send_inputs()
     for participant in cohort.members:
         participant.inputs = {
-            "rows": 3.0,
-            "loss": 3.3,
+            "rows": np.array(3.0),
+            "loss": np.array(3.3),
             "slope/coef": np.full((2, 3), 5.7),
             "slope/intercept": np.array([0.1, -0.7, 1.9]),
         }
