@@ -17,12 +17,14 @@ from peer.client.model_adapters import ModelError
 from peer.home.app_steps import locate_step
 from peer.learning.custom_models.weight_updates import Delta
 from peer.local_api.api_client import Control, ControlError, Exit
+from peer.local_api.script_instructions import Instruction
 from peer.local_api.training_script_client import ScriptClient
 from protocol.custom_models.app_steps import StepRecord, unpack_step
 from protocol.custom_models.messages import MAX_HISTORY
 from protocol.custom_models.task_definition import open_custom_task
 from protocol.wire import WireError
 
+from .run_results import RoundReport
 from .task_lookup import Reporter
 
 MAX_STORE_BYTES: Final = 4 * 2**30
@@ -82,7 +84,7 @@ class AppSession:
         self.number = 0
         """The number of completed steps."""
         self._digest = self.task_id
-        self._unreported: dict[int, dict[str, Any]] = {}
+        self._unreported: dict[int, RoundReport] = {}
         self._stored_sizes: dict[int, int] = {}
         self._stored_bytes = 0
 
@@ -97,10 +99,10 @@ class AppSession:
         """
         prepared = None
         instruction = self._client.ask(f"/step?step={self.number + 1}")
-        while instruction["action"] != "read":
+        while instruction.action != "read":
             self._check_instruction(instruction)
             answer = None
-            if instruction["action"] == "submit":
+            if instruction.action == "submit":
                 prepared = prepared or prepare()
                 answer = self._submit(request, prepared)
             else:
@@ -117,7 +119,7 @@ class AppSession:
         self._limit_store(sum(step.record.sizes))
         return step
 
-    def report_round(self, summary: dict[str, Any]) -> None:
+    def report_round(self, summary: RoundReport) -> None:
         """Queue a round's summary for the task's status. It is sent with the next input."""
         self._unreported[summary["round"]] = summary
 
@@ -125,37 +127,38 @@ class AppSession:
         """Tell the daemon that the app has ended."""
         self._client.ask(f"/step?step={self.number}")  # This waits for a daemon that is restarting.
         Control.of(self.home).post(
-            f"/tasks/{self.task_id.hex()}/app-rounds", self._take_report() | {"is_final": True}
+            f"/tasks/{self.task_id.hex()}/app-rounds",
+            {"rounds": self._take_rounds(), "is_final": True},
         )
 
-    def _take_report(self) -> dict[str, Any]:
+    def _take_rounds(self) -> list[RoundReport]:
         rounds = list(self._unreported.values())[-MAX_HISTORY:]
         self._unreported = {}
-        return {"rounds": rounds}
+        return rounds
 
-    def _check_instruction(self, instruction: dict[str, Any]) -> None:
-        if instruction["action"] == "conflict":
+    def _check_instruction(self, instruction: Instruction) -> None:
+        if instruction.action == "conflict":
             raise ModelError(
-                f"The devices disagree: {instruction['why']}.", MISMATCH_ADVICE, Exit.FAILED
+                f"The devices disagree: {instruction.why}.", MISMATCH_ADVICE, Exit.FAILED
             )
-        if instruction["action"] == "stop" and instruction["state"] == "ended":
-            problem = f"The app asks for more steps, but the task has ended: {instruction['why']}."
+        if instruction.action == "stop" and instruction.state == "ended":
+            problem = f"The app asks for more steps, but the task has ended: {instruction.why}."
             raise ControlError(
                 problem,
                 "run it under a new name, with the saved model as its initial weights",
                 Exit.REFUSED,
             )
-        if instruction["action"] == "stop":
+        if instruction.action == "stop":
             raise ControlError(
-                f"The app cannot continue: {instruction['why']}.", "chinwag status", Exit.REFUSED
+                f"The app cannot continue: {instruction.why}.", "chinwag status", Exit.REFUSED
             )
-        if instruction["action"] == "submit" and instruction["base"] != self._digest.hex():
+        if instruction.action == "submit" and instruction.base != self._digest.hex():
             raise LogReplaced
 
-    def _submit(self, request: bytes, prepared: StepInput) -> dict[str, Any] | None:
+    def _submit(self, request: bytes, prepared: StepInput) -> Instruction | None:
         header: dict[str, Any] = {"base": self._digest.hex(), "request": request.hex()}
         if self._unreported:
-            header["report"] = self._take_report()
+            header["report"] = {"rounds": self._take_rounds()}
         words = prepared.delta.words
         floats = np.concatenate(
             [prepared.numbers, prepared.sizes, prepared.delta.scales], dtype="<f8"

@@ -215,21 +215,32 @@ def run(
             Exit.USAGE,
         )
     os.environ.setdefault("FLWR_TELEMETRY_ENABLED", "0")
+    from protocol.custom_models.task_builder import check_settings
+
     from .app_session import LogReplaced
 
     try:
         with explain_unsupported_version():
-            from .flower_launch import launch_flower, launch_scripts
+            from .flower_launch import RunOptions, launch_flower, launch_scripts
     except ImportError as error:
         remedy = format_install_command(FLOWER_REQUIREMENT)
         raise ControlError(
             f"The installed Flower cannot be imported: {error}.", remedy, Exit.VERSION
         ) from None
-    chosen = {
-        name: value
-        for name, value in options.items()
-        if value is not None and value is not False and value != ()
-    }
+    chosen = RunOptions(
+        cluster=options.pop("cluster"),
+        train_config=options.pop("train_config"),
+        initial=options.pop("initial"),
+        local=options.pop("local"),
+        extend=options.pop("extend"),
+        is_open=options.pop("is_open"),
+        has_open_metrics=options.pop("has_open_metrics"),
+        seed=options.pop("seed"),
+        # An absent flag is False or None.
+        settings=check_settings(
+            {name: value for name, value in options.items() if value is not False}
+        ),
+    )
     try:
         # With --json, standard output must hold nothing but the result.
         with (
@@ -259,7 +270,7 @@ def run(
         os.execv(sys.executable, command)
     scores = ", ".join(f"{name} {value:.4g}" for name, value in result["evaluation"].items())
     out.print_result(
-        result,
+        dict(result),
         f"Finished. The final model on this device's data: {scores}." if scores else "Finished.",
     )
 

@@ -32,6 +32,7 @@ from numpy.typing import NDArray
 from peer.client.model_adapters import ModelError
 from peer.local_api.api_client import Exit
 from protocol.custom_models.messages import MAX_METRICS, MAX_ROSTER
+from protocol.custom_models.task_builder import TaskSettings
 
 from .flower_apps import adaptations
 from .flower_apps.base_grid import BaseGrid
@@ -41,6 +42,7 @@ from .flower_apps.project import Project, parse_config
 from .flower_apps.replies import read_tensors
 from .flower_apps.strategies import Driver
 from .flower_apps.training_loops import LoopTracker, track_loops
+from .run_results import FlowerResult
 from .task_lookup import Reporter
 from .training_loop import participate
 
@@ -179,7 +181,7 @@ class FlowerNode(LocalNode):
 
 def run_flower(
     task: str, node: FlowerNode, initial: str | None, train_config: Iterable[str], **options: Any
-) -> dict[str, Any]:
+) -> FlowerResult:
     """Train a Flower client app with the other devices of a federated task until the last round.
 
     Return the per-round history and the final model's metrics on local data. `options` are passed
@@ -229,7 +231,7 @@ def run_flower(
 
 def check_replacement(
     project: Project,
-    settings: Mapping[str, Any],
+    settings: TaskSettings,
     reasons: Iterable[str],
     reporter: Reporter,
     *,

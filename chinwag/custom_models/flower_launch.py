@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from peer.client.model_adapters import ModelError
 from peer.local_api.api_client import Control, Exit
 from peer.local_api.training_script_client import RETRY_S
+from protocol.custom_models.task_builder import TaskSettings
 from protocol.custom_models.task_definition import APP
 
 from .flower import FlowerNode, check_replacement, run_flower
@@ -18,7 +20,8 @@ from .flower_apps.local_node import derive_node_id
 from .flower_apps.project import Project
 from .flower_apps.runner import AppOptions, create_app_task, run_app
 from .flower_apps.script_commands import ScriptExited, ScriptOptions
-from .task_lookup import Reporter, find_card, resolve_settings
+from .run_results import FlowerResult
+from .task_lookup import Reporter, find_task, resolve_settings
 
 APP_SETTINGS: Final = {
     "quorum",
@@ -35,8 +38,34 @@ APP_SETTINGS: Final = {
 replace the ServerApp.
 """
 
-CLIENT_OPTIONS: Final = ("train_config", "initial", "local", "extend")
-APP_OPTIONS: Final = ("is_open", "has_open_metrics", "seed")
+
+@dataclass(frozen=True, slots=True)
+class RunOptions:
+    """The options of `chinwag run`. `settings` holds the task settings that the user has given."""
+
+    settings: TaskSettings
+    cluster: str | None
+
+    # These apply only if the client runs without its ServerApp.
+    train_config: tuple[str, ...]
+    initial: str | None
+    local: tuple[str, ...]
+    extend: bool
+
+    # These apply only to a whole app.
+    is_open: bool
+    has_open_metrics: bool
+    seed: int | None
+
+    def list_client_flags(self) -> list[str]:
+        """Return the given flags that apply only if the client runs without its ServerApp."""
+        is_given = {
+            "--train-config": bool(self.train_config),
+            "--initial": self.initial is not None,
+            "--local": bool(self.local),
+            "--extend": self.extend,
+        }
+        return [flag for flag in is_given if is_given[flag]]
 
 
 def launch_flower(
@@ -45,15 +74,14 @@ def launch_flower(
     reference: str,
     run_config: Iterable[str],
     node_config: Iterable[str],
-    options: dict[str, Any],
+    options: RunOptions,
     *,
     verbose: bool,
-) -> dict[str, Any]:
+) -> FlowerResult:
     """Create or join the task `name` with a Flower app, and return its history and final
     evaluation. Raises ControlError.
 
-    `options` holds only the options that the user has given. An existing task decides whether the
-    whole app runs.
+    An existing task decides whether the whole app runs.
     """
     project = Project.read(reference, run_config, node_config)
     # Before whole apps could run, MODULE:APP worked on two devices without a further option.
@@ -67,10 +95,10 @@ def launch_scripts(
     name: str,
     scripts: ScriptOptions,
     node_config: Iterable[str],
-    options: dict[str, Any],
+    options: RunOptions,
     *,
     verbose: bool,
-) -> dict[str, Any]:
+) -> FlowerResult:
     """Create or join the task `name` with the scripts of a Flower project. The result and the
     options are those of `launch_flower`.
     """
@@ -94,30 +122,22 @@ def _launch(
     home: Path,
     name: str,
     project: Project,
-    options: dict[str, Any],
+    options: RunOptions,
     *,
     may_open_pair: bool,
     verbose: bool,
-) -> dict[str, Any]:
+) -> FlowerResult:
     reporter = Reporter(name, verbose=verbose)
-    task_options = {
-        key: value
-        for key, value in options.items()
-        if key not in (*CLIENT_OPTIONS, *APP_OPTIONS, "cluster")
-    }
-    settings, may_create = resolve_settings(task_options, create=True)
-    replacing = [
-        f"--{key.replace('_', '-')}"
-        for key in (*settings, *options)
-        if key in CLIENT_OPTIONS or key in settings.keys() - APP_SETTINGS
-    ]
-    replacing = list(dict.fromkeys(replacing))
-    while (card := find_card(home, name)) is None and not may_create:
+    settings, may_create = resolve_settings(options.settings, create=True)
+    replacing = [f"--{key.replace('_', '-')}" for key in settings if key not in APP_SETTINGS]
+    replacing += options.list_client_flags()
+    while (found := find_task(home, name)) is None and not may_create:
         reporter.wait("waiting for another device to create the task")
         time.sleep(RETRY_S)
-    is_whole = (
-        card["custom"]["protocol"] == APP if card else project.server is not None and not replacing
-    )
+    if found is not None:
+        is_whole = found.protocol == APP
+    else:
+        is_whole = project.server is not None and not replacing
     if not is_whole:
         return _run_client(
             home,
@@ -144,13 +164,13 @@ def _launch(
     adaptations.check_flower_version()
     app_options = AppOptions(
         settings,
-        "is_open" in options,
+        options.is_open,
         may_open_pair,
-        options.get("seed"),
-        options.get("cluster"),
-        has_open_metrics="has_open_metrics" in options,
+        options.seed,
+        options.cluster,
+        has_open_metrics=options.has_open_metrics,
     )
-    task_id = card["id"] if card else create_app_task(home, name, project, app_options, reporter)
+    task_id = found.id if found else create_app_task(home, name, project, app_options, reporter)
     return run_app(home, task_id, project, app_options, reporter)
 
 
@@ -158,12 +178,12 @@ def _run_client(
     home: Path,
     name: str,
     project: Project,
-    options: dict[str, Any],
-    settings: dict[str, Any],
+    options: RunOptions,
+    settings: TaskSettings,
     reasons: list[str],
     reporter: Reporter,
     verbose: bool,
-) -> dict[str, Any]:
+) -> FlowerResult:
     if project.scripts is not None and project.server is not None:
         problem = f"With {', '.join(reasons)}, only the client runs, but the script `{project.server}` sets up the rounds itself."
         raise ModelError(
@@ -171,7 +191,7 @@ def _run_client(
             "change the rounds in the script or its arguments, or pass --client alone",
             Exit.USAGE,
         )
-    if options.keys() & APP_OPTIONS:
+    if options.is_open or options.has_open_metrics or options.seed is not None:
         if project.server:
             cause = f"with {', '.join(reasons)}, only the client runs"
         else:
@@ -180,19 +200,21 @@ def _run_client(
             f"--open, --open-metrics and --seed apply to a whole app, but {cause}.", exit=Exit.USAGE
         )
     if project.server is not None:
-        check_replacement(project, settings, reasons, reporter, has_initial="initial" in options)
+        check_replacement(
+            project, settings, reasons, reporter, has_initial=options.initial is not None
+        )
     node = FlowerNode(
         project, derive_node_id(bytes.fromhex(Control.of(home).get("/status")["peer"]))
     )
-    others = {
-        key: value for key, value in options.items() if key not in ("initial", "train_config")
-    }
     return run_flower(
         name,
         node,
-        options.get("initial"),
-        options.get("train_config", ()),
+        options.initial,
+        options.train_config,
         home=home,
         verbose=verbose,
-        **others,
+        local=options.local,
+        extend=options.extend,
+        cluster=options.cluster,
+        **settings,
     )

@@ -7,21 +7,31 @@ import os
 import sys
 import time
 from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from peer.client.model_adapters import ModelError
 from peer.core.tasks.activity_kinds import group_tasks
 from peer.local_api.api_client import Control, ControlError, Exit, check_task_supported
+from peer.local_api.script_instructions import Instruction
 from peer.text.formatting import escape_unprintable
 from peer.text.shell_quoting import adapt_commands
-from protocol.custom_models.task_builder import check_settings
+from protocol.custom_models.task_builder import TaskSettings, check_settings
 from protocol.wire import WireError
 
 SETTINGS_VARIABLE: Final = "CHINWAG_SETTINGS"
 """Environment variable with a JSON object, through which `chinwag rehearse` overrides a script's
 settings.
 """
+
+
+@dataclass(frozen=True, slots=True)
+class FoundTask:
+    """The id and the round protocol of a custom task that the daemon knows."""
+
+    id: str
+    protocol: str
 
 
 class Reporter:
@@ -65,11 +75,11 @@ class Reporter:
             )
         self.report(reason)
 
-    def wait_for_daemon(self, instruction: Mapping[str, Any]) -> None:
+    def wait_for_daemon(self, instruction: Instruction) -> None:
         """Report why the daemon has told the script to wait."""
-        reason = instruction["why"] or "waiting for the other devices"
-        if instruction["next"]:
-            reason += f"; run: {instruction['next']}"
+        reason = instruction.why or "waiting for the other devices"
+        if instruction.next:
+            reason += f"; run: {instruction.next}"
         self.wait(reason)
 
     def _write(self, message: str) -> None:
@@ -77,7 +87,7 @@ class Reporter:
         sys.stderr.write(escape_unprintable(line) + "\n")
 
 
-def resolve_settings(settings: Mapping[str, Any], *, create: bool) -> tuple[dict[str, Any], bool]:
+def resolve_settings(settings: Mapping[str, Any], *, create: bool) -> tuple[TaskSettings, bool]:
     """Apply the overrides of `chinwag rehearse`. Return the validated settings, and whether this
     device may create the task.
     """
@@ -89,11 +99,11 @@ def resolve_settings(settings: Mapping[str, Any], *, create: bool) -> tuple[dict
         raise ModelError(f"Invalid setting: {error}.") from None
 
 
-def find_card(home: Path, name: str) -> dict[str, Any] | None:
-    """Return the description of the open custom task with this name or id prefix, or None. Raises
-    ModelError if it is ambiguous.
+def find_task(home: Path, name: str) -> FoundTask | None:
+    """Return the open custom task with this name or id prefix, or None. Raises ModelError if it is
+    ambiguous.
     """
-    cards: list[dict[str, Any]] = Control.of(home).get("/tasks")["tasks"]
+    cards = Control.of(home).get("/tasks")["tasks"]
     matches = [card for card in cards if card["name"] == name and not card["is_closed"]]
     matches = matches or [card for card in cards if len(name) >= 6 and card["id"].startswith(name)]
     matches = [card for card in matches if card["decision"] != "left"] or matches
@@ -121,7 +131,7 @@ def find_card(home: Path, name: str) -> dict[str, Any] | None:
         raise ModelError(
             f"The task {name!r} trains the built-in model {card['model']}. Choose another name."
         )
-    return card
+    return FoundTask(card["id"], card["custom"]["protocol"])
 
 
 def count_members(home: Path) -> int:

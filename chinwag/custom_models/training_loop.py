@@ -21,15 +21,22 @@ from peer.home.config import Home
 from peer.home.model_checkpoints import read_checkpoint
 from peer.learning.custom_models.weight_updates import Delta, Layout, encode_delta
 from peer.local_api.api_client import Control, ControlError, Exit
+from peer.local_api.script_instructions import Instruction
 from peer.local_api.training_script_client import RETRY_S, ScriptClient
 from peer.privacy.accounting import DELTA
 from peer.privacy.device_level import compute_unit, privatize_update
 from protocol.custom_models import tensor_groups
 from protocol.custom_models.messages import MAX_EXAMPLES, MAX_MAGNITUDE, MAX_METRICS, MAX_ROUNDS
-from protocol.custom_models.task_builder import draft_custom_task, list_settings
+from protocol.custom_models.task_builder import (
+    TaskSettings,
+    check_settings,
+    draft_custom_task,
+    list_settings,
+)
 from protocol.custom_models.task_definition import CustomTask, compute_min_quorum, open_custom_task
 from protocol.wire import WireError
 
+from .run_results import RoundReport
 from .stored_tensors import (
     load_reported_round,
     restore_local_layers,
@@ -38,7 +45,7 @@ from .stored_tensors import (
     save_tensor_list,
 )
 from .task_lookup import SETTINGS_VARIABLE as SETTINGS_VARIABLE
-from .task_lookup import Reporter, count_members, create_task, find_card, resolve_settings
+from .task_lookup import Reporter, count_members, create_task, find_task, resolve_settings
 
 RoundCallback = Callable[[dict[str, Any]], object]
 
@@ -142,12 +149,12 @@ class Round:
     devices.
     """
 
-    def __init__(self, run: TrainingRun, turn: Mapping[str, Any], earlier_rounds: int = 0) -> None:
+    def __init__(self, run: TrainingRun, turn: Instruction, earlier_rounds: int = 0) -> None:
         self._run = run
         self._turn = turn
-        self.number: int = earlier_rounds + turn["round"] + 1
-        self.metrics: dict[str, float] = turn["metrics"]
-        self.is_retry: bool = not turn["has_weights"]
+        self.number: int = earlier_rounds + turn.round + 1
+        self.metrics: dict[str, float] = turn.metrics
+        self.is_retry: bool = not turn.has_weights
         """True if the round is repeated after a dropout. The model then keeps its local weights, so
         that the new update differs.
         """
@@ -165,8 +172,8 @@ class Round:
         self.state = "refused"
         if not hasattr(examples, "__index__") or not 0 <= operator.index(examples) <= MAX_EXAMPLES:
             raise ModelError(f"examples must be the number of training examples, not {examples!r}.")
-        header = {"base": self._turn["base"], "examples": int(examples), "is_retry": self.is_retry}
-        self._run.send_update(header | {"metrics": _convert_metrics(metrics or {}, int(examples))})
+        measured = _convert_metrics(metrics or {}, int(examples))
+        self._run.send_update(self._turn, int(examples), measured)
         self.state = "submitted"
 
 
@@ -181,7 +188,7 @@ class TrainingRun:
         name: str,
         adapter: ModelAdapter,
         home: Path,
-        settings: dict[str, Any],
+        settings: TaskSettings,
         *,
         create: bool,
         cluster: str | None,
@@ -210,8 +217,8 @@ class TrainingRun:
         self._task_id = ""
         self._version = ""
         self._announced_round = 0
-        if (card := find_card(home, name)) is not None:
-            self._attach(card["id"])
+        if (found := find_task(home, name)) is not None:
+            self._attach(found.id)
 
     def __enter__(self) -> TrainingRun:
         return self
@@ -234,14 +241,21 @@ class TrainingRun:
         Without a count, the script runs until the task ends, and a task that it creates has 10
         rounds. With `math.inf`, it creates a task that runs until its author closes it.
         """
-        requested = MAX_ROUNDS if count == math.inf else count
-        return self._iterate_rounds(self._settings.get("rounds", requested))
+        if "rounds" in self._settings:
+            count = self._settings["rounds"]
+        elif count == math.inf:
+            count = MAX_ROUNDS
+        elif isinstance(count, float):
+            if not count.is_integer():
+                raise ModelError(f"The number of rounds must be whole or math.inf, not {count}.")
+            count = int(count)
+        return self._iterate_rounds(count)
 
     def _iterate_rounds(self, count: int | None) -> Iterator[Round]:
         self._reporter.start_waiting()
         while self._client is None:
-            if (card := find_card(self._home, self._name)) is not None:
-                self._attach(card["id"])
+            if (found := find_task(self._home, self._name)) is not None:
+                self._attach(found.id)
             elif self._may_create:
                 self._attach(self._create_task(self._choose_settings(count)))
             else:
@@ -249,22 +263,23 @@ class TrainingRun:
                 time.sleep(RETRY_S)
         while True:
             turn = self._wait_for_turn(count)
-            if turn["action"] == "train":
+            if turn.action == "train":
                 yield from self._run_round(turn)
             elif not self._continue_task(turn, count):
                 break
-        if turn["state"] == "left":
+        if turn.state == "left":
             raise ControlError(
                 f"This device has left the task {self._name!r}.",
                 "chinwag task accept TASK",
                 Exit.REFUSED,
             )
-        self._reporter.report(
-            turn["why"] if turn["state"] == "ended" else f"this script stops after round {count}"
-        )
+        if turn.state == "ended":
+            self._reporter.report(turn.why or "the task has ended")
+        else:
+            self._reporter.report(f"this script stops after round {count}")
 
     @property
-    def history(self) -> list[dict[str, Any]]:
+    def history(self) -> list[RoundReport]:
         """One dict per completed round, with its round number, device count, example count and
         averaged metrics.
         """
@@ -294,16 +309,17 @@ class TrainingRun:
         self._version = ""
         return self._earlier_rounds + checkpoint.progress.round
 
-    def send_update(self, header: dict[str, Any]) -> None:
+    def send_update(
+        self, turn: Instruction, examples: int, metrics: dict[str, tuple[float, int]]
+    ) -> None:
         """Send the local model update (current weights minus global weights) to the daemon for
         aggregation.
 
         Scripts call `Round.submit` instead.
         """
         assert self._client is not None
-        if (monitor := self._task.training.monitor) is not None and monitor not in header[
-            "metrics"
-        ]:
+        monitor = self._task.training.monitor
+        if monitor is not None and monitor not in metrics:
             raise ModelError(
                 f"The task monitors the metric {monitor!r}, so every round must submit it."
             )
@@ -311,14 +327,21 @@ class TrainingRun:
         self._adapter.read_change(
             self._layout.split(self._shared), self._layout.split(self._change)
         )
-        if header["examples"] and not self._change[:1024].any() and not self._change.any():
+        if examples and not self._change[:1024].any() and not self._change.any():
             self._reporter.warn(
                 "the update is all zeros; check that the optimizer trains the model that was passed to participate()"
             )
         delta = self._encode_change()
         save_local_layers(self._home, self._task_id, self._adapter)
         self._reporter.start_waiting()
-        self._client.submit_update(header | {"scales": delta.scales.tolist()}, delta.words.data)
+        header = {
+            "base": turn.base,
+            "examples": examples,
+            "is_retry": not turn.has_weights,
+            "metrics": metrics,
+            "scales": delta.scales.tolist(),
+        }
+        self._client.submit_update(header, delta.words.data)
 
     def _encode_change(self) -> Delta:
         try:
@@ -343,12 +366,14 @@ class TrainingRun:
 
     # Creating and joining a task
 
-    def _choose_settings(self, rounds: int | None) -> dict[str, Any]:
+    def _choose_settings(self, rounds: int | None) -> TaskSettings:
         if rounds == MAX_ROUNDS and "noise_multiplier" in self._settings:
             raise ModelError(
                 "Differential privacy needs a number of rounds, because each one adds to epsilon."
             )
-        settings = self._settings | {"rounds": rounds}
+        settings = self._settings.copy()
+        if rounds is not None:
+            settings["rounds"] = rounds
         is_pair = (
             count_members(self._home) < compute_min_quorum(1, 0)
             and "noise_multiplier" not in settings
@@ -358,19 +383,18 @@ class TrainingRun:
             settings.setdefault("optimizer", "auto")
         return settings
 
-    def _create_task(self, settings: dict[str, Any]) -> str:
+    def _create_task(self, settings: TaskSettings) -> str:
         tensors = self._adapter.shared
         frozen = self._adapter.hash_frozen()
         if not tensor_groups.fits_on_card(tensors):
             self._layout = Layout(tensor_groups.sort_by_role(tensors))
             frozen = tensor_groups.hash_grouped(tensors, frozen)
             tensors = tensor_groups.group_tensors(tensors)
+        drafted = settings.copy()
+        if drafted.get("optimizer") == "auto":
+            del drafted["optimizer"]  # The daemon chooses it.
         try:
-            draft_custom_task(
-                self._name,
-                tensors,
-                settings | ({"optimizer": None} if settings.get("optimizer") == "auto" else {}),
-            )
+            draft_custom_task(self._name, tensors, drafted)
         except WireError as error:
             raise ModelError(f"The task cannot be created: {error}.") from None
         request = {
@@ -479,15 +503,15 @@ class TrainingRun:
             for card in sorted(namesakes, key=lambda card: -card["custom"]["earlier_rounds"])
         ]
 
-    def _continue_task(self, turn: Mapping[str, Any], count: int | None) -> bool:
+    def _continue_task(self, turn: Instruction, count: int | None) -> bool:
         """Move on to a task that continues the finished one up to round `count`, and return True.
         Return False if there is none.
 
         More rounds disclose more, so they are a new task to which the other owners must consent.
         """
-        completed = self._earlier_rounds + turn.get("round", 0)
+        completed = self._earlier_rounds + turn.round
         if (
-            turn["state"] != "ended"
+            turn.state != "ended"
             or count is None
             or count <= self._earlier_rounds + self._task.training.rounds
         ):
@@ -500,29 +524,34 @@ class TrainingRun:
         control = Control.of(self._home)
         finished_id = self._task_id
         self.close()
-        while (card := find_card(self._home, self._task.name)) is None or card["id"] == finished_id:
+        while (found := find_task(self._home, self._task.name)) is None or found.id == finished_id:
             if control.get("/status")["peer"] == self._task.author.hex():
                 self._name = self._task.name
                 self._cluster = self._read_status()["cluster"]
                 rounds = count if count == MAX_ROUNDS else count - completed
-                settings = list_settings(self._task) | self._settings
-                if not settings["control_variates"] and "control_variates" not in self._settings:
-                    del settings["control_variates"]
-                self._create_task(
-                    settings | {"rounds": rounds, "earlier_rounds": completed or None}
-                )
+                self._create_task(self._choose_continuation_settings(rounds, completed))
                 control.post(f"/tasks/{finished_id}/close")
             else:
                 self._reporter.wait("waiting for the task's author to add more rounds")
                 time.sleep(RETRY_S)
-        self._attach(card["id"])
+        self._attach(found.id)
         return True
+
+    def _choose_continuation_settings(self, rounds: int, completed: int) -> TaskSettings:
+        inherited = list_settings(self._task)
+        if not inherited["control_variates"]:
+            del inherited["control_variates"]
+        settings = check_settings(
+            {**inherited, **self._settings, "earlier_rounds": completed or None}
+        )
+        settings["rounds"] = rounds
+        return settings
 
     # Rounds
 
-    def _run_round(self, turn: Mapping[str, Any]) -> Iterator[Round]:
-        if turn["notice"]:
-            self._reporter.report(turn["notice"])
+    def _run_round(self, turn: Instruction) -> Iterator[Round]:
+        if turn.notice:
+            self._reporter.report(turn.notice)
         current = Round(self, turn, self._earlier_rounds)
         yield current
         if current.state == "open":
@@ -532,52 +561,48 @@ class TrainingRun:
         if current.state == "refused":
             self._version = ""
 
-    def _wait_for_turn(self, count: int | None) -> dict[str, Any]:
+    def _wait_for_turn(self, count: int | None) -> Instruction:
         assert self._client is not None
         last = None
         if count is not None and count != MAX_ROUNDS:
             last = max(count - self._earlier_rounds, 0)
         self._reporter.start_waiting()
-        while (turn := self._client.poll(self._version, last, self._change.data))["action"] not in (
+        while (turn := self._client.poll(self._version, last, self._change.data)).action not in (
             "train",
             "stop",
         ):
-            if turn["action"] == "seed":
+            if turn.action == "seed":
                 self._client.upload("/initial-weights", {}, self._shared.data)
             else:
                 self._reporter.wait_for_daemon(turn)
-        if turn["has_weights"]:
+        if turn.has_weights:
             # An interrupted download must not damage the old weights.
             self._shared, self._change = self._change, self._shared
             self._adapter.write(self._layout.split(self._shared))
-            self._version = turn["version"]
-            if turn["round"]:
-                self._announce_round(self._earlier_rounds + turn["round"], turn)
+            self._version = turn.version
+            if turn.round:
+                self._announce_round(self._earlier_rounds + turn.round, turn)
         return turn
 
-    def _announce_round(self, number: int, turn: Mapping[str, Any]) -> None:
-        metrics = "".join(f"  {name} {value:.4g}" for name, value in turn["metrics"].items())
+    def _announce_round(self, number: int, turn: Instruction) -> None:
+        metrics = "".join(f"  {name} {value:.4g}" for name, value in turn.metrics.items())
         total = f" of {self._earlier_rounds + self._task.training.rounds}"
         if self._task.training.is_endless:
             total = ""
         self._reporter.report(f"round {number}{total}{metrics}")
         if self._on_round is None or number <= self._announced_round:
             return
-        summaries = [
-            {
-                "round": number,
-                "devices": turn["devices"],
-                "examples": turn["examples"],
-                "metrics": dict(turn["metrics"]),
-            }
-        ]
+        latest = RoundReport(
+            round=number, devices=turn.devices, examples=turn.examples, metrics=dict(turn.metrics)
+        )
+        summaries = [latest]
         if number > self._announced_round + 1:
             summaries[:0] = [
                 entry for entry in self.history if self._announced_round < entry["round"] < number
             ]
         self._announced_round = number
         for summary in summaries:
-            self._on_round(summary)
+            self._on_round(dict(summary))
         save_reported_round(self._home, self._task_id, number)
 
 

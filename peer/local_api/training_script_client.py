@@ -11,8 +11,11 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
+
 from .api_client import API, MAX_RESPONSE_BYTES, Control, ControlError, Exit, parse_error_response
 from .script_buffer import ScriptBuffer, open_buffer
+from .script_instructions import Instruction
 
 TIMEOUT_S: Final = 300.0
 """Socket timeout in seconds. The daemon may be flushing a checkpoint of several gigabytes."""
@@ -63,7 +66,7 @@ class ScriptClient:
             self._buffer.close()
             self._buffer = None
 
-    def poll(self, have: str, last: int | None, weights: memoryview) -> dict[str, Any]:
+    def poll(self, have: str, last: int | None, weights: memoryview) -> Instruction:
         """Long-poll the daemon for the training script's next instruction, such as to train a
         round, and return it.
 
@@ -81,7 +84,7 @@ class ScriptClient:
                 return instruction
             time.sleep(RETRY_S)
 
-    def ask(self, route: str) -> dict[str, Any]:
+    def ask(self, route: str) -> Instruction:
         """Repeat a GET request until the daemon answers it with an instruction, and return the
         instruction.
         """
@@ -91,7 +94,7 @@ class ScriptClient:
 
     def upload(
         self, route: str, header: Mapping[str, Any], *values: bytes | memoryview
-    ) -> dict[str, Any] | None:
+    ) -> Instruction | None:
         """Upload tensors from the training script to the daemon, and return its answer.
 
         A failed upload gives None. It is not retried, because it may already have been applied.
@@ -123,7 +126,7 @@ class ScriptClient:
         route: str,
         body: Sequence[bytes | memoryview],
         weights: memoryview | None,
-    ) -> dict[str, Any] | None:
+    ) -> Instruction | None:
         """Return the JSON line of the response, or None if the connection fails or the script must
         attach again.
         """
@@ -132,8 +135,9 @@ class ScriptClient:
         self._connection = None
         try:
             response = self._request(connection, method, route, *body)
-            answer: dict[str, Any] = json.loads(response.readline(MAX_RESPONSE_BYTES))
-            if answer.get("has_weights") and (
+            line = response.readline(MAX_RESPONSE_BYTES)
+            answer = msgspec.convert(json.loads(line), Instruction)
+            if answer.has_weights and (
                 weights is None or not self._read_weights(answer, response, weights.cast("B"))
             ):
                 return None
@@ -145,18 +149,18 @@ class ScriptClient:
             if self._connection is None:
                 connection.close()
         self._used_at = time.monotonic()
-        if answer.get("action") == "attach":
+        if answer.action == "attach":
             self.close()
             return None
         return answer
 
     def _read_weights(
-        self, answer: Mapping[str, Any], response: http.client.HTTPResponse, weights: memoryview
+        self, answer: Instruction, response: http.client.HTTPResponse, weights: memoryview
     ) -> bool:
         """Fill `weights` from the shared memory or from the rest of the response. Return False if
         the response is incomplete.
         """
-        if not answer.get("is_buffered"):
+        if not answer.is_buffered:
             return response.readinto(weights) == len(weights)
         assert self._buffer is not None, "the daemon uses the buffer only if the request names it"
         weights[:] = self._buffer.weights

@@ -7,7 +7,9 @@ from __future__ import annotations
 import difflib
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
-from typing import Any, Final
+from typing import Any, Final, TypedDict, get_type_hints
+
+import msgspec
 
 from ..cards.task_record import DEFAULT_COLLUDERS
 from ..cards.tasks import Column, Target, Thresholds
@@ -15,29 +17,38 @@ from ..wire import OutOfBounds
 from .messages import CUSTOM
 from .task_definition import CustomTask, RoundSettings, SharedTensor, compute_min_quorum
 
-SETTING_TYPES: Final[Mapping[str, type]] = {
-    **dict.fromkeys(("about", "protocol", "weighting", "optimizer", "monitor", "mode"), str),
-    **dict.fromkeys(
-        (
-            "rounds",
-            "quorum",
-            "min_devices",
-            "min_examples",
-            "colluders",
-            "attackers",
-            "bits",
-            "patience",
-        ),
-        int,
-    ),
-    **dict.fromkeys(
-        ("deadline", "fraction", "learning_rate", "momentum", "decay", "target"), float
-    ),
-    **dict.fromkeys(("clip_norm", "noise_multiplier"), float),
-    "earlier_rounds": int,
-    "fixed_roster": bool,
-    "control_variates": bool,
-}
+
+class TaskSettings(TypedDict, total=False):
+    """The settings that a task's author has chosen; see docs/reference/custom-models.md."""
+
+    about: str
+    protocol: str
+    rounds: int
+    earlier_rounds: int
+    quorum: int
+    min_devices: int
+    min_examples: int
+    colluders: int
+    attackers: int
+    fixed_roster: bool
+    deadline: float
+    fraction: float
+    weighting: str
+    optimizer: str
+    learning_rate: float
+    momentum: float
+    decay: float
+    control_variates: bool
+    bits: int
+    monitor: str
+    mode: str
+    patience: int
+    target: float
+    clip_norm: float
+    noise_multiplier: float
+
+
+SETTING_TYPES: Final[Mapping[str, type]] = get_type_hints(TaskSettings)
 
 SMALL_MODEL_SIZE: Final = 100_000
 """The number of values below which 32-bit words are the default, because halving the traffic would
@@ -48,7 +59,7 @@ MINIMIZED_METRICS: Final = ("loss", "err", "mse", "mae", "nll", "entropy", "perp
 """A monitored metric is minimized by default if its name contains one of these."""
 
 
-def check_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
+def check_settings(settings: Mapping[str, Any]) -> TaskSettings:
     """Validate the names and types of a user-defined model's training settings, and return those
     that are not None. Raises OutOfBounds.
     """
@@ -62,7 +73,7 @@ def check_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
         if not isinstance(value, (int, float) if kind is float else kind):
             raise OutOfBounds(f"{name} must be of type {kind.__name__}, not {value!r}")
         checked[name] = kind(value)
-    return checked
+    return msgspec.convert(checked, TaskSettings)
 
 
 def list_settings(task: CustomTask) -> dict[str, Any]:
@@ -96,47 +107,24 @@ def draft_custom_task(
     field.
     """
     chosen = check_settings(settings)
-    # A card without control variates omits the field, so that earlier releases can decode it.
-    has_control_variates = chosen.pop("control_variates", choose_control_variates(chosen))
-    chosen["control_variates"] = has_control_variates or None
-    about = chosen.pop("about", "")
-    protocol = chosen.pop("protocol", "synchronous")
+    protocol = chosen.get("protocol", "synchronous")
     privacy = fields.pop("privacy", "sums" if protocol == "synchronous" else "open")
-    frozen_checksums = fields.pop("frozen_checksums", ())
-    colluders = chosen.pop("colluders", DEFAULT_COLLUDERS if privacy == "sums" else None)
-    chosen.setdefault("attackers", int(protocol == "robust"))
-    quorum = chosen.pop("quorum", compute_min_quorum(colluders, chosen["attackers"]))
+    colluders = chosen.get("colluders", DEFAULT_COLLUDERS if privacy == "sums" else None)
+    attackers = chosen.setdefault("attackers", int(protocol == "robust"))
+    quorum = chosen.get("quorum", compute_min_quorum(colluders, attackers))
     thresholds = Thresholds(
-        min_rows=chosen.pop("min_examples", 1), min_peers=quorum, colluders=colluders
+        min_rows=chosen.get("min_examples", 1), min_peers=quorum, colluders=colluders
     )
-    if "noise_multiplier" in chosen:
-        chosen.setdefault("weighting", "device")
-        chosen.setdefault("bits", 32)
-    if protocol == "gossip" and has_control_variates:
-        chosen.setdefault("bits", 8)
-    is_adam = chosen.setdefault("optimizer", "fedavg") == "fedadam"
-    is_minimized = any(word in chosen.get("monitor", "").lower() for word in MINIMIZED_METRICS)
-    defaults: dict[str, Any] = {
-        "rounds": 10,
-        "min_devices": max(quorum, 2),
-        "deadline": 120.0,
-        "fraction": 1.0,
-        "weighting": "device" if protocol == "robust" else "examples",
-        "learning_rate": 0.01 if is_adam else 1.0,
-        "momentum": 0.9 if is_adam else 0.7,
-        "decay": 0.0,
-        "bits": 32 if sum(tensor.size for tensor in tensors) < SMALL_MODEL_SIZE else 16,
-        "fixed_roster": False,
-        "mode": "min" if is_minimized else "max",
-    }
-    unsigned: dict[str, Any] = dict.fromkeys(
-        ("initial", "frozen", "network", "author"), bytes(32)
-    ) | {"created": 0}
+    target = Target(name="", classes=fields.pop("frozen_checksums", ()))
+    training = _build_round_settings(chosen, protocol, quorum, tensors)
+    for digest in ("initial", "frozen", "network", "author"):
+        fields.setdefault(digest, bytes(32))
+    fields.setdefault("created", 0)
     return CustomTask(
         name=name,
-        about=about,
+        about=chosen.get("about", ""),
         columns=(Column(name="tensors", is_gappy=False),),
-        target=Target(name="", classes=frozen_checksums),
+        target=target,
         model=CUSTOM,
         alpha=0.0,
         protocol=protocol,
@@ -144,6 +132,48 @@ def draft_custom_task(
         privacy=privacy,
         thresholds=thresholds,
         tensors=tuple(tensors),
-        training=RoundSettings(**defaults | chosen),
-        **unsigned | fields,
+        training=training,
+        **fields,
+    )
+
+
+def _build_round_settings(
+    chosen: TaskSettings, protocol: str, quorum: int, tensors: Sequence[SharedTensor]
+) -> RoundSettings:
+    has_control_variates = chosen.get("control_variates", choose_control_variates(chosen))
+    is_private = "noise_multiplier" in chosen
+    if is_private:
+        bits = 32
+    elif protocol == "gossip" and has_control_variates:
+        bits = 8
+    elif sum(tensor.size for tensor in tensors) < SMALL_MODEL_SIZE:
+        bits = 32
+    else:
+        bits = 16
+    weighting = "device" if is_private or protocol == "robust" else "examples"
+    optimizer = chosen.get("optimizer", "fedavg")
+    is_adam = optimizer == "fedadam"
+    is_minimized = any(word in chosen.get("monitor", "").lower() for word in MINIMIZED_METRICS)
+    return RoundSettings(
+        rounds=chosen.get("rounds", 10),
+        min_devices=chosen.get("min_devices", max(quorum, 2)),
+        deadline=chosen.get("deadline", 120.0),
+        fraction=chosen.get("fraction", 1.0),
+        weighting=chosen.get("weighting", weighting),
+        optimizer=optimizer,
+        learning_rate=chosen.get("learning_rate", 0.01 if is_adam else 1.0),
+        momentum=chosen.get("momentum", 0.9 if is_adam else 0.7),
+        decay=chosen.get("decay", 0.0),
+        bits=chosen.get("bits", bits),
+        fixed_roster=chosen.get("fixed_roster", False),
+        attackers=chosen["attackers"],
+        mode=chosen.get("mode", "min" if is_minimized else "max"),
+        monitor=chosen.get("monitor"),
+        patience=chosen.get("patience"),
+        target=chosen.get("target"),
+        clip_norm=chosen.get("clip_norm"),
+        noise_multiplier=chosen.get("noise_multiplier"),
+        earlier_rounds=chosen.get("earlier_rounds"),
+        # A card without control variates omits the field, so that earlier releases can decode it.
+        control_variates=has_control_variates or None,
     )

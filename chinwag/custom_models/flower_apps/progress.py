@@ -18,6 +18,7 @@ from protocol.custom_models.messages import MAX_EXAMPLES, MAX_MAGNITUDE, MAX_MET
 from protocol.wire import WireError
 
 from ..app_session import AppSession
+from ..run_results import RoundReport
 from .replies import DEFAULT_WEIGHT_KEY, list_numbers, view_array
 from .strategies import Driver
 
@@ -38,7 +39,7 @@ class AppProgress:
         self._sent_arrays: Any = None
         self._save_at = time.monotonic() + SAVE_EVERY_S
         self.rounds = 0
-        self.history: list[dict[str, Any]] = []
+        self.history: list[RoundReport] = []
         self.evaluation: dict[str, float] = {}
         """The metrics of this device's own evaluation of the latest model."""
 
@@ -67,12 +68,12 @@ class AppProgress:
                 return
             self.evaluation = {}
             examples = min(max(round(examples), 1), MAX_EXAMPLES)
-            summary = {
-                "round": self.rounds,
-                "devices": len(contents),
-                "examples": examples,
-                "metrics": _select_displayable(metrics),
-            }
+            summary = RoundReport(
+                round=self.rounds,
+                devices=len(contents),
+                examples=examples,
+                metrics=_select_displayable(metrics),
+            )
             self.history.append(summary)
         self._session.report_round(self.history[-1])
 

@@ -8,7 +8,7 @@ import secrets
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from peer.client.model_adapters import ModelError
 from peer.home.atomic_files import make_private_folder, write_atomic
@@ -18,10 +18,12 @@ from peer.privacy.accounting import DELTA
 from peer.privacy.device_level import compute_stated_epsilon
 from protocol.cards.task_record import DEFAULT_COLLUDERS
 from protocol.custom_models.messages import MAX_ROSTER
+from protocol.custom_models.task_builder import TaskSettings
 from protocol.custom_models.task_definition import APP, CustomTask, compute_min_quorum
 
 from ..app_session import AppSession
-from ..task_lookup import SETTINGS_VARIABLE, Reporter, count_members, create_task, find_card
+from ..run_results import FlowerResult
+from ..task_lookup import SETTINGS_VARIABLE, Reporter, count_members, create_task, find_task
 from . import adaptations
 from .aggregation_probe import probe_app
 from .dry_run import AppPlan, make_plan
@@ -55,7 +57,7 @@ class AppOptions:
     use the open mode unasked.
     """
 
-    settings: dict[str, Any]
+    settings: TaskSettings
     is_open: bool = False
     may_open_pair: bool = False
     seed: int | None = None
@@ -95,11 +97,8 @@ def create_app_task(
     )
     plan = make_plan(project, wants_masks=options.mode is not Mode.OPEN, seed=seed, n_nodes=n_nodes)
     _check_rehearsal_size(plan)
-    settings: dict[str, Any] = {
-        "protocol": APP,
-        "deadline": DEFAULT_DEADLINE_S,
-        "bits": 32,
-    } | options.settings
+    defaults = TaskSettings(protocol=APP, deadline=DEFAULT_DEADLINE_S, bits=32)
+    settings = defaults | options.settings
     settings["rounds"] = plan.rounds or project.run_config.get("num-server-rounds") or 1
     _add_privacy_settings(settings, plan, reporter)
     if options.mode is not Mode.OPEN and not plan.is_known_to_average:
@@ -113,9 +112,9 @@ def create_app_task(
             is_private="noise_multiplier" in settings,
             members=members,
         )
-    card = find_card(home, name)
-    if card is not None and card["custom"]["protocol"] == APP:
-        return str(card["id"])
+    found = find_task(home, name)
+    if found is not None and found.protocol == APP:
+        return found.id
     mode = _choose_mode(options, settings, members, reporter)
     settings.setdefault("quorum", 2 if mode is Mode.OPEN else _compute_masked_quorum(settings))
     min_nodes = max(settings["quorum"], plan.min_nodes)
@@ -152,7 +151,7 @@ def _check_rehearsal_size(plan: AppPlan) -> None:
         )
 
 
-def _add_privacy_settings(settings: dict[str, Any], plan: AppPlan, reporter: Reporter) -> None:
+def _add_privacy_settings(settings: TaskSettings, plan: AppPlan, reporter: Reporter) -> None:
     clipping = plan.clipping
     if clipping is None or clipping.noise_multiplier == 0:
         return
@@ -160,15 +159,16 @@ def _add_privacy_settings(settings: dict[str, Any], plan: AppPlan, reporter: Rep
         raise ModelError(
             f"The app's noise is meant for {clipping.devices} devices, but at most {MAX_ROSTER} can take part in a round."
         )
-    for name, value in (
-        ("noise_multiplier", clipping.noise_multiplier),
-        ("clip_norm", clipping.clip_norm),
-    ):
-        if settings.setdefault(name, value) != value:
+    required = TaskSettings(
+        noise_multiplier=clipping.noise_multiplier, clip_norm=clipping.clip_norm
+    )
+    for name, value in required.items():
+        if settings.get(name, value) != value:
             raise ModelError(
                 f"The app's wrapper sets {name} to {value:g}. Omit the option, or change the app.",
                 exit=Exit.USAGE,
             )
+    settings.update(required)
     settings.setdefault("quorum", max(clipping.devices, _compute_masked_quorum(settings)))
     if settings["quorum"] != clipping.devices:
         reporter.warn(
@@ -176,7 +176,7 @@ def _add_privacy_settings(settings: dict[str, Any], plan: AppPlan, reporter: Rep
         )
 
 
-def _compute_masked_quorum(settings: dict[str, Any]) -> int:
+def _compute_masked_quorum(settings: TaskSettings) -> int:
     return compute_min_quorum(settings.get("colluders", DEFAULT_COLLUDERS), 0)
 
 
@@ -210,7 +210,7 @@ def _check_masks(
 
 
 def _choose_mode(
-    options: AppOptions, settings: dict[str, Any], members: int, reporter: Reporter
+    options: AppOptions, settings: TaskSettings, members: int, reporter: Reporter
 ) -> Mode:
     """Return the task's mode. Raises ModelError if the network or differential privacy rules out
     the requested one.
@@ -250,7 +250,7 @@ def _choose_mode(
 
 def run_app(
     home: Path, task_id: str, project: Project, options: AppOptions, reporter: Reporter
-) -> dict[str, Any]:
+) -> FlowerResult:
     """Run the project's ServerApp and ClientApp to the end. Return the history and this device's
     evaluation of the final model.
     """
@@ -350,7 +350,7 @@ def _check_options(
         "noise_multiplier": settings.noise_multiplier,
         "clip_norm": settings.clip_norm,
     }
-    chosen = options.settings | {"seed": task.app.seed if options.seed is None else options.seed}
+    chosen = {**options.settings, "seed": task.app.seed if options.seed is None else options.seed}
     for name, value in fixed.items():
         if chosen.get(name, value) != value:
             raise ModelError(
