@@ -322,7 +322,7 @@ def _print_comparison(
         write_atomic(target, compare.as_csv(lines).encode(), 0o644)
     if out.is_json:
         for record in compare.to_records(lines):
-            out.print_result(record)
+            out.print_result(dict(record))
     else:
         out.print_result({}, *out.table(compare.format_comparison(lines)))
         for note in compare.list_notes(lines):

@@ -6,13 +6,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from peer.local_api.api_client import ControlError, Exit
 
 from . import results, runner
 from .results import CellResult
 from .scenario import Cell, ScenarioFile, expand_cells, load
+from .sim.trace import TraceEvent
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +23,7 @@ class Replay:
     """
 
     result: CellResult
-    events: list[dict[str, Any]]
+    events: list[TraceEvent]
     is_same: bool | None
 
 
@@ -55,7 +55,7 @@ def replay_cell(source: str, seed: int | None, name: str | None) -> Replay:
     return Replay(result, results.unpack_trace(trace), is_same)
 
 
-def format_event(event: dict[str, Any], result: CellResult) -> str:
+def format_event(event: TraceEvent, result: CellResult) -> str:
     """Format a trace event as one human-readable line."""
     peer = event["peer"]
     peer_name = result.peers[peer].name if 0 <= peer < len(result.peers) else "–"

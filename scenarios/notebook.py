@@ -121,7 +121,7 @@ class Run:
         """Load the results of an earlier run from `folder`."""
         return cls(Path(folder), results.load(Path(folder)))
 
-    def records(self) -> list[dict[str, Any]]:
+    def records(self) -> list[result_comparison.ComparisonRecord]:
         """Return one dictionary of summary statistics per parameter combination. Its estimates are
         nested dictionaries.
         """

@@ -14,7 +14,7 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import NormalDist, fmean, stdev
-from typing import Any, Final
+from typing import Any, Final, NotRequired, TypedDict
 
 from .results import CellResult, Results
 
@@ -61,6 +61,9 @@ class Estimate:
         """Return True if the confidence interval excludes zero."""
         return self.half is not None and abs(self.mean) > self.half
 
+    def to_record(self) -> EstimateRecord:
+        return EstimateRecord(mean=self.mean, half=self.half, seeds=self.count)
+
     def text(self, scale: float = 1.0, digits: int = 1, sign: str = "") -> str:
         mean = f"{scale * self.mean:{sign}z.{digits}f}"
         return mean if self.half is None else f"{mean} ± {scale * self.half:.{digits}f}"
@@ -91,6 +94,29 @@ class ComparedCell:
     without_model: float = 0.0
     """The mean number of honest peers without a model, each of which scores 0."""
     notes: tuple[str, ...] = ()
+
+
+class EstimateRecord(TypedDict):
+    mean: float
+    half: float | None
+    seeds: int
+
+
+class ComparisonRecord(TypedDict):
+    """A `ComparedCell` as JSON values."""
+
+    run: str
+    cell: str
+    axes: dict[str, Any]
+    metric: str
+    score: EstimateRecord | None
+    worst: EstimateRecord | None
+    exchanges: EstimateRecord
+    bytes_sent: EstimateRecord
+    baselines: dict[str, EstimateRecord]
+    differences: dict[str, EstimateRecord]
+    seeds_with_faults: int
+    notes: NotRequired[list[str]]
 
 
 def t_quantile(degrees: int) -> float:
@@ -285,35 +311,28 @@ def _format_difference(difference: Estimate | None, scale: float, digits: int) -
     return difference.text(scale, digits, sign="+") + ("*" if difference.is_significant else "")
 
 
-def to_records(lines: Sequence[ComparedCell]) -> list[dict[str, Any]]:
+def to_records(lines: Sequence[ComparedCell]) -> list[ComparisonRecord]:
     """Convert the rows of an experiment comparison table to JSON-serializable dictionaries, with
     None for unavailable estimates.
     """
-
-    def pair(value: Estimate | None) -> dict[str, Any] | None:
-        if value is None:
-            return None
-        return {"mean": value.mean, "half": value.half, "seeds": value.count}
-
-    records: list[dict[str, Any]] = [
-        {
-            "run": line.run,
-            "cell": line.cell,
-            "axes": dict(line.axes),
-            "metric": line.metric,
-            "score": pair(line.score),
-            "worst": pair(line.worst),
-            "exchanges": pair(line.exchanges),
-            "bytes_sent": pair(line.bytes_sent),
-            "baselines": {name: pair(value) for name, value in line.baselines.items()},
-            "differences": {name: pair(value) for name, value in line.differences.items()},
-            "seeds_with_faults": line.faults,
-        }
-        for line in lines
-    ]
-    for record, line in zip(records, lines, strict=True):
+    records = []
+    for line in lines:
+        record = ComparisonRecord(
+            run=line.run,
+            cell=line.cell,
+            axes=dict(line.axes),
+            metric=line.metric,
+            score=line.score.to_record() if line.score else None,
+            worst=line.worst.to_record() if line.worst else None,
+            exchanges=line.exchanges.to_record(),
+            bytes_sent=line.bytes_sent.to_record(),
+            baselines={name: value.to_record() for name, value in line.baselines.items()},
+            differences={name: value.to_record() for name, value in line.differences.items()},
+            seeds_with_faults=line.faults,
+        )
         if line.notes:
             record["notes"] = list(line.notes)
+        records.append(record)
     return records
 
 

@@ -27,6 +27,7 @@ from peer.home.atomic_files import write_atomic
 
 if TYPE_CHECKING:
     from .sim.inputs_and_results import Fault
+    from .sim.trace import TraceEvent
 
 METRICS: Final = ("cell", "seed", "at", "peer", "exchanges", "bytes_sent", "score")
 """The columns of metrics.csv. `peer` indexes the list in result.json, `at` is seconds since the
@@ -312,7 +313,7 @@ def encode_metrics(results: Iterable[CellResult]) -> bytes:
     return text.getvalue().encode()
 
 
-def unpack_trace(trace: bytes) -> list[dict[str, Any]]:
+def unpack_trace(trace: bytes) -> list[TraceEvent]:
     """Decode a MessagePack trace into a list of events."""
     reader = msgpack.Unpacker(raw=False, strict_map_key=False)
     reader.feed(trace)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import tomllib
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import fmean
@@ -28,6 +28,7 @@ from . import results, sweep_executors, tidy_results, user_code
 from .cells import Functions
 from .results import MODE, QUARTERS, CellResult, PeerScore, Results
 from .scenario import Cell, ScenarioError, ScenarioFile, build_world, expand_cells, parse
+from .sim.trace import TraceEvent
 
 if TYPE_CHECKING:
     from .sim.inputs_and_results import Outcome, Violation, World
@@ -284,7 +285,7 @@ def run_cell(cell: Cell, seed: int, on: RunBackend = "sim") -> tuple[CellResult,
 
 
 def count_pair_exchanges(
-    trace: Iterable[Mapping[str, Any]], names: Sequence[str], seconds: float
+    trace: Iterable[TraceEvent], names: Sequence[str], seconds: float
 ) -> tuple[tuple[int, int, tuple[int, ...]], ...]:
     """Count the exchanges of each pair of peers in each quarter of the run.
 

@@ -9,6 +9,8 @@ from peer.learning.encoded_dataset import Rows
 from protocol.cards.tasks import Settings, Task
 from protocol.secagg.cohort import MAX_COHORT_SIZE
 
+from .trace import TraceEvent
+
 FAULTS: Final = (
     "crash", "restart", "cut", "partition", "one_way", "clog", "slow_cpu", "clock_jump",
     "clock_drift", "full_disk", "leave", "rows_change", "stop",
@@ -194,7 +196,7 @@ class Violation:
     seed: int
     at: float
     says: str
-    events: tuple[dict[str, Any], ...]
+    events: tuple[TraceEvent, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +211,7 @@ class Outcome:
     """
 
     samples: list[Sample]
-    trace: list[dict[str, Any]]
+    trace: list[TraceEvent]
     verdicts: dict[str, str]
     peers: list[dict[str, Any]]
     spread: list[tuple[float, float]]

@@ -35,7 +35,7 @@ from ..lan import Host, Lan
 from ..results import HOLDS, is_failure
 from ..sim.inputs_and_results import Fault, Outcome, Sample, Violation, World
 from ..sim.simulator import build_task, make_member_identity
-from ..sim.trace import CONTEXT_EVENTS
+from ..sim.trace import CONTEXT_EVENTS, TraceEvent
 from ..task_builder import list_initial_sleepers, to_request
 from .api_proxy import DeviceControl
 from .devices import WAIT_TIMEOUT_S, Device, ProcessHost, admitted, founded
@@ -510,7 +510,7 @@ class _Testbed:
             if isinstance(entry, dict) and "event" in entry:
                 yield entry
 
-    def _build_trace(self) -> list[dict[str, Any]]:
+    def _build_trace(self) -> list[TraceEvent]:
         """Merge the daemons' logs into one chronological list in the simulator's trace format."""
         events = []
         for k in range(len(self.devices)):
@@ -521,12 +521,12 @@ class _Testbed:
                     if name not in ("at", "event", "level")
                 }
                 events.append(
-                    {
-                        "at": round(line["at"] - self.began_at, 3),
-                        "peer": k,
-                        "kind": line["event"],
-                        "facts": facts,
-                    }
+                    TraceEvent(
+                        at=round(line["at"] - self.began_at, 3),
+                        peer=k,
+                        kind=line["event"],
+                        facts=facts,
+                    )
                 )
         return sorted(events, key=itemgetter("at"))
 
