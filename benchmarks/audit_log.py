@@ -11,7 +11,6 @@ import statistics
 import time
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
 
 import numpy as np
 
@@ -21,7 +20,7 @@ from peer.core.persisted_records import Apply, HoldState, Prepare, Settle
 from peer.home.store import Store
 from protocol.exchange import Epoch
 from protocol.membership.identity import PeerId
-from protocol.tensors import digest
+from protocol.tensors import Arrays, digest
 
 from .table import Row
 
@@ -64,7 +63,7 @@ def measure() -> list[Row]:
 def _time_exchange(
     initiator: Store,
     responder: Store,
-    arrays: dict[str, Any],
+    arrays: Arrays,
     payload: bytes,
     k: int,
     *,

@@ -52,6 +52,7 @@ from scenarios.sim.inputs_and_results import PeerPlan, World
 from scenarios.sim.simulator import Simulation, make_member_identity
 
 from .caller_warnings import warn_caller
+from .estimators.backend_interface import HistoryPoint
 from .estimators.daemon_backend import DEFAULT_WEIGHT_EXCHANGES, TaskNetwork
 from .estimators.site_simulation import SiteSplits
 
@@ -247,7 +248,7 @@ class LocalNetwork:
             raise ValueError("updates needs a built-in model")
         parts = self._partition_rows(rows)
         trainer = LocalGossipTrainer([make() for _ in parts], parts, self.seed)
-        history: list[dict[str, Any]] = []
+        history: list[HistoryPoint] = []
         warning = None
         try:
             while trainer.exchanges < (criteria.exchanges or DEFAULT_WEIGHT_EXCHANGES):
@@ -406,7 +407,7 @@ class _FitSimulation(Simulation):
         super().__init__(world, seed)
         self._on_progress, self._target_exchanges = on_progress, exchanges
         self.is_finished = False
-        self.history: list[dict[str, Any]] = []
+        self.history: list[HistoryPoint] = []
 
     def build_result(self, warning: str | None) -> TrainingResult:
         """Build the training result of the first peer. Raises NetworkUnavailable if it has no
@@ -439,11 +440,9 @@ class _FitSimulation(Simulation):
                     raise ValueError(status["why"])
         latest = self._samples[-len(self.hosts) :]
         scores = [s.score for s in latest if s.score is not None]
-        point = {
-            "seconds": latest[0].at,
-            "exchanges": latest[0].exchanges,
-            "score": latest[0].score,
-        }
+        point = HistoryPoint(
+            seconds=latest[0].at, exchanges=latest[0].exchanges, score=latest[0].score
+        )
         if scores:
             point |= {"mean": fmean(scores), "worst": min(scores)}
         if not self.history or self.history[-1]["seconds"] < latest[0].at:

@@ -136,18 +136,15 @@ def _start_script(
         word.replace("{partition}", str(index)).replace("{partitions}", str(len(peers)))
         for word in command
     ]
-    streams: dict[str, Any] = {
-        "stdin": subprocess.DEVNULL,
-        "stdout": subprocess.PIPE,
-        "stderr": subprocess.STDOUT,
-    }
     script = subprocess.Popen(
         arguments,
         cwd=folder,
         env=subprocesses.environment(**variables),
         text=True,
         errors="replace",
-        **streams,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
     )
 
     def relay(output: IO[str]) -> None:

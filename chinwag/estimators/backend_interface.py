@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Protocol, runtime_checkable
+from typing import NotRequired, Protocol, TypedDict, runtime_checkable
 
 from peer.learning.encoded_dataset import Rows
 from peer.learning.training.model_adapters import Adapter
@@ -42,12 +42,23 @@ class StoppingCriteria:
     timeout_s: float
 
 
+class HistoryPoint(TypedDict):
+    """A sample of this peer's progress. Only a simulation knows the `mean` and the `worst` score of
+    all peers, and the simulation of a user-supplied model has no clock.
+    """
+
+    seconds: NotRequired[float]
+    exchanges: int
+    score: float | None
+    mean: NotRequired[float]
+    worst: NotRequired[float]
+
+
 @dataclass(frozen=True, slots=True, eq=False)
 class TrainingResult:
     """The statistics and weights produced by federated training, with traffic counters.
 
-    `history` has one dict per sample, with the keys seconds, exchanges and score. `warning` is an
-    optional message for the user.
+    `warning` is an optional message for the user.
     """
 
     statistics: Arrays
@@ -56,7 +67,7 @@ class TrainingResult:
     peers: float = 1.0
     bytes_sent: int = 0
     bytes_received: int = 0
-    history: tuple[dict[str, Any], ...] = ()
+    history: tuple[HistoryPoint, ...] = ()
     warning: str | None = None
 
 

@@ -386,7 +386,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             raise ValueError(
                 f"{unexpected[0]} has missing values, but earlier rows had none; start with partial_fit to allow them"
             )
-        statistics: dict[str, Any] = converge_locally(card, rows)
+        statistics = converge_locally(card, rows)
         if previous is not None:
             statistics = apply_increments(
                 layout(card, "statistics"), previous.statistics, statistics

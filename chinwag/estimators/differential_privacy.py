@@ -8,7 +8,7 @@ import os
 from collections.abc import Mapping
 from dataclasses import replace
 from numbers import Real
-from typing import Any
+from typing import Any, TypedDict
 
 import numpy as np
 
@@ -71,7 +71,12 @@ def add_epsilon(task: Task, epsilon: float, ranges: Any) -> Task:
         raise ValueError(str(error)) from None
 
 
-def _parse_range(pair: Any) -> dict[str, Any]:
+class _Range(TypedDict):
+    low: float | None
+    high: float | None
+
+
+def _parse_range(pair: Any) -> _Range:
     try:
         low, high = (None, None) if pair is None else map(float, pair)
     except (TypeError, ValueError):

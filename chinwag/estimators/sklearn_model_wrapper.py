@@ -85,9 +85,9 @@ def fit_custom(
     instance = clone(estimator) if before is None else before.estimator
     is_full_fit = classes == len(np.unique(rows.y)) if classes else not is_partial
     fit = instance.fit if before is None and is_full_fit else instance.partial_fit
-    settings: dict[str, Any] = (
-        {"classes": np.arange(classes)} if classes and fit == instance.partial_fit else {}
-    )
+    settings: dict[str, NDArray[np.number[Any]]] = {}
+    if classes and fit == instance.partial_fit:
+        settings["classes"] = np.arange(classes)
     if rows.weight is not None:
         if "sample_weight" not in inspect.signature(fit).parameters:
             raise ValueError(f"{type(instance).__name__} takes no sample_weight")

@@ -10,7 +10,7 @@ import math
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import compress, groupby
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from ..text.user_messages import UserMessage
 from .disclosure.noise_notes import restore_note
@@ -163,7 +163,23 @@ def _format_headers(table: Answer | Section) -> list[str]:
     return [*table.columns[: table.keys], *map(format_header, table.columns[table.keys :])]
 
 
-def format_sections(answer: Answer) -> list[dict[str, Any]]:
+class SectionText(TypedDict):
+    title: str
+    table: list[list[str]]
+
+
+class AnswerText(TypedDict):
+    """All text of an answer. A table is a list of rows, header first."""
+
+    warnings: list[str]
+    table: list[list[str]]
+    statistics: str
+    sections: list[SectionText]
+    footnotes: list[str]
+    has_plot: bool
+
+
+def format_sections(answer: Answer) -> list[SectionText]:
     """Format the further tables of an answer, each as its title and rows of strings, header
     first.
     """
@@ -175,11 +191,11 @@ def format_sections(answer: Answer) -> list[dict[str, Any]]:
         if section.title == "Heterogeneity":
             for row in rows:
                 row[0] = Labels().name_term(row[0], answer.references)
-        sections.append({"title": section.title, "table": [_format_headers(section), *rows]})
+        sections.append(SectionText(title=section.title, table=[_format_headers(section), *rows]))
     return sections
 
 
-def format_display(answer: Answer, share: float | None) -> dict[str, Any]:
+def format_display(answer: Answer, share: float | None) -> AnswerText:
     """Return all text of an answer, as the commands, the page and the report show it."""
     return {
         "warnings": list(answer.warnings),

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from .. import __version__
 from ..tabular.series.reading_kinds import find_unit_in_name
@@ -22,6 +22,21 @@ ID_DIGITS: Final = 12
 """Hexadecimal digits of the device and task ids used in entity ids, enough to be unique within a
 home.
 """
+
+
+class _Entity(TypedDict, total=False):
+    """The part of a discovery payload that differs between the entities of a task."""
+
+    name: str
+    state_topic: str
+    value_template: str
+    json_attributes_topic: str
+    json_attributes_template: str
+    entity_category: str
+    device_class: str
+    state_class: str
+    unit_of_measurement: str
+    suggested_display_precision: int
 
 
 def build_discovery_messages(
@@ -46,9 +61,8 @@ def build_discovery_messages(
         "model": card["model"],
         "sw_version": __version__,
     }
-    numeric = {} if card["classes"] else {"state_class": "measurement"}
-    diagnostic = {"state_topic": f"{topic}/model", "entity_category": "diagnostic"}
-    configs: dict[tuple[str, str], dict[str, Any]] = {
+    diagnostic: _Entity = {"state_topic": f"{topic}/model", "entity_category": "diagnostic"}
+    configs: dict[tuple[str, str], _Entity] = {
         ("binary_sensor", "ready"): {
             "name": "Model",
             **diagnostic,
@@ -59,18 +73,17 @@ def build_discovery_messages(
             "state_topic": f"{topic}/prediction",
             "json_attributes_topic": f"{topic}/prediction",
             "value_template": "{{ value_json.answer }}",
-            **numeric,
-        },
-        **{
-            ("sensor", name): {
-                "name": label,
-                **diagnostic,
-                "value_template": f"{{{{ value_json.{name} }}}}",
-                "state_class": "measurement",
-            }
-            for name, label in (("score", "Score"), ("devices", "Devices"), ("rows", "Rows"))
         },
     }
+    if not card["classes"]:
+        configs["sensor", "prediction"]["state_class"] = "measurement"
+    for name, label in (("score", "Score"), ("devices", "Devices"), ("rows", "Rows")):
+        configs["sensor", name] = {
+            "name": label,
+            **diagnostic,
+            "value_template": f"{{{{ value_json.{name} }}}}",
+            "state_class": "measurement",
+        }
     if "forecast" in card:
         del configs["sensor", "score"]
         del configs["sensor", "prediction"]
@@ -78,7 +91,10 @@ def build_discovery_messages(
         if series:
             configs |= _build_series_entities(series, topic, span)
         else:
-            configs |= _build_forecast_entities(card["columns"][1], f"{topic}/prediction", span)
+            column = card["columns"][1]
+            configs |= _build_forecast_entities(
+                column["name"], column["unit"], f"{topic}/prediction", span
+            )
     for number, target in enumerate(card.get("extra_targets", ()), 2):
         # Escapes keep the author's text from becoming template code.
         key = "".join(f"\\U{ord(character):08x}" for character in target)
@@ -117,11 +133,11 @@ def _hash_name(name: str) -> str:
 
 def _build_series_entities(
     series: Mapping[str, str | None], topic: str, span: str
-) -> dict[tuple[str, str], dict[str, Any]]:
+) -> dict[tuple[str, str], _Entity]:
     configs = {}
     for name, unit in series.items():
         entities = _build_forecast_entities(
-            {"name": name, "unit": unit}, f"{topic}/series/{format_series_level(name)}", span
+            name, unit, f"{topic}/series/{format_series_level(name)}", span
         )
         entities["binary_sensor", "stale"]["name"] = f"{name} stale"
         for (component, entity), config in entities.items():
@@ -130,33 +146,29 @@ def _build_series_entities(
 
 
 def _build_forecast_entities(
-    column: Mapping[str, Any], state_topic: str, span: str
-) -> dict[tuple[str, str], dict[str, Any]]:
+    name: str, unit: str | None, state_topic: str, span: str
+) -> dict[tuple[str, str], _Entity]:
     """Return the entities of a forecast task: its total or mean over the `span` of the horizon, its
     next value with all steps as attributes, and whether readings are unusual or stale.
     """
-    unit = {"unit_of_measurement": column["unit"]} if column["unit"] else {}
-    outlook_unit = column["unit"] or find_unit_in_name(column["name"])
-    problem = {"state_topic": state_topic, "device_class": "problem"}
-    return {
+    problem: _Entity = {"state_topic": state_topic, "device_class": "problem"}
+    entities: dict[tuple[str, str], _Entity] = {
         ("sensor", "outlook"): {
-            "name": f"{column['name']} next {span}",
+            "name": f"{name} next {span}",
             "state_topic": state_topic,
             "value_template": "{{ value_json.outlook.value if value_json.outlook else None }}",
             "json_attributes_topic": state_topic,
             "json_attributes_template": "{{ (value_json.outlook or {}) | tojson }}",
             "suggested_display_precision": 1,
-            **({"unit_of_measurement": outlook_unit} if outlook_unit else {}),
         },
         ("sensor", "prediction"): {
-            "name": f"{column['name']} forecast",
+            "name": f"{name} forecast",
             "state_topic": state_topic,
             "json_attributes_topic": state_topic,
             "value_template": "{{ value_json.answer }}",
-            **unit,
         },
         ("binary_sensor", "unusual"): {
-            "name": f"{column['name']} unusual",
+            "name": f"{name} unusual",
             **problem,
             "value_template": "{{ 'ON' if value_json.is_unusual else 'OFF' }}",
         },
@@ -167,3 +179,9 @@ def _build_forecast_entities(
             "value_template": "{{ 'ON' if value_json.is_stale else 'OFF' }}",
         },
     }
+    outlook_unit = unit or find_unit_in_name(name)
+    if outlook_unit:
+        entities["sensor", "outlook"]["unit_of_measurement"] = outlook_unit
+    if unit:
+        entities["sensor", "prediction"]["unit_of_measurement"] = unit
+    return entities

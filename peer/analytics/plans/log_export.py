@@ -26,7 +26,7 @@ def write_plan(card: StudyCard, queries: Iterable[Query]) -> str:
     queries.
     """
     definitions: dict[str, Any] = {}
-    populations: dict[str, Any] = {}
+    populations: dict[str, list[str]] = {}
     questions: dict[str, dict[str, Any]] = {}
     for query in dict.fromkeys(queries):
         writer = _QueryWriter(query, card, populations)

@@ -67,10 +67,11 @@ def tabulate_coefficients(
     """
     se = np.sqrt(np.maximum(np.diag(covariance), 0.0))
     low, high = beta - Z_95 * se, beta + Z_95 * se
-    columns: dict[str, Any] = {"coef": beta, "se": se, "ci_low": low, "ci_high": high}
+    columns = {"coef": beta, "se": se, "ci_low": low, "ci_high": high}
     with np.errstate(all="ignore"):
         if has_tests:
-            columns |= {"z": beta / se, "p": [math.erfc(abs(z) / math.sqrt(2)) for z in beta / se]}
+            columns["z"] = beta / se
+            columns["p"] = np.array([math.erfc(abs(z) / math.sqrt(2)) for z in columns["z"]])
         if ratio:
             columns |= {ratio: np.exp(beta), "ratio_low": np.exp(low), "ratio_high": np.exp(high)}
     answer = build_answer(
