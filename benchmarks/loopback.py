@@ -8,13 +8,13 @@ import io
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict
 
 from peer import cli
 from peer.client.models import load_stored_model
@@ -146,7 +146,14 @@ def start_task(devices: Sequence[Device], name: str, files: Sequence[str], *opti
         list(pool.map(accept, controls, files[1:]))
 
 
-def _merge_proposals(proposals: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+class Extension(TypedDict):
+    """The classes and categories that a device would add to a task."""
+
+    classes: list[str]
+    categories: dict[str, list[str]]
+
+
+def _merge_proposals(proposals: Sequence[Extension]) -> Extension:
     """Return the union of the classes and categories that several devices would add to a task."""
     sources = sorted({source for each in proposals for source in each["categories"]})
     categories = {

@@ -18,7 +18,7 @@ import io
 import shlex
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypedDict
 
 import msgpack
 import msgspec
@@ -119,6 +119,16 @@ class PeerScore(msgspec.Struct, frozen=True):
     """
 
 
+class FaultRecord(TypedDict):
+    """An injected fault. Loading keeps integers, so that a resumed run writes the same bytes."""
+
+    at: int | float
+    until: int | float | None
+    kind: str
+    peers: list[int]
+    value: int | float | None
+
+
 class CellResult(msgspec.Struct, frozen=True):
     """The results of running one cell (one combination of swept settings) with one seed."""
 
@@ -141,7 +151,7 @@ class CellResult(msgspec.Struct, frozen=True):
     verdicts: dict[str, str]
     findings: dict[str, str]
     """The verdict for each expectation, keyed by its description."""
-    faults: tuple[dict[str, Any], ...] = ()
+    faults: tuple[FaultRecord, ...] = ()
     talked: tuple[tuple[int, int, tuple[int, ...]], ...] = ()
     """The number of exchanges that each pair of peers completed in each quarter of the run."""
     spread: tuple[tuple[float, float], ...] = ()
@@ -357,7 +367,7 @@ def _with_samples(cells: tuple[CellResult, ...], text: str) -> tuple[CellResult,
     return tuple(msgspec.structs.replace(cell, samples=tuple(samples[cell.key])) for cell in cells)
 
 
-def serialize_fault(fault: Fault) -> dict[str, Any]:
+def serialize_fault(fault: Fault) -> FaultRecord:
     """Return a fault as an entry of `CellResult.faults`."""
     return {
         "at": fault.at,

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, NotRequired, TypedDict
 
 import numpy as np
 from numpy.typing import NDArray
@@ -68,6 +68,14 @@ class Step:
         numbers = np.frombuffer(self.parts[1], "<f8")
         units = np.frombuffer(self.parts[2], "<f8")
         return numbers, Delta(np.frombuffer(self.parts[3], f"<i{bits // 8}"), units / numbers[0])
+
+
+class _StepHeader(TypedDict):
+    """The line of JSON that precedes this device's input to a step."""
+
+    base: str
+    request: str
+    report: NotRequired[dict[str, list[RoundReport]]]
 
 
 class AppSession:
@@ -156,7 +164,7 @@ class AppSession:
             raise LogReplaced
 
     def _submit(self, request: bytes, prepared: StepInput) -> Instruction | None:
-        header: dict[str, Any] = {"base": self._digest.hex(), "request": request.hex()}
+        header: _StepHeader = {"base": self._digest.hex(), "request": request.hex()}
         if self._unreported:
             header["report"] = {"rounds": self._take_rounds()}
         words = prepared.delta.words

@@ -333,6 +333,8 @@ def rehearse(arguments: tuple[str, ...], count: int, app: str | None, **options:
     and {partitions} in ARGUMENTS and in the command lines of Flower scripts. Options before SCRIPT
     override its settings.
     """
+    from protocol.custom_models.task_builder import check_settings
+
     from .local_test_network import run_scripts, start_local_peers
 
     out = get_output()
@@ -364,7 +366,7 @@ def rehearse(arguments: tuple[str, ...], count: int, app: str | None, **options:
             *flower_arguments,
             *arguments,
         )
-    settings = {name: value for name, value in options.items() if value is not None}
+    settings = check_settings(options)
     out.print_info(f"Starting {count} peers on this computer …")
     with start_local_peers(count) as peers:
         out.print_info(f"Follow the rounds with: chinwag --home {peers[0].home} watch")

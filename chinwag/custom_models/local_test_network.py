@@ -10,10 +10,10 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import IO, Any
+from typing import IO
 
 from msgspec.structs import replace
 
@@ -22,6 +22,7 @@ from peer.core.tasks.activity_kinds import group_tasks
 from peer.demo.peer_processes import READY_TIMEOUT_S, DemoNetwork, DemoPeer
 from peer.home.config import Config, Home, load_config, save_config
 from peer.local_api.api_client import Control, ControlError, Exit
+from protocol.custom_models.task_builder import TaskSettings
 
 from .folder_copies import copy_folder
 from .task_lookup import SETTINGS_VARIABLE
@@ -65,7 +66,7 @@ def start_local_peers(count: int) -> Iterator[list[DemoPeer]]:
 def run_scripts(
     peers: Sequence[DemoPeer],
     command: Sequence[str],
-    settings: Mapping[str, Any],
+    settings: TaskSettings,
     echo: Callable[[str], None],
     *,
     isolate: bool = False,
@@ -116,7 +117,7 @@ def _start_script(
     peers: Sequence[DemoPeer],
     index: int,
     command: Sequence[str],
-    settings: Mapping[str, Any],
+    settings: TaskSettings,
     echo: Callable[[str], None],
     folder: Path | None,
 ) -> Iterator[subprocess.Popen[str]]:

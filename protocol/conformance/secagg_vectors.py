@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import combinations
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
@@ -20,6 +20,9 @@ from protocol.tensors import Arrays, Manifest, TensorSpec, digest
 from .fixtures import Kit
 from .vector_records import (
     PointVector,
+    SumMember,
+    SumPair,
+    SumVector,
 )
 
 ARRAYS: Final = Manifest(
@@ -51,7 +54,7 @@ def iter_point_vectors() -> Iterator[PointVector]:
         yield PointVector(arrays, masking.hash_arrays(arrays))
 
 
-def iter_aggregation_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
+def iter_aggregation_vectors(kit: Kit) -> Iterator[SumVector]:
     """Yield the test vector for one secure aggregation among three peers, including their masked
     inputs and the expected sum.
     """
@@ -75,9 +78,8 @@ def iter_aggregation_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
 
     members, masked_input = [], []
     for peer, state in zip(peers, INPUTS, strict=True):
-        numbers = masking.quantize(
-            ARRAYS, {name: np.array(value) for name, value in state.items()}, n_bits
-        )
+        held = {name: np.array(value) for name, value in state.items()}
+        numbers = masking.quantize(ARRAYS, held, n_bits)
         masked_input.append(
             masking.mask_input(
                 numbers,
@@ -94,27 +96,27 @@ def iter_aggregation_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
             key=public[peer],
         )
         share = Share(xid=b"x" * 16, size=len(masked_input[-1]), digest=digest(masked_input[-1]))
-        frames = {"entry": message_frame(entry), "share": message_frame(share)}
         members.append(
-            {
-                "peer": peer,
-                "seed": keys[peer].private_bytes_raw(),
-                **frames,
-                "held": state,
-                "numbers": _bytes(numbers),
-                "shown": masked_input[-1],
-            }
+            SumMember(
+                peer=peer,
+                seed=keys[peer].private_bytes_raw(),
+                entry=message_frame(entry),
+                share=message_frame(share),
+                held=held,
+                numbers=_bytes(numbers),
+                shown=masked_input[-1],
+            )
         )
     total = masking.unmask_aggregate(masked_input)
     assert total is not None
     empty = np.zeros(0, dtype=np.int64)
     pairs = [
-        {
-            "low": a,
-            "high": b,
-            "secret": secret(a, b),
-            "mask": masking.mask_input(empty, aggregation_id, a, {b: secret(a, b)}),
-        }
+        SumPair(
+            low=a,
+            high=b,
+            secret=secret(a, b),
+            mask=masking.mask_input(empty, aggregation_id, a, {b: secret(a, b)}),
+        )
         for a, b in combinations(peers, 2)
     ]
     request = Collect(
@@ -125,24 +127,24 @@ def iter_aggregation_vectors(kit: Kit) -> Iterator[dict[str, Any]]:
         step=0,
         point=point,
     )
-    yield {
-        "task": kit.task_id,
-        "number": roster.number,
-        "starter": roster.starter,
-        "list": cohort_digest,
-        "company": member_set_digest(peers),
-        "part": "statistics",
-        "step": 0,
-        "point": point,
-        "id": aggregation_id,
-        "collect": message_frame(request),
-        "max_rows": MAX_ROWS,
-        "places": n_bits,
-        "pairs": pairs,
-        "members": members,
-        "total": _bytes(total),
-        "mean": masking.dequantize_mean(ARRAYS, total, n_bits, len(peers)),
-    }
+    yield SumVector(
+        task=kit.task_id,
+        number=roster.number,
+        starter=roster.starter,
+        cohort=cohort_digest,
+        company=member_set_digest(peers),
+        part="statistics",
+        step=0,
+        point=point,
+        id=aggregation_id,
+        collect=message_frame(request),
+        max_rows=MAX_ROWS,
+        places=n_bits,
+        pairs=pairs,
+        members=members,
+        total=_bytes(total),
+        mean=masking.dequantize_mean(ARRAYS, total, n_bits, len(peers)),
+    )
 
 
 def _bytes(numbers: masking.FixedPointVector) -> bytes:

@@ -166,6 +166,45 @@ class ExchangeVector(Record, frozen=True):
     steps: list[ExchangeStep]
 
 
+# sums.json
+
+
+class SumMember(Record, frozen=True):
+    peer: bytes
+    seed: bytes
+    entry: bytes
+    share: bytes
+    held: Arrays
+    numbers: bytes
+    shown: bytes
+
+
+class SumPair(Record, frozen=True):
+    low: bytes
+    high: bytes
+    secret: bytes
+    mask: bytes
+
+
+class SumVector(Record, frozen=True):
+    task: bytes
+    number: int
+    starter: bytes
+    cohort: bytes = field(name="list")
+    company: bytes
+    part: str
+    step: int
+    point: bytes
+    id: bytes
+    collect: bytes
+    max_rows: int
+    places: int
+    pairs: list[SumPair]
+    members: list[SumMember]
+    total: bytes
+    mean: Arrays
+
+
 # points.json, statistics.json and sessions.json
 
 

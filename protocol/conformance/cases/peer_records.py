@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, TypedDict
 
 from protocol.membership.identity import Identity
 from protocol.membership.peer_records import PeerRecord, open_record, sign_record
@@ -86,9 +86,14 @@ def _check_replacement(t: Trial, first: PeerRecord, second: PeerRecord, *, is_ne
     (expect_forwarded if is_newer else expect_not_forwarded)(observer, card)
 
 
-def _add_ordering_case(
-    what: str, first: dict[str, Any], second: dict[str, Any], *, is_newer: bool
-) -> None:
+class _Version(TypedDict, total=False):
+    """The fields in which two records of the same peer differ."""
+
+    sequence: int
+    name: str
+
+
+def _add_ordering_case(what: str, first: _Version, second: _Version, *, is_newer: bool) -> None:
     level = Level.SHOULD if is_newer else Level.MUST
 
     def run(t: Trial) -> None:
