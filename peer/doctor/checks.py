@@ -42,6 +42,7 @@ from ..text.clock_sync_advice import clock_sync_command
 from ..text.formatting import format_duration
 from . import firewall
 from .check_result import Check as Check
+from .datasets import check_datasets
 from .members import MemberTable, check_members
 from .neighbours import check_neighbours, probe_neighbours
 from .network_probes import MDNS_PORT, probe_multicast, try_port
@@ -119,6 +120,7 @@ async def run_checks(
         *check_model_packages(),
         check_folder(home),
         check_disk_space(home),
+        *check_datasets(home),
         check_clock(time.time(), validity),
         *check_interfaces(choices, find_unknown_interfaces(available, interfaces)),
         check_port(port, try_port(port), daemon),
