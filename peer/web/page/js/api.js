@@ -1,5 +1,7 @@
 // Client for the daemon's REST API, with one function per endpoint. Error responses are thrown as Errors.
 
+import { EVENT_EFFECTS } from "./events.js";
+
 const ROOT = "/api/v1";
 const KEY_ITEM = "chinwag-key";
 
@@ -93,66 +95,10 @@ export const revoke = (peer) => post("/revocations", { peer });
 export const getForm = (name) => get(`/predict/${encode(name)}`);
 export const predict = (name, values) => post(`/predict/${encode(name)}`, { values });
 
-/** The event types to subscribe to. EventSource needs a listener for each named type. */
-const EVENT_TYPES = [
-	"data.read",
-	"data.reading",
-	"epoch.began",
-	"training.restarted",
-	"exchange.committed",
-	"gap",
-	"grant.changed",
-	"guest.welcome",
-	"identity.copied",
-	"identity.revoked",
-	"invites.closed",
-	"member.joined",
-	"network.joined",
-	"peer.connected",
-	"peer.disconnected",
-	"peer.lost",
-	"peer.named",
-	"peer.revoked",
-	"peer.started",
-	"questions.changed",
-	"result.published",
-	"revocation.dismissed",
-	"revocation.pending",
-	"round.aborted",
-	"round.completed",
-	"round.missed",
-	"round.started",
-	"run.finished",
-	"score",
-	"step.completed",
-	"step.refused",
-	"sharing.paused",
-	"sharing.resumed",
-	"standing.accepted",
-	"standing.changed",
-	"standing.reviewed",
-	"study.changed",
-	"study.offered",
-	"sum.added",
-	"task.accepted",
-	"task.changed",
-	"task.revised",
-	"approval.given",
-	"approval.requested",
-	"task.forgotten",
-	"task.left",
-	"task.offered",
-	"update.changed",
-	"vertical.changed",
-	"vertical.offered",
-	"vertical.progress",
-	"task.reading",
-];
-
 /** Subscribe to the daemon's events. `onEvent` receives the type and fields, and `onOffline` whether the connection is down. */
 export function subscribe(onEvent, onOffline) {
 	const stream = new EventSource(buildUrl("/events"));
 	stream.onopen = () => onOffline(false);
 	stream.onerror = () => onOffline(true);
-	for (const kind of EVENT_TYPES) stream.addEventListener(kind, (event) => onEvent(kind, JSON.parse(event.data)));
+	for (const kind of Object.keys(EVENT_EFFECTS)) stream.addEventListener(kind, (event) => onEvent(kind, JSON.parse(event.data)));
 }
