@@ -27,6 +27,7 @@ class GrantLimits(NamedTuple):
     noisy_only: bool = False
     until: float | None = None
     no_end: bool = False
+    open_tasks: bool = False
 
     def restrict_to(self, draft: StandingGrantSummary) -> GrantLimits:
         """Return limits with the topics or columns that the owner saw, so that a dataset which
@@ -53,6 +54,8 @@ def allow_device(
     # field.
     if limits.exact_times:
         body["exact_times"] = True
+    if limits.open_tasks:
+        body["open_tasks"] = True
     if limits.topics:
         body["topics"] = limits.topics
     if limits.source is not None:

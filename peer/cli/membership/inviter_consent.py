@@ -72,6 +72,7 @@ def allow_inviter(
     exact_answers: bool,
     is_sure: bool,
     exact_times: bool = False,
+    open_tasks: bool = False,
     is_agreed: bool = False,
 ) -> dict[str, Any]:
     """Show the terms, give the device with the id `inviter` standing consent without an end date,
@@ -82,7 +83,11 @@ def allow_inviter(
     with out.busy("connecting …"):
         wait_for_name(control, inviter)
     limits = GrantLimits(
-        trees=trees, exact_answers=exact_answers, exact_times=exact_times, no_end=True
+        trees=trees,
+        exact_answers=exact_answers,
+        exact_times=exact_times,
+        no_end=True,
+        open_tasks=open_tasks,
     )
     draft = allow_device(control, inviter, limits, is_dry_run=True)
     if draft.feed_topics:

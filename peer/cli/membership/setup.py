@@ -204,7 +204,13 @@ def setup(
         record_own_devices(Home(out.home))
     if (allow or is_mine) and invite is not None and invite.inviter.hex() != result["peer"]:
         result["grant"] = allow_inviter(
-            out, control, invite.inviter.hex(), is_sure=is_sure, is_agreed=not allow, **limits
+            out,
+            control,
+            invite.inviter.hex(),
+            is_sure=is_sure,
+            open_tasks=is_mine,
+            is_agreed=not allow,
+            **limits,
         )
         lines.append(format_grant(result["grant"]))
     if result.get("has_joined") and name is None:

@@ -69,6 +69,7 @@ class NewStandingGrant(RequestModel, frozen=True):
     exact_times: bool | UnsetType = UNSET
     epsilon: Annotated[float, Meta(ge=0.1, le=100)] | UnsetType | None = UNSET
     topics: bool | list[str] = False
+    open_tasks: bool = False
     dry_run: bool = False
 
 
@@ -265,7 +266,7 @@ class StandingGrantApi:
         given = {
             name: getattr(params, name) for name in names if getattr(params, name) is not UNSET
         }
-        terms = msgspec.structs.replace(terms, **given)
+        terms = msgspec.structs.replace(terms, open_tasks=params.open_tasks, **given)
         self._check_terms(terms)
         if params.topics:
             terms = self._add_topics(terms, params.topics)
@@ -374,6 +375,9 @@ class StandingGrantApi:
                 None,
                 Exit.USAGE,
             )
+        if terms.open_tasks and terms.updates != "immediate":
+            message = "Open tasks show each change to the rows, so allow immediate updates too."
+            raise ControlError(message, None, Exit.USAGE)
         if terms.updates is None and (terms.epsilon is None or terms.trees or terms.exact_answers):
             message = "A grant only for requests with noise needs an epsilon, and cannot allow trees or answers without noise."
             raise ControlError(message, None, Exit.USAGE)
