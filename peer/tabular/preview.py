@@ -17,11 +17,13 @@ from protocol.cards.tasks import MAX_CLASSES, Task
 from protocol.model_registry import KINDS
 
 from ..expressions.task_definitions import list_leaking_columns
+from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.trees.privacy_limits import find_tree_alternative
 from ..text.cell_text import MISSING, parse_float
 from ..text.user_messages import UserMessage, get_cause
 from .dates.date_formats import DateFormatDetector
+from .dates.split_timestamps import find_clock_column, find_date_column, lacks_time_of_day
 from .encoding.row_display import EMPTY_PREVIEW, decode_row
 from .io.file_validation import source_id, source_label
 from .io.growing_file_reader import ProgressCallback
@@ -33,6 +35,8 @@ from .mapping.column_request import request_task_columns
 from .mapping.target_columns import find_first_target_task
 from .mapping.unit_conversion import UnitMismatch
 from .new_task_request import propose_card, with_secure_aggregation
+from .series.readings import years_to_seconds
+from .series.series_selection import find_selection
 from .profiling.column_inference import infer_definitions
 from .profiling.dataset_profile import DataReport, derive_card_fields, profile_source
 
@@ -262,6 +266,14 @@ def preview(
     )
     wanted |= dict.fromkeys(extra_targets)
     wanted |= dict.fromkeys(request_task_columns(task, needs_target=task.has_target).names)
+    selection = find_selection(task, table.names, mapping)
+    if selection is not None:
+        del wanted[task.columns[1].origin]  # It is a pattern, and not a column of the file.
+        wanted |= dict.fromkeys(selection.columns)
+        if selection.by is not None:
+            wanted[selection.by] = None
+    if task.forecast is not None:
+        wanted |= dict.fromkeys(_find_other_time_columns(task, table, mapping, rows))
     task_names = {mapping.get(name, name): name for name in wanted}
     # A column of the file that has the name of a derived one is not read.
     task_names |= {
@@ -287,6 +299,17 @@ def preview(
         "notes": list(rows.notes),
     }
     return result | more
+
+
+def _find_other_time_columns(
+    task: Task, table: Table, mapping: Mapping[str, str], rows: Rows
+) -> list[str]:
+    """Return the column with the date or the time of day that completes a forecast's times."""
+    time_column, value_column = (mapping.get(each.origin, each.origin) for each in task.columns)
+    other = find_date_column(table, time_column)
+    if other is None and lacks_time_of_day(years_to_seconds(rows.X[:, 0])):
+        other = find_clock_column(table, [time_column, value_column])
+    return [] if other is None else [other]
 
 
 def _find_newest_rows(

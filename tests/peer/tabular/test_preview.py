@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from peer.tabular.preview import inspect_source, preview
-from protocol.cards.task_drafts import draft_task
+from peer.tabular.series.forecast_proposal import build_columns
+from protocol.cards.forecasts import HOUR_S, Forecast
+from protocol.cards.task_drafts import NO_TARGET, draft_task
 from protocol.cards.tasks import Column, Target
 
 NOTHING = {"kinds": {}, "map": {}}
@@ -92,3 +94,24 @@ def test_preview_shows_newest_rows_in_either_order(make_file):
     # Partial lines and totals rows are excluded.
     assert preview(task, make_file(text + "2026-03-2"), {})["three"] == three
     assert preview(task, make_file(text + "\nTotal,378,84\n"), {})["three"] == three
+
+
+@pytest.mark.parametrize(
+    ("time", "series", "used"),
+    [
+        ("date", "a.power", {"date", "clock", "a.power"}),
+        ("clock", "a.power", {"date", "clock", "a.power"}),
+        ("date", "*.power", {"date", "clock", "a.power", "b.power"}),
+        ("date", "volts by room", {"date", "clock", "volts", "room"}),
+    ],
+)
+def test_preview_of_a_forecast_marks_every_column_that_is_read(make_file, time, series, used):
+    names = ["date", "clock", "a.power", "b.power", "volts", "room"]
+    lines = [f"2026-03-0{1 + n // 24},{n % 24:02}:00,{n},{n % 5},230,r{n % 2}" for n in range(72)]
+    source = make_file("\n".join([",".join(names), *lines]))
+    settings = Forecast(HOUR_S, 24, None)
+    task = draft_task(build_columns(time, series), NO_TARGET, "forecast", forecast=settings)
+    result = preview(task, source, {})
+    assert result["error"] is None
+    assert set(result["used"]) == used
+    assert result["columns"] == names
