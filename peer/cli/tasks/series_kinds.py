@@ -78,16 +78,16 @@ def require_series(choices: Iterable[KindChoice], names: Collection[str]) -> Non
 
 
 def ask_for_kind(out: CommandOutput, question: KindQuestion) -> KindChoice:
-    """Ask what a series measures, showing the consequence of each answer."""
+    """Ask what a series measures, showing the consequence of each answer.
+
+    There is no default, because accepting the doubtful guess would also silence its warning.
+    """
     out.print_info(out.strong(f"What is each reading of {question.series}?"))
     kinds = list(KIND_EXAMPLES)
     for number, kind in enumerate(kinds, start=1):
         out.print_info(f"  {number}  {KIND_EXAMPLES[kind]}")
         out.print_info(f"     It {question.consequences[kind]}.")
     answer: int = click.prompt(
-        "Choose",
-        type=click.IntRange(1, len(kinds)),
-        default=kinds.index(question.guess) + 1,
-        err=True,
+        f"Choose 1 to {len(kinds)}", type=click.IntRange(1, len(kinds)), err=True
     )
     return KindChoice(question.series, kinds[answer - 1])
