@@ -59,6 +59,8 @@ _COVERED_BY_POLICY: Final = {
 
 _COVERED_BY_TREES: Final = frozenset({Kind.HISTOGRAMS, Kind.CENTRES})
 
+_COVERED_BY_OPEN_TASKS: Final = frozenset({Kind.OWN_SUMS, Kind.STORED_SUMS, Kind.WEIGHTS})
+
 _KNOWN_TASK_FIELDS: Final = frozenset(
     {
         # The record of disclosures or the rules below examine these.
@@ -79,6 +81,7 @@ _KNOWN_TASK_FIELDS: Final = frozenset(
         "is_validated",
         "is_extensible",
         "definitions",
+        "stores_statistics",
         # These disclose nothing beyond the totals.
         "name",
         "about",
@@ -123,6 +126,8 @@ class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
     is the largest privacy cost of one request; null allows no request with noise.
     `topics` holds the topic filters of an MQTT feed at `broker`. While the dataset records nothing
     else, its later columns are covered too.
+    `open_tasks` allows tasks without secure aggregation, such as all tasks between two devices.
+    `later_columns` covers every column that the dataset gains, and so also patterns of names.
     """
 
     device: str
@@ -138,6 +143,8 @@ class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
     epsilon: float | None = None
     topics: list[str] = []
     broker: str | None = None
+    open_tasks: bool = False
+    later_columns: bool = False
 
     def has_ended(self, now: float) -> bool:
         """Return True if the end date has passed at the Unix time `now`."""
@@ -162,8 +169,8 @@ class _CardRules(ABC):
         """Return everything that the card discloses."""
 
     @abstractmethod
-    def find_uncovered_method(self) -> str | None:
-        """Return the reason why no standing grant can cover the card's method, or None."""
+    def find_uncovered_method(self, terms: StandingTerms) -> str | None:
+        """Return the reason why the terms do not cover the card's method, or None."""
 
     @abstractmethod
     def find_low_threshold(self) -> str | None:
@@ -183,14 +190,17 @@ class _TaskRules(_CardRules):
     def derive_record(self) -> DisclosureRecord:
         return derive_task_record(self._task)
 
-    def find_uncovered_method(self) -> str | None:
-        if not self._task.uses_ledger:
+    def find_uncovered_method(self, terms: StandingTerms) -> str | None:
+        is_allowed_open_task = terms.open_tasks and not self._task.has_private_sums
+        if not self._task.uses_ledger and not is_allowed_open_task:
             return "it does not use secure aggregation with an update policy"
         if self._task.model not in COVERED_MODELS:
             return f"it trains the model {self._task.model}"
         return None
 
     def find_low_threshold(self) -> str | None:
+        if not self._task.has_private_sums:
+            return None  # An open task shows each change anyway.
         # The update policies mix an edit with this many rows, so a lower minimum would weaken them.
         if self._task.thresholds.min_rows < DEFAULT_MIN_ROWS:
             return f"it sums fewer than {DEFAULT_MIN_ROWS} rows of a device"
@@ -208,7 +218,7 @@ class _StudyRules(_CardRules):
     def derive_record(self) -> DisclosureRecord:
         return derive_study_record(self._study)
 
-    def find_uncovered_method(self) -> str | None:
+    def find_uncovered_method(self, terms: StandingTerms) -> str | None:
         return None  # Every study uses secure aggregation.
 
     def find_low_threshold(self) -> str | None:
@@ -245,7 +255,8 @@ def find_excess(
     if terms.has_ended(now):
         return "the standing consent has ended"
     unlisted = [name for name in list_local_columns(card, mapping) if name not in terms.columns]
-    if unlisted and not terms.covers_subscription(subscription):
+    covers_any_column = terms.later_columns or terms.covers_subscription(subscription)
+    if unlisted and not covers_any_column:
         return f"it also reads {', '.join(unlisted)}"
     return find_excess_disclosure(terms, card)
 
@@ -255,7 +266,7 @@ def find_excess_disclosure(terms: StandingTerms, card: Task | StudyCard) -> str 
     allow, or None.
     """
     rules = _build_rules(card)
-    uncovered = rules.find_uncovered_method()
+    uncovered = rules.find_uncovered_method(terms)
     if uncovered is not None:
         return uncovered
     for field in fields(card):
@@ -278,6 +289,8 @@ def list_covered_kinds(terms: StandingTerms) -> frozenset[Kind]:
         kinds |= _COVERED_BY_POLICY[terms.updates]
     if terms.trees:
         kinds |= _COVERED_BY_TREES
+    if terms.open_tasks:
+        kinds |= _COVERED_BY_OPEN_TASKS
     if terms.exact_answers:
         kinds |= {Kind.ANSWERS, Kind.DEFINITIONS}
     if terms.exact_times:

@@ -31,6 +31,8 @@ def build_standing_form(
     if terms.updates is None:
         content = "Encrypted sums, but no labels."
         risk = "The noise hides one row at a time, and each request spends privacy budget without your review."
+    if terms.open_tasks:
+        content = "Sums, scores and frequent labels, possibly unencrypted."
     requests = "; ".join(_list_requests(terms, total_epsilon))
     return ShortForm(
         kind="standing",
@@ -39,7 +41,7 @@ def build_standing_form(
         purpose=f"Until {last_day or 'revoked'}: {requests}. Anything else still asks.",
         who=describe_participants(),
         columns=list(terms.columns),
-        also_reads=_describe_topics(terms),
+        also_reads=_describe_later_columns(terms),
         sends=f"{content} {_AUDIENCES[terms.updates]}",
         risk=risk,
         stop="Accepted tasks go on until you leave them.",
@@ -47,7 +49,9 @@ def build_standing_form(
     )
 
 
-def _describe_topics(terms: StandingTerms) -> str:
+def _describe_later_columns(terms: StandingTerms) -> str:
+    if terms.later_columns:
+        return "any column that is added later"
     if not terms.topics:
         return ""
     return f"future sensors on {', '.join(terms.topics)}"
@@ -77,12 +81,15 @@ def _list_details(terms: StandingTerms, last_day: str | None) -> list[str]:
     ending = "This consent has no end date. It lasts until you revoke it."
     if last_day is not None:
         ending = f"After {last_day}, nothing more is accepted, and nothing more is shared for the tasks and studies accepted this way."
+    uncovered = "unmasked tasks, custom models"
+    if terms.open_tasks:
+        uncovered = "custom models"
     details = [
         f"A request is accepted only if it discloses nothing but these: {listed}.",
         "Each acceptance is announced on this device, and the audit log names this standing consent. Each task or study then has its own "
         "details.",
         ending,
-        "Anything else still asks, such as every waiver or approval, unmasked tasks, custom models, vertical tasks, cells with fewer "
+        f"Anything else still asks, such as every waiver or approval, {uncovered}, vertical tasks, cells with fewer "
         f"than {MIN_CELL} rows, a task with several targets if some of your rows lack a label, and a request with the name of one that you "
         "have left or declined.",
         "If several other participants share what they know, they may be able to work out this device's own sums.",
@@ -91,11 +98,15 @@ def _list_details(terms: StandingTerms, last_day: str | None) -> list[str]:
         details.append(
             f"The first request with {terms.updates} updates ends the protection of batched updates for this dataset, for good."
         )
+    if terms.open_tasks:
+        details.append(
+            "In a task without secure aggregation, as between two devices, every member can read and store this device's own sums."
+        )
     if terms.epsilon is not None:
         details.append(
             "The limit on epsilon applies to each request. The dataset's privacy budget limits their total."
         )
-    if terms.topics:
+    if terms.topics and not terms.later_columns:
         details.append(
             f"Requests may read every column that these topics at {terms.broker} yield, now or later. While the feed records any other "
             "topic or broker, only the listed columns are covered."

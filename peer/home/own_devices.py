@@ -1,9 +1,9 @@
 """The owner's answer that all devices of the network are theirs, and its consent form.
 
-The answer is short for three choices: immediate updates, standing consent to the inviter, and
-invites that pass on the right to invite. Those are stored and revoked as usual. This record only
-tells commands and the page that the owner has seen the form. It names the network, so that it
-lapses when the device joins another one.
+The answer is short for three choices: immediate updates, standing consent to the inviter that
+includes open tasks and later columns, and invites that pass on the right to invite. Those are
+stored and revoked as usual. This record only tells commands and the page that the owner has seen
+the form. It names the network, so that it lapses when the device joins another one.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ LABEL: Final = "All these devices are mine"
 
 FORM: Final = (
     "The devices can work out each other's data, down to one row. That cannot be undone, and holds for every task on the same rows.",
-    "A device that joins takes part in its inviter's tasks on its data without asking. It still asks if there are only two devices, and about riskier requests.",
+    "A device that joins takes part in its inviter's tasks on its data without asking. It still asks about riskier requests.",
     "Each device, and anyone with the link, can add more devices, which learn just as much.",
 )
 """Everything that the answer permits. Each interface adds how to stop."""

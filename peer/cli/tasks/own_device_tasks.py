@@ -18,15 +18,16 @@ if TYPE_CHECKING:
 def is_agreed_already(out: CommandOutput, card: Mapping[str, Any]) -> bool:
     """Return True if the owner of all devices need not read a task's own form.
 
-    A task with noise, another update policy or a further risk shows it as usual. So does an open
-    task, as between two devices, which standing consent never covers.
+    A task with noise, another update policy or a further risk shows it as usual. An open task, as
+    between two devices, has no update policy and reveals no more than the form says.
     """
     from ...consent.disclosures import TRUST_WARNING
     from ...home.config import Home
     from ...home.own_devices import UPDATES, owns_all_devices
 
     has_usual_risk = card["form"]["risk"] == TRUST_WARNING
-    has_usual_policy = card.get("updates") == UPDATES and not card.get("epsilon")
+    shows_each_change = card.get("updates") == UPDATES or card["privacy"] == "open"
+    has_usual_policy = shows_each_change and not card.get("epsilon")
     return has_usual_risk and has_usual_policy and owns_all_devices(Home(out.home))
 
 

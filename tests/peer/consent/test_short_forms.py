@@ -247,6 +247,12 @@ def list_requests(about):
             "topics": ["node/#"],
             "broker": "mqtt://hub:1883",
         },
+        "standing consent between one owner's devices": {
+            "updates": "immediate",
+            "trees": True,
+            "open_tasks": True,
+            "later_columns": True,
+        },
         "widest standing consent": {
             "updates": "per-site",
             "trees": True,

@@ -183,6 +183,42 @@ def test_no_study_outside_the_grant_is_accepted(
     assert (find_excess(terms, card, mapping, NOW) is None) == expected
 
 
+@pytest.mark.parametrize(
+    ("model", "stores_statistics"), [("lda", None), ("lda", True), ("logistic", None)]
+)
+def test_open_task_is_covered_only_by_its_own_term(model, stores_statistics):
+    task = build_task(ANALYST, NAMES, model, None, 20, None, False)
+    task = replace_task(task, stores_statistics=stores_statistics)
+    immediate = msgspec.structs.replace(WIDE, updates="immediate", trees=True, exact_answers=True)
+    with_open_tasks = msgspec.structs.replace(WIDE, updates="immediate", open_tasks=True)
+    assert find_excess(immediate, task, {}, NOW) is not None
+    assert find_excess(with_open_tasks, task, {}, NOW) is None
+
+
+@pytest.mark.parametrize("model", ["k-means", "min-max-scaling"])
+def test_open_task_that_shows_single_rows_still_asks(model):
+    columns = tuple(Column(name, False) for name in NAMES)
+    task = draft_task(columns, Target("", ()), model, author=ANALYST)
+    terms = msgspec.structs.replace(WIDE, updates="immediate", open_tasks=True)
+    assert find_excess(terms, task, {}, NOW) is not None
+
+
+def test_unlisted_column_is_covered_together_with_later_columns():
+    task = build_task(ANALYST, ["age", "ozone"], "lda", "batched", 20, None, False)
+    with_later_columns = msgspec.structs.replace(WIDE, later_columns=True)
+    assert find_excess(WIDE, task, {}, NOW) is not None
+    assert find_excess(with_later_columns, task, {}, NOW) is None
+
+
+def test_grant_of_an_earlier_release_allows_no_open_task_or_later_column():
+    stored = msgspec.to_builtins(WIDE)
+    del stored["open_tasks"]
+    del stored["later_columns"]
+    terms = msgspec.convert(stored, StandingTerms)
+    assert not terms.open_tasks
+    assert not terms.later_columns
+
+
 def test_k_means_is_covered_only_together_with_trees():
     columns = tuple(Column(name, False) for name in NAMES)
     task = draft_task(
