@@ -63,9 +63,9 @@ def test_one_answer_on_each_device_leads_to_a_joint_forecast(devices, windows, t
     founder.page.evaluate("location.hash = '#/new/forecast'")
     founder.page.get_by_label("What is each reading of value?").select_option("amount")
     founder.wait_for_text("value is added up")
-    founder.wait_for_text("can work out time and value from ada")
+    founder.wait_for_text("can work out the values of time and value in ada")
     assert audit_page(founder.page, "new-forecast-question", **SCREENS) == []
-    founder.page.get_by_role("button", name="Create and ask the others").click()
+    founder.page.get_by_role("button", name="Create the task").click()
     founder.wait_for_text("Three devices taught each other")
     assert audit_page(founder.page, "home-answer", **SCREENS) == []
     for device in (first, third):

@@ -7,7 +7,7 @@ import { h } from "./dom.js";
 import { createKindSelect } from "./forecast-view.js";
 import { refresh, state } from "./state.js";
 import { chooseName, createPublisher } from "./task-form.js";
-import { createTaskPlan } from "./task-plan.js";
+import { createTaskPlan, isAgreedAlready } from "./task-plan.js";
 
 const HORIZONS = [
 	["", "A day, or a week of daily readings"],
@@ -112,9 +112,14 @@ function createForm(profile) {
 	function showPlan() {
 		if (plan) return plan.update();
 		const getRequest = () => ({ card: { ...proposal.card, forecast: getSettings(), name: name.value.trim() || chooseName("forecast") } });
-		plan = createTaskPlan(getRequest, state.datasets.find((dataset) => dataset.is_default)?.name, () => {});
+		const [button, errorBox] = actionButton("Create and ask the others", "Your request was sent.", send);
+		const labelButton = (shown) => {
+			const asksNobody = isAgreedAlready(shown) && !state.ownDevices.inviter;
+			button.textContent = asksNobody ? "Create the task" : "Create and ask the others";
+		};
+		plan = createTaskPlan(getRequest, state.datasets.find((dataset) => dataset.is_default)?.name, labelButton);
 		controls.append(plan.controls);
-		summary.append(plan.element, h("div", {}, actionButton("Create and ask the others", "Your request was sent.", send)));
+		summary.append(plan.element, h("div", {}, button, errorBox));
 	}
 
 	async function propose() {

@@ -17,10 +17,10 @@ const MAX_LISTED_ANSWERS = 8;
 const FULL_TURN = 360;
 
 const KINDS = [
-	["level", "The state at that moment, such as power"],
-	["amount", "What was used since the previous reading"],
-	["total", "A meter’s count, which only rises"],
-	["angle", "A direction, such as that of the wind"],
+	["level", "A state, such as power"],
+	["amount", "Usage since last reading"],
+	["total", "A meter’s rising count"],
+	["angle", "A direction in degrees"],
 ];
 
 /** Create the drop-down list of the kinds of series, after some `firstOptions`. */
@@ -52,8 +52,12 @@ const listMethodNames = (summary) => ({
 export function describeForecast(summary) {
 	if (!summary) return "No forecast yet.";
 	if (summary.series?.length) return `Forecasts ${summary.series.length} series.`;
-	return `${summary.answer.text}.`;
+	// No line may end between a word and its number.
+	return `${summary.answer.text.replace(/ (?=-?\d)/g, "\u00a0")}.`;
 }
+
+/** Let a long column name wrap after its separators instead of inside a word. */
+const renderColumnName = (name) => name.split(/(?<=[_./])/).map((part) => [part, h("wbr")]);
 
 /** Render the first answers of a task with several series. */
 export function renderSeriesAnswers({ series }) {
@@ -144,7 +148,7 @@ export function renderForecastReport(report) {
 	return [
 		renderSeriesChoice(report),
 		renderSection(
-			summary.column,
+			renderColumnName(summary.column),
 			summary.series.length > 0 && h("p", { class: "big" }, describeForecast(single)),
 			renderAccuracy(single),
 			renderForecastWarnings(single),

@@ -26,9 +26,7 @@ async function waitForName(id) {
 
 async function allowInviter(inviter) {
 	await waitForName(inviter);
-	const request = { device: inviter, until: null };
-	const draft = await post("/standing-grants", { ...request, dry_run: true });
-	await post("/standing-grants", { ...request, topics: draft.feed_topics.length > 0 });
+	await post("/standing-grants", { device: inviter, until: null, open_tasks: true, later_columns: true });
 }
 
 /** Record the answer. A device that was invited and has data also gives its inviter standing consent. */
@@ -43,5 +41,8 @@ export function renderPendingConsent() {
 	const dataset = state.datasets.find((each) => each.is_default);
 	if (!isAgreed || !inviter || !dataset || state.standing.some((grant) => grant.terms.device === inviter)) return null;
 	const name = state.peers.find((peer) => peer.id === inviter)?.name ?? "the first device";
-	return h("div", { class: "acts" }, actionButton(`Use ${dataset.name} for the tasks of ${name}`, "Saved.", () => allowInviter(inviter)));
+	const question = h("strong", {}, `Use ${dataset.name} for the tasks of ${name}? `);
+	const consequence = "You said that all these devices are yours, so this one would take part without asking.";
+	const button = actionButton(`Use ${dataset.name}`, "Saved.", () => allowInviter(inviter));
+	return h("div", { class: "ask" }, h("p", {}, question, consequence), h("div", {}, button));
 }

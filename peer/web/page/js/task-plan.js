@@ -45,7 +45,7 @@ export function createTaskPlan(getRequest, dataset, onPlan) {
 		controls.querySelector("details")?.toggleAttribute("open", Boolean(isOpen));
 		preview.replaceChildren(
 			renderCardPreview(plan, dataset),
-			plan.card.privacy === "open" ? renderOption(confirm, "I understand that the others can read this device’s sums.") : "",
+			needsConfirmation(plan) ? renderOption(confirm, "I understand that the others can read this device’s sums.") : "",
 		);
 		if (focused) document.getElementById(focused)?.focus();
 	}
@@ -74,12 +74,19 @@ export function createTaskPlan(getRequest, dataset, onPlan) {
 			isUnchanged = ["published", "disclosure"].every((key) => String(plan[key]) === String(shown?.[key]));
 		show(plan);
 		if (!isUnchanged) throw new Error("The task has changed. Check what the others will see, and send it again.");
-		if (plan.card.privacy === "open" && !isConfirmed) throw new Error("Confirm that the others may read this device’s sums, or choose encrypted sums under “More options”.");
+		if (needsConfirmation(plan) && !isConfirmed) throw new Error("Confirm that the others may read this device’s sums, or choose encrypted sums under “More options”.");
 		return plan.card;
 	}
 	return { element, controls, update, getCard };
 }
 
+/** Return true if the owner of all devices has already agreed to everything that the task discloses. */
+export function isAgreedAlready({ card }) {
+	const showsEachChange = card.updates === "immediate" || card.privacy === "open";
+	return state.ownDevices.is_agreed && Boolean(card.forecast) && showsEachChange;
+}
+
+const needsConfirmation = (plan) => plan.card.privacy === "open" && !isAgreedAlready(plan);
 const listCandidates = (plan) => plan.members.filter((member) => member.is_current).slice(0, MAX_EXPECTED);
 const renderOption = (props, label) => h("label", { class: "option" }, h("input", props), h("span", {}, label));
 const renderGroup = (legend, ...options) => h("fieldset", {}, h("legend", {}, legend), options);
@@ -129,16 +136,14 @@ function describeStartWait(card) {
 function renderCardPreview(plan, dataset) {
 	const published = [h("h3", {}, "What the network sees besides the name and purpose"), renderParagraphs(plan.published)];
 	const form = renderShortForm(plan.form, dataset, ...published);
-	// The owner of all devices has already agreed to everything that such a forecast discloses.
-	const isAgreed = state.ownDevices.is_agreed && plan.card.forecast && plan.card.updates === "immediate";
-	const reminder = `Your other devices, and any that you add later, can work out ${formatList(plan.form.columns)} from ${dataset}.`;
+	const openReason = plan.open_reason && h("p", {}, `${capitalize(plan.open_reason)}.`);
+	const reminder = `Your other devices, and any that you add later, can work out the values of ${formatList(plan.form.columns)} in ${dataset}.`;
 	return h(
 		"div",
 		{},
 		h("h2", {}, "What you and the others agree to"),
-		isAgreed ? [h("p", {}, reminder), renderFold("The full terms", form)] : form,
+		isAgreedAlready(plan) ? [h("p", {}, reminder), renderFold("The full terms", form, openReason)] : [form, openReason],
 		h("p", { class: "soft" }, "Everyone in the network sees the names of the columns, classes and categories."),
-		plan.open_reason && h("p", {}, `${capitalize(plan.open_reason)}.`),
 		renderParagraphs(plan.warnings, "trouble"),
 		plan.forecast && renderForecast(plan.forecast),
 	);

@@ -61,7 +61,7 @@ export const renderSnapshotForm = (task) =>
 	task.snapshot?.has_copy &&
 	renderConfirmation(
 		task,
-		"Delete the copy",
+		"Delete the kept rows",
 		"This device keeps a copy of the rows that it last contributed. Without it, a new task may need your approval once your file has changed.",
 		"delete-copy",
 	);

@@ -6,6 +6,7 @@ import { getReport } from "./model-api.js";
 import { listTargets } from "./submodels.js";
 
 const digits = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
+const estimates = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const formatError = (n) => (Math.abs(n) < 100 ? digits.format(n) : formatNumber(Math.round(n)));
 const formatScore = (v) => toPercent(Math.max(v, 0));
 
@@ -134,10 +135,10 @@ export function describeScoreBasis(task) {
 	const heldOut = task.test_rows,
 		isScored = getScore(task) !== null;
 	const devices = task.is_peers_estimated ? `About ${pluralize(task.peers, "device")}` : spellCount(task.peers ?? 0, "device");
+	const describeRows = () => (task.is_rows_estimated ? `about ${estimates.format(task.rows_total)}` : formatNumber(task.rows_total));
 	return [
 		task.cluster && `This device is in the cluster “${task.cluster}”.`,
-		isShared(task) &&
-			`${devices} taught each other, with ${task.is_rows_estimated ? "about " : ""}${formatNumber(task.rows_total)} rows in all.`,
+		isShared(task) && `${devices} taught each other, with ${describeRows()} rows in all.`,
 		isScored && heldOut === 0 && "No rows were set aside for testing, so this score is optimistic.",
 		isScored && heldOut > 0 && heldOut < 50 && `Tested on only ${pluralize(heldOut, "row")} of this device, so this is a rough estimate.`,
 		isScored && heldOut >= 50 && `Tested on ${pluralize(heldOut, "row")} of this device.`,
