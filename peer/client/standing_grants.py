@@ -28,6 +28,7 @@ class GrantLimits(NamedTuple):
     until: float | None = None
     no_end: bool = False
     open_tasks: bool = False
+    later_columns: bool = False
 
     def restrict_to(self, draft: StandingGrantSummary) -> GrantLimits:
         """Return limits with the topics or columns that the owner saw, so that a dataset which
@@ -56,6 +57,8 @@ def allow_device(
         body["exact_times"] = True
     if limits.open_tasks:
         body["open_tasks"] = True
+    if limits.later_columns:
+        body["later_columns"] = True
     if limits.topics:
         body["topics"] = limits.topics
     if limits.source is not None:

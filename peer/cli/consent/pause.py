@@ -26,6 +26,7 @@ def pause() -> None:
     out.print_result(
         {"paused_since": since},
         f"Sharing is paused since {format_time(since or 0.0)}: nothing derived from this device's rows leaves it.",
+        "Until you resume, the others remove its rows from their models as if it had left.",
     )
     out.print_info(*describe_sharing(out.home, "Paused"))
     out.next("chinwag resume", "to continue sharing")

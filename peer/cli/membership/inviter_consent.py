@@ -72,7 +72,7 @@ def allow_inviter(
     exact_answers: bool,
     is_sure: bool,
     exact_times: bool = False,
-    open_tasks: bool = False,
+    is_mine: bool = False,
     is_agreed: bool = False,
 ) -> dict[str, Any]:
     """Show the terms, give the device with the id `inviter` standing consent without an end date,
@@ -87,7 +87,8 @@ def allow_inviter(
         exact_answers=exact_answers,
         exact_times=exact_times,
         no_end=True,
-        open_tasks=open_tasks,
+        open_tasks=is_mine,
+        later_columns=is_mine,
     )
     draft = allow_device(control, inviter, limits, is_dry_run=True)
     if draft.feed_topics:

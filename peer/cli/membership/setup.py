@@ -208,7 +208,7 @@ def setup(
             control,
             invite.inviter.hex(),
             is_sure=is_sure,
-            open_tasks=is_mine,
+            is_mine=is_mine,
             is_agreed=not allow,
             **limits,
         )

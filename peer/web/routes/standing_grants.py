@@ -70,6 +70,7 @@ class NewStandingGrant(RequestModel, frozen=True):
     epsilon: Annotated[float, Meta(ge=0.1, le=100)] | UnsetType | None = UNSET
     topics: bool | list[str] = False
     open_tasks: bool = False
+    later_columns: bool = False
     dry_run: bool = False
 
 
@@ -266,7 +267,9 @@ class StandingGrantApi:
         given = {
             name: getattr(params, name) for name in names if getattr(params, name) is not UNSET
         }
-        terms = msgspec.structs.replace(terms, open_tasks=params.open_tasks, **given)
+        terms = msgspec.structs.replace(
+            terms, open_tasks=params.open_tasks, later_columns=params.later_columns, **given
+        )
         self._check_terms(terms)
         if params.topics:
             terms = self._add_topics(terms, params.topics)
@@ -375,6 +378,9 @@ class StandingGrantApi:
                 None,
                 Exit.USAGE,
             )
+        if terms.later_columns and set(terms.columns) != set(available):
+            message = "Consent for later columns covers all columns, so it cannot name only some."
+            raise ControlError(message, None, Exit.USAGE)
         if terms.open_tasks and terms.updates != "immediate":
             message = "Open tasks show each change to the rows, so allow immediate updates too."
             raise ControlError(message, None, Exit.USAGE)
