@@ -35,10 +35,10 @@ from .mapping.column_request import request_task_columns
 from .mapping.target_columns import find_first_target_task
 from .mapping.unit_conversion import UnitMismatch
 from .new_task_request import propose_card, with_secure_aggregation
-from .series.readings import years_to_seconds
-from .series.series_selection import find_selection
 from .profiling.column_inference import infer_definitions
 from .profiling.dataset_profile import DataReport, derive_card_fields, profile_source
+from .series.readings import years_to_seconds
+from .series.series_selection import find_selection
 
 TARGET_NAME: Final = re.compile(r"(target|label|class|outcome|result|answer|y)", re.IGNORECASE)
 """Conventional names for a target column."""
