@@ -73,3 +73,30 @@ def test_one_answer_on_each_device_leads_to_a_joint_forecast(devices, windows, t
         assert (summary["kind"], summary["doubt"]) == ("amount", None)
     for window in (founder, guest):
         window.page.goto("about:blank")
+
+
+def test_second_of_two_devices_takes_part_without_asking(devices, windows, tmp_path):
+    first, second = devices(2)[-2:]
+    path = tmp_path / "ada.csv"
+    log = make_log("ada", 20)
+    log.assign(attic_kwh=2 * log["kwh"]).to_csv(path, index=False)
+    setup = first.chinwag("setup", "--data", str(path), "--mine", "--devices", "1", "--json")
+
+    # This owner joins before choosing a file, so the consent is still pending afterwards.
+    guest = windows(second.host)
+    guest.page.goto(second.chinwag("open", "--json").json["url"] + "/devices/join")
+    guest.page.locator("#link").fill(setup.json["invite"]["link"])
+    guest.page.get_by_label(MINE).check()
+    guest.page.get_by_role("button", name="Join", exact=True).click()
+    guest.wait_for_text("This device has joined")
+    guest.page.get_by_role("link", name="Home").click()
+    follow_log(guest, path)
+    guest.page.get_by_role("link", name="Home").click()
+    guest.wait_for_text("would take part without asking")
+    assert audit_page(guest.page, "pending-consent", **SCREENS) == []
+    guest.page.get_by_role("button", name="Use ada").click()
+
+    created = first.chinwag("task", "new", "load", "--forecast", "*kwh", "--yes", "--json").json
+    assert created["privacy"] == "open"
+    guest.wait_for_text("Two devices taught each other")
+    guest.page.goto("about:blank")
