@@ -25,9 +25,10 @@ import msgspec
 
 from peer.home.atomic_files import write_atomic
 
+from .sim.trace import TraceEvent
+
 if TYPE_CHECKING:
     from .sim.inputs_and_results import Fault
-    from .sim.trace import TraceEvent
 
 METRICS: Final = ("cell", "seed", "at", "peer", "exchanges", "bytes_sent", "score")
 """The columns of metrics.csv. `peer` indexes the list in result.json, `at` is seconds since the
@@ -129,6 +130,15 @@ class FaultRecord(TypedDict):
     value: int | float | None
 
 
+class ViolationRecord(TypedDict):
+    """A violated invariant, with its message (`says`) and the preceding events."""
+
+    name: str
+    at: int | float
+    says: str
+    events: list[TraceEvent]
+
+
 class CellResult(msgspec.Struct, frozen=True):
     """The results of running one cell (one combination of swept settings) with one seed."""
 
@@ -155,8 +165,7 @@ class CellResult(msgspec.Struct, frozen=True):
     talked: tuple[tuple[int, int, tuple[int, ...]], ...] = ()
     """The number of exchanges that each pair of peers completed in each quarter of the run."""
     spread: tuple[tuple[float, float], ...] = ()
-    violations: tuple[dict[str, Any], ...] = ()
-    """The invariant violations, each with its name, time, message and preceding events."""
+    violations: tuple[ViolationRecord, ...] = ()
     samples: tuple[Sample, ...] = ()
     """The time series of all peers, which is stored in metrics.csv."""
     coverage: tuple[tuple[float, float, float], ...] = ()

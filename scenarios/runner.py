@@ -360,7 +360,7 @@ def _build_peer_score(world: World, number: int, summary: dict[str, Any]) -> Pee
     )
 
 
-def _serialize_violation(violation: Violation) -> dict[str, Any]:
+def _serialize_violation(violation: Violation) -> results.ViolationRecord:
     return {
         "name": violation.name,
         "at": violation.at,
