@@ -6,6 +6,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+import msgspec
+
 
 @dataclass(frozen=True, slots=True)
 class Member:
@@ -82,34 +84,20 @@ class NetworkView:
             for task in status["tasks"]
             if task.get("is_included")
         )
+        if "members" in status:
+            members = msgspec.convert(status["members"], tuple[Member, ...])
+        else:
+            # A daemon of version 0.2.0 reports only their number.
+            numbers = range(2, status["summing_peers"] + 2)
+            members = tuple(Member("", f"device {number}", is_current=False) for number in numbers)
         return cls(
             status["peer"],
             status["name"],
-            _read_members(status),
+            members,
             earlier_tasks,
             default_privacy,
             default_updates,
         )
-
-
-def _read_members(status: Mapping[str, Any]) -> tuple[Member, ...]:
-    if "members" not in status:  # A daemon of version 0.2.0 reports only their number.
-        return tuple(
-            Member("", f"device {index + 2}", is_current=False)
-            for index in range(status["summing_peers"])
-        )
-    return tuple(
-        Member(
-            member["id"],
-            member["name"],
-            member["is_online"],
-            member["is_capable"],
-            member["is_current"],
-            member.get("version"),
-            tuple(member.get("capabilities", ())),
-        )
-        for member in status["members"]
-    )
 
 
 def _list_source_columns(columns: Iterable[Mapping[str, Any]]) -> frozenset[str]:

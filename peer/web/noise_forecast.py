@@ -4,9 +4,6 @@ accept the task.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
 import msgspec
 
 from protocol.cards.tasks import Task
@@ -30,18 +27,18 @@ class NoiseForecast(ResponseModel, frozen=True):
 
 
 def forecast_noise(
-    task: Task, budgets: PrivacyBudgets, data: Mapping[str, Any], holdout: float
+    task: Task, budgets: PrivacyBudgets, *, dataset: str, label: str, n_rows: int, holdout: float
 ) -> NoiseForecast:
     """Estimate a task's error from differential privacy noise, and check whether the local privacy
     budget covers the task.
 
-    The estimate assumes that every device has as many rows as this one. `data` describes the local
-    file, and `holdout` is the fraction of its rows set aside for testing.
+    The estimate assumes that every device has as many rows as this one. `dataset` is the id of the
+    local file's budget, and `holdout` is the fraction of its `n_rows` rows set aside for testing.
     """
     from ..learning.differential_privacy.error_forecast import describe_expected_error
 
     assert task.epsilon is not None
-    dataset, label, rows = data["dataset"], data["source"], round(data["rows"] * (1 - holdout))
+    rows = round(n_rows * (1 - holdout))
     unused = Budget(
         dataset=dataset,
         label=label,

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Any, Final, NotRequired, TypedDict
 
 import msgspec
 from starlette.routing import BaseRoute, Route
@@ -26,6 +26,38 @@ API_DESCRIPTION: Final = (
 ID_DESCRIPTION: Final = "An id, an id prefix or a unique name."
 
 
+class MediaType(TypedDict, total=False):
+    """The JSON Schema of a body. Content that is not JSON has none."""
+
+    schema: object
+
+
+class Body(TypedDict):
+    """A request or response body, by media type."""
+
+    description: NotRequired[str]
+    content: dict[str, MediaType]
+
+
+Parameter = TypedDict(
+    "Parameter",
+    {"name": str, "in": str, "required": bool, "description": NotRequired[str], "schema": object},
+)
+
+Operation = TypedDict(
+    "Operation",
+    {
+        "operationId": str,
+        "summary": str,
+        "parameters": list[Parameter],
+        "responses": dict[str, Body],
+        "requestBody": NotRequired[Body],
+        "description": NotRequired[str],
+        "x-command": NotRequired[str],
+    },
+)
+
+
 def build_openapi_document(routes: Iterable[BaseRoute]) -> dict[str, Any]:
     """Build the OpenAPI 3.1 document for the API routes as a JSON-serializable dictionary."""
     api_routes = [
@@ -42,7 +74,7 @@ def build_openapi_document(routes: Iterable[BaseRoute]) -> dict[str, Any]:
     ordered = sorted(types, key=lambda t: (t.__name__, t.__module__))
     references, schemas = msgspec.json.schema_components(ordered, ref_template=REF)
     schema_of = dict(zip(ordered, references, strict=True))
-    paths: dict[str, dict[str, Any]] = {}
+    paths: dict[str, dict[str, Operation]] = {}
     for route in declared:
         paths.setdefault(route.path.removeprefix(API), {})[route.method.lower()] = _build_operation(
             route, schema_of, schemas
@@ -62,8 +94,8 @@ def build_openapi_document(routes: Iterable[BaseRoute]) -> dict[str, Any]:
 
 def _build_operation(
     route: ApiRoute, schema_of: Mapping[Any, Any], schemas: Mapping[str, Any]
-) -> dict[str, Any]:
-    parameters: list[dict[str, Any]] = [
+) -> Operation:
+    parameters: list[Parameter] = [
         {
             "name": name,
             "in": "path",
@@ -79,12 +111,12 @@ def _build_operation(
             {"name": name, "in": "query", "required": name in fields["required"], "schema": schema}
             for name, schema in fields["properties"].items()
         ]
-    error_response = {
+    error_response: Body = {
         "description": "The error and a suggested next step.",
         "content": _build_content(Fault, schema_of),
     }
     summary, _, description = route.description.partition("\n\n")
-    operation: dict[str, Any] = {
+    operation: Operation = {
         "operationId": _build_operation_id(route),
         "summary": " ".join(summary.split()),
         "parameters": parameters,
@@ -112,7 +144,7 @@ def _build_operation_id(route: ApiRoute) -> str:
     )
 
 
-def _build_content(declared: type | str, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
+def _build_content(declared: type | str, schema_of: Mapping[Any, Any]) -> dict[str, MediaType]:
     if isinstance(declared, str):
         return {declared: {}}
     return {"application/json": {"schema": schema_of[declared]}}

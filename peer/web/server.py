@@ -76,16 +76,11 @@ def _build_config(app: Any, remote: RemoteAccessConfig | None = None) -> uvicorn
     """Build the Uvicorn configuration. Proxy headers are ignored so that a client cannot claim to
     have used HTTPS.
     """
-    tls: dict[str, Any] = {}
-    if remote is not None:
-        tls = {
-            "ssl_certfile": remote.certificate,
-            "ssl_keyfile": remote.key,
-            "ssl_ciphers": CIPHERS,
-        }
     config = uvicorn.Config(
         app,
-        **tls,
+        ssl_certfile=None if remote is None else remote.certificate,
+        ssl_keyfile=None if remote is None else remote.key,
+        ssl_ciphers=CIPHERS,
         http="h11",
         ws="none",
         lifespan="off",

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import msgspec
 from starlette.requests import Request
@@ -87,17 +86,19 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         await daemon.datasets.synchronize()
         return describe_datasets()
 
-    async def add(request: Request) -> Mapping[str, Any]:
+    async def add(request: Request) -> DatasetAdded:
         """Register a file as a dataset, or point a dataset at another file."""
         params = await read_json_body(request, NewDataset)
         source = daemon.datasets.registry.resolve(params.source)
-        return await daemon.datasets.add(
+        added = await daemon.datasets.add(
             source, params.name, replace=params.replace, mapping=params.map
         )
+        return msgspec.convert(added, DatasetAdded)
 
-    async def upload(request: Request) -> Mapping[str, Any]:
+    async def upload(request: Request) -> DatasetAdded:
         """Upload the request body as a further dataset, without changing the default one."""
-        return await receive_upload(request, daemon.data_file.add_upload)
+        added = await receive_upload(request, daemon.data_file.add_upload)
+        return msgspec.convert(added, DatasetAdded)
 
     async def select(request: Request) -> DatasetList:
         """Make a dataset the default one. Accepted tasks stay with their files."""

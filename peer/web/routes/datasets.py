@@ -457,4 +457,12 @@ def _add_privacy_checks(
         return {**preview, "refusal": error.sentence}
     if task.epsilon is None:
         return preview
-    return {**preview, "forecast": forecast_noise(task, daemon.node.budgets, preview, holdout)}
+    forecast = forecast_noise(
+        task,
+        daemon.node.budgets,
+        dataset=preview["dataset"],
+        label=preview["source"],
+        n_rows=preview["rows"],
+        holdout=holdout,
+    )
+    return {**preview, "forecast": forecast}

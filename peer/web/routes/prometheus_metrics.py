@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 from starlette.requests import Request
@@ -18,6 +18,7 @@ from starlette.routing import Route
 from ...learning.forecasting.report import SeriesSummary
 from ..responses.device_status import FeedStatus, Status
 from ..responses.task_status import Coverage, TaskStatus
+from ..responses.tasks import Task
 from ..routing import json_route
 from .activities import list_daemon_activities
 
@@ -64,7 +65,7 @@ def routes(daemon: Daemon) -> list[Route]:
         text = render_metrics(
             status,
             [each["state"] for each in daemon.peers()],
-            daemon.tasks(),
+            msgspec.convert(daemon.tasks(), list[Task]),
             len(daemon.guests()),
             requests["approval"],
             update_times,
@@ -78,7 +79,7 @@ def routes(daemon: Daemon) -> list[Route]:
 def render_metrics(
     status: Status,
     peer_states: Sequence[str],
-    tasks: Sequence[Mapping[str, Any]],
+    tasks: Sequence[Task],
     guests: int,
     approvals: int = 0,
     update_times: Mapping[str, float | None] | None = None,
@@ -207,17 +208,14 @@ def _render_feed_metrics(feeds: Sequence[FeedStatus]) -> Iterator[str]:
     yield from _render_metric("feed_rows", "gauge", "Rows in a feed's table.", rows)
 
 
-def _render_request_metrics(
-    tasks: Sequence[Mapping[str, Any]], guests: int, approvals: int
-) -> Iterator[str]:
+def _render_request_metrics(tasks: Sequence[Task], guests: int, approvals: int) -> Iterator[str]:
     """Render the numbers of offered tasks, unconfirmed devices and approvals that await the
     owner.
     """
     offered = [
         task
         for task in tasks
-        if task["decision"] == "offered"
-        and not any(map(task.get, ("obstacle", "declined", "is_closed")))
+        if task.decision == "offered" and not (task.obstacle or task.declined or task.is_closed)
     ]
     waiting = [
         ({"of": "task"}, len(offered)),

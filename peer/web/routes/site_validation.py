@@ -5,8 +5,7 @@ revising the task.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 from starlette.requests import Request
@@ -24,7 +23,6 @@ from ...analytics.validation_report import (
     list_footnotes,
     read_report,
 )
-from ...core.events import TaskId
 from ...daemon.data_sources import has_chosen_split
 from ...home.config import TaskTable
 from ...local_api.api_client import check_task_supported
@@ -32,6 +30,7 @@ from ...reports.plots import render_svg
 from ...status.waits import WaitCause
 from ...text.formatting import join_names
 from ..responses import Status, TaskStatus
+from ..responses import Task as TaskSummary
 from ..responses.validation import ValidationStatus
 from ..routing import json_route, resolve_task
 from ..static import HEADERS
@@ -47,13 +46,13 @@ def routes(daemon: Daemon) -> list[Route]:
         """Return the scores of each site on a model that was trained without it, or the reason why
         there are none.
         """
-        return describe_validation(daemon, *resolve_task(daemon, request))
+        return describe_validation(daemon, request)
 
     async def get_plot(request: Request) -> Response:
         """Return the forest plot of a task's validation by site, or an image that says that there
         are no scores.
         """
-        report = describe_validation(daemon, *resolve_task(daemon, request)).result
+        report = describe_validation(daemon, request).result
         plot = build_forest_plot(report) if report is not None else None
         image = NO_SCORES_IMAGE if plot is None else render_svg(plot)
         return Response(image, media_type="image/svg+xml", headers=HEADERS)
@@ -76,19 +75,19 @@ def routes(daemon: Daemon) -> list[Route]:
     ]
 
 
-def describe_validation(
-    daemon: Daemon, task_id: TaskId, summary: Mapping[str, Any]
-) -> ValidationStatus:
-    """Return the state of a task's validation. `summary` is the task's entry in `GET /tasks`."""
-    check_task_supported(summary)
-    status = ValidationStatus(id=summary["id"], name=summary["name"], state="unavailable")
+def describe_validation(daemon: Daemon, request: Request) -> ValidationStatus:
+    """Return the state of the validation of the task in the request path."""
+    task_id, fields = resolve_task(daemon, request)
+    check_task_supported(fields)
+    summary = msgspec.convert(fields, TaskSummary)
+    status = ValidationStatus(id=summary.id, name=summary.name, state="unavailable")
     task = daemon.node.built_in_tasks.get(task_id)
     if task is None:
         return msgspec.structs.replace(
             status, why="Only a built-in model can be validated by site."
         )
     device = msgspec.convert(daemon.status(), Status)
-    progress = next((each for each in device.tasks if each.id == summary["id"]), None)
+    progress = next((each for each in device.tasks if each.id == summary.id), None)
     if not task.is_validated:
         obstacle = _find_obstacle(task, summary, progress, device)
         if obstacle is None:
@@ -103,17 +102,17 @@ def describe_validation(
     if report is not None:
         footnotes = list_footnotes(report)
         for site in report.sites:
-            if site.name == device.name and summary["decision"] == "accepted":
+            if site.name == device.name and summary.decision == "accepted":
                 table = daemon.tables.resolve(task_id, task.name)
                 footnotes += _describe_own_rows(task, table, progress, site.rows)
         return msgspec.structs.replace(
             status, state="done", result=report, table=format_table(report), footnotes=footnotes
         )
-    if summary["is_closed"]:
+    if summary.is_closed:
         return msgspec.structs.replace(
             status, why=f"{task.name} was closed before its validation finished."
         )
-    if summary["decision"] != "accepted":
+    if summary.decision != "accepted":
         why = f"This device has not accepted {task.name} with its validation."
         return msgspec.structs.replace(
             status, why=why, next=shlex.join(["chinwag", "task", "accept", task.name])
@@ -172,7 +171,7 @@ def _describe_own_rows(
 
 
 def _find_obstacle(
-    task: Task, summary: Mapping[str, Any], progress: TaskStatus | None, device: Status
+    task: Task, summary: TaskSummary, progress: TaskStatus | None, device: Status
 ) -> tuple[str, str | None] | None:
     """Return the reason why this device cannot request a task's validation now and a remedy, or
     None if it can.
@@ -186,10 +185,10 @@ def _find_obstacle(
         elif "per-site" in obstacle:
             remedy = "create the task again with --updates per-site --validate"
         return f"{task.name} cannot be validated: {obstacle}.", remedy
-    if summary["is_closed"]:
+    if summary.is_closed:
         return f"{task.name} is closed.", "create the task again with --validate"
-    if summary["maintainer"] != device.peer:
-        author = summary["maintainer_name"] or "a member that takes it over"
+    if summary.maintainer != device.peer:
+        author = summary.maintainer_name or "a member that takes it over"
         return (
             f"{task.name} has not been validated, and only its author can request that.",
             f"ask {author} to run chinwag validate {name}",

@@ -233,4 +233,11 @@ async def _forecast(daemon: Daemon, task: Task) -> NoiseForecast | None:
         return None
     if profile["dataset"] is None:
         profile = await daemon.data_file.profile_with_target(profile["target"])
-    return forecast_noise(task, daemon.node.budgets, profile, TaskTable().holdout)
+    return forecast_noise(
+        task,
+        daemon.node.budgets,
+        dataset=profile["dataset"],
+        label=profile["source"],
+        n_rows=profile["rows"],
+        holdout=TaskTable().holdout,
+    )

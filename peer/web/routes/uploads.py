@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, Awaitable, Callable, Mapping
-from typing import Any
+from collections.abc import AsyncIterable, Awaitable, Callable
+from typing import TypeVar
 
 from starlette.requests import ClientDisconnect, Request
 
@@ -14,7 +14,9 @@ from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..routing import parse_query
 
-StoreUpload = Callable[[str, AsyncIterable[bytes], str], Awaitable[Mapping[str, Any]]]
+Stored = TypeVar("Stored")
+
+StoreUpload = Callable[[str, AsyncIterable[bytes], str], Awaitable[Stored]]
 """A function that stores a file, given its name, its content and its sheet and layout options."""
 
 
@@ -43,7 +45,7 @@ class UploadQuery(TableLayout, frozen=True):
     sheet: str = ""
 
 
-async def receive_upload(request: Request, store: StoreUpload) -> Mapping[str, Any]:
+async def receive_upload(request: Request, store: StoreUpload[Stored]) -> Stored:
     """Pass the file in the request body to `store`, and return its result. Raises ControlError if
     the upload fails or is too large.
     """

@@ -89,7 +89,7 @@ def test_metrics_are_declared_once_and_labels_are_escaped() -> None:
         asked | {"declined": "later"},
         asked | {"decision": "accepted"},
     ]
-    found = render_metrics(view_response(status), ["live", "live", "lost"], tasks, 3)
+    found = render_metrics(view_response(status), ["live", "live", "lost"], view_response(tasks), 3)
     lines = found.splitlines()
     assert found.endswith("\n")
     assert r'chinwag_info{name="the \"pi\"\\\n",version="0.2.0"} 1.0' in lines
