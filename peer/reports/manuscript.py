@@ -286,7 +286,8 @@ def _render_methods(run: PlanRun) -> list[str]:
     snapshot = next((entry["snapshot"] for entry in entries if entry.get("snapshot")), None)
     if snapshot is not None and snapshot.get("at"):
         sentences.append(f"All answers use the rows as they were on {format_time(snapshot['at'])}.")
-    parts = [tag("p", " ".join(sentences)), render_disclosure_control(run.study)]
+    control = render_disclosure_control(run.study["epsilon"], run.study["min_cell"])
+    parts = [tag("p", " ".join(sentences)), control]
     table = [
         ["Item", "Question as every site saw it", "Log entry"],
         *map(_describe_question, answered),

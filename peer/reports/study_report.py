@@ -10,20 +10,23 @@ from base64 import b64encode
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from html import escape
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from .. import __version__
 from ..analytics.disclosure import report_rounding
 from ..analytics.disclosure.hidden_counts import hide_repeated_counts
-from ..analytics.display import MISSING_COUNT_WARNING, format_display, list_site_footnotes
+from ..analytics.display import (
+    MISSING_COUNT_WARNING,
+    AnswerText,
+    format_display,
+    list_site_footnotes,
+)
 from ..analytics.labels import Labels, label_plot
 from ..analytics.queries.query_results import Answer
 from .html_layout import render_html_table
 from .plots import render_svg
-
-Entry = Mapping[str, Any]
 
 STYLE: Final = """
 body { font: 16px/1.5 system-ui, sans-serif; color: #222; background: #fff; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; }
@@ -42,8 +45,21 @@ thead th { border-bottom: 1px solid #222; }
 POLICY: Final = "default-src 'none'; img-src data:; style-src 'unsafe-inline'"
 
 
+class _Result(NamedTuple):
+    """An answered question, with the answer and the text that the report prints."""
+
+    number: int
+    title: str
+    text: str
+    at: float | None
+    devices: list[str]
+    snapshot: int | None
+    answer: Answer
+    display: AnswerText
+
+
 def render_report(
-    study: Mapping[str, Any], entries: Sequence[Entry], *, is_rounded: bool = False
+    study: Mapping[str, Any], entries: Sequence[Mapping[str, Any]], *, is_rounded: bool = False
 ) -> str:
     """Render a study with its definitions, populations, answers, methods and data sources.
 
@@ -53,11 +69,11 @@ def render_report(
     answered = _prepare_entries(
         [entry for entry in entries if entry["answer"] is not None], is_rounded
     )
-    definitions = [entry for entry in answered if entry["answer"]["kind"] == "define"]
-    populations = [entry for entry in answered if entry["answer"]["kind"] == "flow"]
-    snapshots = [entry for entry in answered if entry["answer"]["kind"] == "discover"]
+    definitions = [entry for entry in answered if entry.answer.kind == "define"]
+    populations = [entry for entry in answered if entry.answer.kind == "flow"]
+    snapshots = [entry for entry in answered if entry.answer.kind == "discover"]
     results = [
-        entry for entry in answered if entry["answer"]["kind"] not in ("define", "flow", "discover")
+        entry for entry in answered if entry.answer.kind not in ("define", "flow", "discover")
     ]
     unanswered = [entry for entry in entries if entry["answer"] is None]
     title = f"Study {study['name']}"
@@ -66,7 +82,7 @@ def render_report(
         parts.append(tag("p", study["about"]))
     parts += [tag("h2", "Sites and data"), _render_snapshots(snapshots)]
     if definitions:
-        rows = [entry["display"]["table"][1] for entry in definitions]
+        rows = [entry.display["table"][1] for entry in definitions]
         parts += [
             tag("h2", "Derived variables"),
             render_table([["variable", "definition", "values"], *rows], "Derived variables"),
@@ -84,7 +100,7 @@ def render_report(
     parts += map(_render_answer, results)
     if not results:
         parts.append(tag("p", "No question has been answered yet."))
-    parts += [tag("h2", "Methods"), *_render_methods(study, results)]
+    parts += [tag("h2", "Methods"), *_render_methods(results, study["epsilon"], study["min_cell"])]
     if is_rounded:
         parts.append(tag("p", report_rounding.DESCRIPTION))
     elif unanswered:
@@ -99,10 +115,10 @@ def render_report(
     return render_page(title, parts)
 
 
-def _prepare_entries(entries: Sequence[Entry], is_rounded: bool) -> list[Entry]:
+def _prepare_entries(entries: Sequence[Mapping[str, Any]], is_rounded: bool) -> list[_Result]:
     """Return answered entries with the answers and the text that the report prints."""
     stored = [msgspec.convert(entry["answer"], Answer) for entry in entries]
-    prepared: list[Entry] = []
+    prepared = []
     for entry, original, answer in zip(entries, stored, hide_repeated_counts(stored), strict=True):
         if is_rounded:
             answer = report_rounding.round_answer(answer)
@@ -110,7 +126,18 @@ def _prepare_entries(entries: Sequence[Entry], is_rounded: bool) -> list[Entry]:
         if is_rounded and MISSING_COUNT_WARNING in display["footnotes"]:
             display["footnotes"].remove(MISSING_COUNT_WARNING)
         display["footnotes"] += list_site_footnotes(entry, original)
-        prepared.append({**entry, "answer": msgspec.to_builtins(answer), "display": display})
+        snapshot = entry.get("snapshot")
+        result = _Result(
+            number=entry["number"],
+            title=entry["title"],
+            text=entry["text"],
+            at=entry["at"],
+            devices=entry["devices"],
+            snapshot=snapshot["number"] if snapshot else None,
+            answer=answer,
+            display=display,
+        )
+        prepared.append(result)
     return prepared
 
 
@@ -151,15 +178,15 @@ def format_time(seconds: float | None) -> str:
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")
 
 
-def _render_snapshots(entries: Iterable[Entry]) -> str:
+def _render_snapshots(entries: Iterable[_Result]) -> str:
     table = [["snapshot", "taken", "sites", "rows"]]
     for entry in entries:
-        rows = entry["answer"]["rows"]
+        rows = entry.answer.rows
         table.append(
             [
-                str(entry["number"]),
-                format_time(entry["at"]),
-                ", ".join(entry["devices"]),
+                str(entry.number),
+                format_time(entry.at),
+                ", ".join(entry.devices),
                 f"{rows:,}" if rows else "–",
             ]
         )
@@ -170,36 +197,35 @@ def _render_snapshots(entries: Iterable[Entry]) -> str:
     return explanation + render_table(table, "Snapshots")
 
 
-def _render_answer(entry: Entry) -> str:
-    display = entry["display"]
+def _render_answer(entry: _Result) -> str:
+    display = entry.display
     parts = [
-        tag("h3", f"{entry['number']}. {entry['title']}"),
+        tag("h3", f"{entry.number}. {entry.title}"),
         render_warnings(display["warnings"]),
     ]
-    parts.append(render_table(display["table"], entry["title"]))
+    parts.append(render_table(display["table"], entry.title))
     if display["statistics"]:
         parts.append(tag("p", display["statistics"]))
     parts += [
         render_table(section["table"], section["title"], has_caption=True)
         for section in display["sections"]
     ]
-    plot = label_plot(msgspec.convert(entry["answer"], Answer), Labels())
+    plot = label_plot(entry.answer, Labels())
     if plot is not None and display["has_plot"]:
-        parts.append(embed_image(render_svg(plot), entry["title"]))
+        parts.append(embed_image(render_svg(plot), entry.title))
     footnotes = " ".join(display["footnotes"])
     parts.append(tag("p", footnotes, ' class="note"'))
-    snapshot = entry.get("snapshot")
     facts = [
-        "Sites: " not in footnotes and f"Sites: {', '.join(entry['devices'])}.",
-        snapshot and f"Snapshot {snapshot['number']}.",
-        entry["at"] and f"Asked on {format_time(entry['at'])}.",
+        "Sites: " not in footnotes and f"Sites: {', '.join(entry.devices)}.",
+        entry.snapshot is not None and f"Snapshot {entry.snapshot}.",
+        entry.at and f"Asked on {format_time(entry.at)}.",
     ]
     parts.append(tag("p", " ".join(fact for fact in facts if fact), ' class="note"'))
-    parts.append(f"<p>{tag('code', entry['text'])}</p>")
+    parts.append(f"<p>{tag('code', entry.text)}</p>")
     return f"<section>{''.join(parts)}</section>"
 
 
-def _render_methods(study: Mapping[str, Any], results: Sequence[Entry]) -> list[str]:
+def _render_methods(results: Sequence[_Result], epsilon: float | None, min_cell: int) -> list[str]:
     parts = [
         tag(
             "p",
@@ -208,7 +234,7 @@ def _render_methods(study: Mapping[str, Any], results: Sequence[Entry]) -> list[
     ]
     methods: dict[str, list[str]] = {}
     for entry in results:
-        methods.setdefault(entry["answer"]["method"], []).append(str(entry["number"]))
+        methods.setdefault(entry.answer.method, []).append(str(entry.number))
     if methods:
         parts.append(
             render_table(
@@ -219,24 +245,23 @@ def _render_methods(study: Mapping[str, Any], results: Sequence[Entry]) -> list[
                 "Methods",
             )
         )
-    parts += [tag("h3", "Disclosure control"), render_disclosure_control(study)]
-    if study["epsilon"] is None:
+    parts += [tag("h3", "Disclosure control"), render_disclosure_control(epsilon, min_cell)]
+    if epsilon is None:
         affected = (
-            ", ".join(str(entry["number"]) for entry in results if entry["answer"]["suppressed"])
-            or "none"
+            ", ".join(str(entry.number) for entry in results if entry.answer.suppressed) or "none"
         )
         parts.append(tag("p", f"Results with suppressed cells or groups: {affected}."))
     return parts
 
 
-def render_disclosure_control(study: Mapping[str, Any]) -> str:
-    if study["epsilon"] is not None:
+def render_disclosure_control(epsilon: float | None, min_cell: int) -> str:
+    if epsilon is not None:
         return tag(
             "p",
-            f"All answers include noise and are together differentially private with epsilon {study['epsilon']:g}.",
+            f"All answers include noise and are together differentially private with epsilon {epsilon:g}.",
         )
     text = (
-        f'A cell with fewer than {study["min_cell"]} rows shows "<{study["min_cell"]}". A cell shows "hidden" if it would reveal such '
+        f'A cell with fewer than {min_cell} rows shows "<{min_cell}". A cell shows "hidden" if it would reveal such '
         "a cell or differs from an earlier answer by so few rows."
     )
     return tag("p", text)
