@@ -28,8 +28,9 @@ from chinwag.estimators.backend_interface import (
     TrainingResult,
 )
 from chinwag.estimators.category_proposals import propose_frame_values
+from peer.client import routes
 from peer.client.models import find_published_result
-from peer.client.task_lookup import fetch_status, fetch_task, load_saved_task
+from peer.client.task_lookup import fetch_task, load_saved_task
 from peer.core.events import TaskId
 from peer.core.persisted_records import Saved
 from peer.core.tasks.revisions import TaskLineage
@@ -503,7 +504,7 @@ class _FitMonitor:
         task. Any other revision raises ValueError.
         """
         while True:
-            statuses = {task.id: task for task in fetch_status(self._control).tasks}
+            statuses = {task.id: task for task in routes.STATUS.call(self._control).tasks}
             if self._task_id.hex() in statuses:
                 return statuses[self._task_id.hex()]
             time.sleep(POLL_INTERVAL_S)  # The daemon may not have stored the revision yet.

@@ -10,19 +10,20 @@ imported on use, which keeps `status` fast.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from typing import Any, ClassVar, Final, NoReturn
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn
 
 import click
 
-from ..client.responses import view_response
+from ..client import routes
+from ..client.responses import unwrap_response, view_response
 from ..core.tasks.activity import Activity, ActivityKind
 from ..local_api.api_client import (
+    CALL_TIMEOUT_S,
     Control,
     ControlError,
     Exit,
     check_task_supported,
     lacks_package,
-    quote_segment,
 )
 from ..status.references import format_reference
 from ..terminal.output import CommandOutput
@@ -38,10 +39,14 @@ from .consent.own_columns import fetch_mappings
 from .studies.display import format_budget
 from .tasks.custom_models import accept_custom, format_custom_status
 from .tasks.display import describe_at_once, format_custom_card, format_task_card, require_consent
-from .tasks.removal import describe_removal
+from .tasks.removal import Removal, describe_removal
 from .tasks.served_scores import fetch_served_scores
 from .tasks.status import build_task_block
 from .vertical.options import reject_horizontal_options, reject_vertical_options
+
+if TYPE_CHECKING:
+    from ..web.responses import Task, TaskStatus, VerticalTaskStatus
+    from ..web.routes.study_schemas import StudySummary
 
 
 class ActivityHandler(ABC):
@@ -58,7 +63,6 @@ class ActivityHandler(ABC):
         self._out = out
         self._control = control
         self._activity = activity
-        self._description = dict(activity.description)
 
     @abstractmethod
     def format_status(self) -> list[str]:
@@ -96,29 +100,35 @@ class ActivityHandler(ABC):
 class TaskHandler(ActivityHandler):
     """The commands for a task with a built-in model, or for one that needs a newer release."""
 
+    def __init__(self, out: CommandOutput, control: Control, activity: Activity) -> None:
+        super().__init__(out, control, activity)
+        # `chinwag status` describes a task by its progress, and the other commands by its card.
+        description = view_response(dict(activity.description))
+        self._card: Task = description
+        self._status: TaskStatus = description
+
     def format_status(self) -> list[str]:
-        task = view_response(self._description)
-        scores = fetch_served_scores(self._control, task)
-        block = build_task_block(self._out, task, scores)
+        scores = fetch_served_scores(self._control, self._status)
+        block = build_task_block(self._out, self._status, scores)
         return format_block(self._out, block)
 
     def format_grant(self, *, has_details: bool) -> list[str]:
         return []
 
     def format_card(self) -> list[str]:
-        return format_task_card(self._out, self._description)
+        return format_task_card(self._out, self._card)
 
     def show(self, reference: str) -> None:
         out = self._out
-        card = self._description
-        if card.get("obstacle"):
-            lines = [f"task {out.strong(card['name'])} by {card['author_name']}"]
-            lines += [f"  {text}" for text in (card["about"], card["obstacle"]) if text]
-            if not lacks_package(card):
-                lines.append(f"  this version does not know: {', '.join(card['unknown'])}")
-            out.print_result(card, *lines)
+        card = self._card
+        if card.obstacle:
+            lines = [f"task {out.strong(card.name)} by {card.author_name}"]
+            lines += [f"  {text}" for text in (card.about, card.obstacle) if text]
+            if not lacks_package(unwrap_response(card)):
+                lines.append(f"  this version does not know: {', '.join(card.unknown)}")
+            out.print_result(unwrap_response(card), *lines)
             return
-        out.print_result(card, *self.format_card(), f"  here      {card['decision']}")
+        out.print_result(unwrap_response(card), *self.format_card(), f"  here      {card.decision}")
         if self._activity.decision == "offered" and not self._activity.is_closed:
             out.next(f"chinwag task accept {format_reference(reference, self._activity.id)}")
 
@@ -126,66 +136,66 @@ class TaskHandler(ActivityHandler):
         from .tasks.accept import accept_built_in
 
         self._check_acceptable()
-        accept_built_in(self._out, self._control, self._description, chosen)
+        accept_built_in(self._out, self._control, self._card, chosen)
 
     def leave(self, reference: str, *, erase: bool, at_once: bool, is_sure: bool) -> None:
         request = {"erase": erase}
         if at_once:
             self._confirm_waiver(is_sure)
             request["at_once"] = True
-        answer = self._control.post(f"/tasks/{quote_segment(reference)}/leave", request)
+        answer = routes.LEAVE_TASK.call(self._control, reference, body=request)
         if erase:
             outcome = "its model and state were deleted from this device"
         else:
             outcome = "its model stays here for predictions"
-        removal, lines = self._describe_removal(at_once)
-        self._out.print_result(
-            answer | {"left": True, "erased": erase} | removal,
-            f"Left {reference}; {outcome}.",
-            *lines,
-        )
-        self._out.next(removal.get("next"))
+        removal = self._describe_removal(at_once)
+        result = unwrap_response(answer) | {"left": True, "erased": erase}
+        if removal.why is not None:
+            result["is_removed"] = removal.is_removed
+            result["why"] = removal.why
+        if removal.next is not None:
+            result["next"] = removal.next
+        self._out.print_result(result, f"Left {reference}; {outcome}.", *removal.lines)
+        self._out.next(removal.next)
 
     def _check_acceptable(self) -> None:
-        card = self._description
+        card = self._card
         reject_vertical_options()
-        check_task_supported(card)
+        check_task_supported(unwrap_response(card))
         if self._activity.is_closed:
             raise ControlError(
-                f"{card['author_name']} has closed {card['name']}.",
+                f"{card.author_name} has closed {card.name}.",
                 "chinwag task list",
                 Exit.REFUSED,
             )
 
     def _confirm_waiver(self, is_sure: bool) -> None:
-        if self._description.get("privacy") == "sums":
-            self._out.print_info(describe_at_once(self._description))
+        if self._card.privacy == "sums":
+            self._out.print_info(describe_at_once(self._card))
             require_consent(self._out, is_sure, "Leave anyway?")
 
-    def _describe_removal(self, at_once: bool) -> tuple[dict[str, Any], list[str]]:
-        return describe_removal(self._control, self._description, at_once=at_once)
+    def _describe_removal(self, at_once: bool) -> Removal:
+        return describe_removal(self._control, self._card, at_once=at_once)
 
 
 class CustomHandler(TaskHandler):
     """The commands for a task whose model the owner's own script trains."""
 
     def format_status(self) -> list[str]:
-        return format_custom_status(self._description) + format_commands(
-            self._out, [self._description["next"]]
-        )
+        return format_custom_status(self._status) + format_commands(self._out, [self._status.next])
 
     def format_card(self) -> list[str]:
-        return format_custom_card(self._out, self._description)
+        return format_custom_card(self._out, self._card)
 
     def accept(self, chosen: dict[str, Any]) -> None:
         self._check_acceptable()
-        accept_custom(self._out, self._control, self._description, chosen)
+        accept_custom(self._out, self._control, self._card, chosen)
 
     def _confirm_waiver(self, is_sure: bool) -> None:
         """Ask nothing, because the release rule does not govern custom models."""
 
-    def _describe_removal(self, at_once: bool) -> tuple[dict[str, Any], list[str]]:
-        return {}, [self._description["removal"]]
+    def _describe_removal(self, at_once: bool) -> Removal:
+        return Removal([self._card.removal])
 
 
 class VerticalHandler(ActivityHandler):
@@ -195,6 +205,10 @@ class VerticalHandler(ActivityHandler):
         "These vertical tasks train on the new rows when their creator runs chinwag task extend"
     )
 
+    def __init__(self, out: CommandOutput, control: Control, activity: Activity) -> None:
+        super().__init__(out, control, activity)
+        self._task: VerticalTaskStatus = view_response(dict(activity.description))
+
     def require_transferable(self) -> None:
         activity = self._activity
         problem = f"{activity.name} is a vertical task, which cannot be taken over, because only {activity.author} holds its labels."
@@ -202,30 +216,30 @@ class VerticalHandler(ActivityHandler):
         raise ControlError(problem, advice, Exit.REFUSED)
 
     def format_status(self) -> list[str]:
-        return format_block(self._out, build_vertical_block(view_response(self._description)))
+        return format_block(self._out, build_vertical_block(self._task))
 
     def format_grant(self, *, has_details: bool) -> list[str]:
-        return format_vertical_grant(self._out, view_response(self._description))
+        return format_vertical_grant(self._out, self._task)
 
     def format_card(self) -> list[str]:
-        return format_vertical_card(self._out, view_response(self._description))
+        return format_vertical_card(self._out, self._task)
 
     def show(self, reference: str) -> None:
-        card = self._description
-        self._out.print_result(
-            card, *self.format_card(), "", *format_vertical_task(self._out, view_response(card))
-        )
+        lines = format_vertical_task(self._out, self._task)
+        self._out.print_result(unwrap_response(self._task), *self.format_card(), "", *lines)
 
     def accept(self, chosen: dict[str, Any]) -> None:
         from .vertical.handlers import accept_vertical_task
 
-        accept_vertical_task(self._out, view_response(self._description), chosen)
+        accept_vertical_task(self._out, self._task, chosen)
 
     def leave(self, reference: str, *, erase: bool, at_once: bool, is_sure: bool) -> None:
         reject_horizontal_options(("erase", "is_sure"))
-        answer = self._control.post(f"{self._activity.path}/leave", {"erase": erase})
+        answer = routes.LEAVE_VERTICAL_TASK.call(
+            self._control, self._task.id, body={"erase": erase}
+        )
         outcome = "Joint predictions stop, but results that other devices have received cannot be recalled."
-        self._out.print_result(answer, f"Left {self._activity.name}. {outcome}")
+        self._out.print_result(unwrap_response(answer), f"Left {self._activity.name}. {outcome}")
 
 
 class StudyHandler(ActivityHandler):
@@ -233,9 +247,13 @@ class StudyHandler(ActivityHandler):
 
     replacement_note = "These studies use the new rows after their next refresh"
 
+    def __init__(self, out: CommandOutput, control: Control, activity: Activity) -> None:
+        super().__init__(out, control, activity)
+        self._study: StudySummary = view_response(dict(activity.description))
+
     def format_status(self) -> list[str]:
         activity = self._activity
-        study = self._description
+        study = self._study
         progress = format_budget(study).removesuffix(".")
         block = StatusBlock(
             "study",
@@ -243,15 +261,15 @@ class StudyHandler(ActivityHandler):
             f"by {activity.author}",
             activity.state,
             progress,
-            [study["why"]],
-            [study["next"]],
+            [study.why],
+            [study.next],
         )
         return format_block(self._out, block)
 
     def format_grant(self, *, has_details: bool) -> list[str]:
-        form = None if has_details else self._description.get("form")
+        form = None if has_details else self._study.form
         mapping = fetch_mappings(self._control).get(self._activity.id, {})
-        return format_study_grant(self._out, self._description, form, mapping)
+        return format_study_grant(self._out, self._study, form, mapping)
 
     def format_card(self) -> list[str]:
         self._refer_to("status")
@@ -267,9 +285,9 @@ class StudyHandler(ActivityHandler):
         if erase or at_once:
             raise click.UsageError("--erase and --at-once do not apply to studies.")
         require_consent(self._out, is_sure or not self._out.is_terminal, f"Leave the study {name}?")
-        answer = self._control.post(f"{self._activity.path}/leave")
+        answer = routes.LEAVE_STUDY.call(self._control, self._activity.id, timeout_s=CALL_TIMEOUT_S)
         self._out.print_result(
-            answer,
+            unwrap_response(answer),
             f"This device answers no questions of {name}. Earlier answers cannot be recalled.",
         )
 

@@ -11,15 +11,14 @@ from __future__ import annotations
 import dataclasses
 import os
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
 import click
 
-from ..client.task_lookup import fetch_list
+from ..client import routes
 from ..core.tasks.activity import Activity, OpenRequest, RequestKind
-from ..core.tasks.activity_kinds import list_activities
 from ..status.references import SHORT_ID_DIGITS, format_reference
 from ..terminal.output import CommandOutput, get_output
 from ..text.formatting import plural
@@ -27,10 +26,15 @@ from .activity_lists import KIND_NAMES
 from .consent.approve import KIND_LABELS
 from .errors import convert_expected_error
 from .root_command import Command
-from .tasks.resolve import fetch_studies
+from .tasks.resolve import decode_activities, fetch_studies
 
 if TYPE_CHECKING:
     from ..local_api.api_client import Control
+    from ..web.responses import Status
+    from ..web.responses.device_status import PendingRevocation
+    from ..web.routes.devices import Guest
+    from ..web.routes.disclosure_approvals import OpenApproval
+    from ..web.routes.study_schemas import StudySummary
 
 SENTENCES: Final[dict[RequestKind, str]] = {
     "consent": "{author} asks this device to take part in the {kind} {name}.",
@@ -91,20 +95,23 @@ def inbox(lists_only: bool) -> None:
 
 
 def list_waiting(
-    control: Control, status: Mapping[str, Any], studies: Sequence[Mapping[str, Any]]
+    control: Control, status: Status, studies: Sequence[StudySummary]
 ) -> list[InboxItem]:
     """Return the items of the inbox, given the responses to `GET /status` and `GET /studies`. Those
     that hold up others come first.
     """
-    activities = list_activities(status, fetch_list(control, "tasks"), studies)
-    items = [_describe_device(device) for device in fetch_list(control, "pending")]
-    for revocation in status.get("membership", {}).get("pending_revocations", ()):
-        items.append(_describe_revocation(revocation))
+    tasks = routes.TASKS.call_if_served(control)
+    activities = decode_activities(status, tasks.tasks if tasks else [], studies)
+    items: list[InboxItem] = []
+    pending = routes.PENDING_PEERS.call_if_served(control)
+    if pending:
+        items += map(_describe_device, pending.pending)
+    if status.membership:
+        items += map(_describe_revocation, status.membership.pending_revocations or ())
     names = [activity.name for activity in activities]
-    for approval in fetch_list(control, "approvals"):
-        items.append(
-            _describe_approval(approval, is_name_unique=names.count(approval["name"]) <= 1)
-        )
+    approvals = routes.APPROVALS.call_if_served(control)
+    for approval in approvals.approvals if approvals else ():
+        items.append(_describe_approval(approval, is_name_unique=names.count(approval.name) <= 1))
     for activity in activities:
         requests = activity.list_requests()
         for request in dict.fromkeys(requests):
@@ -117,35 +124,38 @@ def list_waiting(
                         is_name_unique=names.count(activity.name) == 1,
                     )
                 )
-    updates = status.get("updates")
-    if updates and updates["state"] in INSTALLABLE_STATES and not updates["install_at"]:
-        items.append(InboxItem("software", updates["release"], updates["message"], updates["next"]))
+    updates = status.updates
+    if updates and updates.state in INSTALLABLE_STATES and not updates.install_at:
+        assert updates.release is not None and updates.next is not None
+        items.append(InboxItem("software", updates.release, updates.message, updates.next))
     return items
 
 
 def _fetch_items(control: Control) -> list[InboxItem]:
-    return list_waiting(control, control.get("/status"), fetch_studies(control))
+    return list_waiting(control, routes.STATUS.call(control), fetch_studies(control))
 
 
-def _describe_device(device: Mapping[str, Any]) -> InboxItem:
-    sentence = f"{device['name']} has joined, and receives nothing until you confirm its verification words."
-    command = f"chinwag admit {device['short']}"
-    return InboxItem("device", device["name"], sentence, command, f"{command} --other")
+def _describe_device(device: Guest) -> InboxItem:
+    sentence = (
+        f"{device.name} has joined, and receives nothing until you confirm its verification words."
+    )
+    command = f"chinwag admit {device.short}"
+    return InboxItem("device", device.name, sentence, command, f"{command} --other")
 
 
-def _describe_revocation(revocation: Mapping[str, Any]) -> InboxItem:
-    command = f"chinwag revoke {revocation['short']}"
+def _describe_revocation(revocation: PendingRevocation) -> InboxItem:
+    command = f"chinwag revoke {revocation.short}"
     return InboxItem(
-        "revocation", revocation["name"], revocation["message"], command, f"{command} --dismiss"
+        "revocation", revocation.name, revocation.message, command, f"{command} --dismiss"
     )
 
 
-def _describe_approval(approval: Mapping[str, Any], *, is_name_unique: bool) -> InboxItem:
-    sentence = f"{approval['name']} asks you to approve {KIND_LABELS[approval['kind']]}."
-    reference = approval["id"][:SHORT_ID_DIGITS]
+def _describe_approval(approval: OpenApproval, *, is_name_unique: bool) -> InboxItem:
+    sentence = f"{approval.name} asks you to approve {KIND_LABELS[approval.kind]}."
+    reference = approval.id[:SHORT_ID_DIGITS]
     if is_name_unique:
-        reference = format_reference(approval["name"], approval["id"])
-    return InboxItem("approval", approval["name"], sentence, f"chinwag approve {reference}")
+        reference = format_reference(approval.name, approval.id)
+    return InboxItem("approval", approval.name, sentence, f"chinwag approve {reference}")
 
 
 def _describe_request(

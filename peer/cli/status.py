@@ -5,12 +5,12 @@ members.
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
-from ..client.responses import unwrap_response, view_response
-from ..core.tasks.activity_kinds import list_activities
+from ..client import routes
+from ..client.responses import unwrap_response
 from ..terminal.output import CommandOutput, format_time, get_output, truncate_text
 from ..terminal.status_blocks import format_block
 from ..terminal.vertical_tasks import build_offer_blocks
@@ -23,10 +23,11 @@ from .membership.membership_diagnostics import find_membership_problems
 from .root_command import Command
 from .system.relay import format_broker_status as format_relay
 from .system.software_update import format_update_notice
-from .tasks.resolve import fetch_studies
+from .tasks.resolve import decode_activities, fetch_studies
 
 if TYPE_CHECKING:
     from ..web.responses import Status
+    from ..web.routes.devices import Peer
 
 
 @click.command(cls=Command)
@@ -36,31 +37,30 @@ def status() -> None:
 
     out = get_output()
     control = Control.of(out.home)
-    response = control.get("/status")
+    device = routes.STATUS.call(control)
     if out.is_json:
-        out.print_result(response)
+        out.print_result(unwrap_response(device))
         return
-    device: Status = view_response(response)
     now = time.time()
     studies = fetch_studies(control)
-    activities = list_activities(response, response["tasks"], studies)
+    activities = decode_activities(device, device.tasks, studies)
     blocks = [
         create_handler(out, control, activity).format_status()
         for activity in activities
         if not activity.is_over
     ]
     blocks += [format_block(out, block) for block in build_offer_blocks(device)]
-    problems = find_membership_problems(response, now)
+    problems = find_membership_problems(device, now)
     lines = _format_status(out, device, now)
     lines += [line for block in blocks for line in block]
-    lines += format_update_notice(response)
+    lines += format_update_notice(device)
     lines += [f"  {out.bad('warning')}: {problem.message}" for problem in problems]
-    waiting = list_waiting(control, response, studies)
+    waiting = list_waiting(control, device, studies)
     if waiting:
         lines.append(
             f"  {out.strong(plural(len(waiting), 'request waits', 'requests wait'))} for your decision"
         )
-    out.print_result(response, *lines)
+    out.print_result(unwrap_response(device), *lines)
     for problem in problems:
         out.next(problem.next, problem.hint)
     if waiting:
@@ -80,32 +80,33 @@ def peers() -> None:
     from ..local_api.api_client import Control
 
     out = get_output()
-    response = Control.of(out.home).get("/peers")
+    response = routes.PEERS.call(Control.of(out.home))
     now = time.time()
-    if response["peers"]:
+    if response.peers:
         rows = [
             ["peer", "id", "", "reached", "heard", "exchanges", "tasks", "version", "addresses"]
         ]
-        table = msgspec.convert(response, MemberTable)
-        routes = {member.id: table.describe_route(member) for member in table.connected}
+        table = msgspec.convert(unwrap_response(response), MemberTable)
+        paths = {member.id: table.describe_route(member) for member in table.connected}
         rows += [
-            _format_peer(out, peer, routes.get(peer["id"], "–"), now)
-            for peer in sorted(response["peers"], key=_peer_sort_key)
+            _format_peer(out, peer, paths.get(peer.id, "–"), now)
+            for peer in sorted(response.peers, key=_peer_sort_key)
         ]
-        unreachable = [peer for peer in response["peers"] if peer.get("why")][
-            :MAX_UNREACHABLE_SHOWN
-        ]
+        unreachable = [peer for peer in response.peers if peer.why][:MAX_UNREACHABLE_SHOWN]
         out.print_result(
-            response,
+            unwrap_response(response),
             *out.table(rows),
             *(
-                f"{' '.join(filter(None, (peer['why'], peer['next'], peer['command'])))}"
+                f"{' '.join(filter(None, (peer.why, peer.next, peer.command)))}"
                 for peer in unreachable
             ),
             *table.describe_links_of_others(),
         )
     else:
-        out.print_result(response, "No other peer is known yet, so this device trains on its own.")
+        out.print_result(
+            unwrap_response(response),
+            "No other peer is known yet, so this device trains on its own.",
+        )
         out.next("chinwag invite", "to add a device; run chinwag doctor if one is missing")
 
 
@@ -117,37 +118,35 @@ cause.
 STATES = ("live", "quiet", "lost", "revoked")
 
 
-def _peer_sort_key(peer: dict[str, Any]) -> tuple[int, str]:
-    state = peer["state"]
-    return (STATES.index(state) if state in STATES else len(STATES), peer["name"] or "")
+def _peer_sort_key(peer: Peer) -> tuple[int, str]:
+    state = peer.state
+    return (STATES.index(state) if state in STATES else len(STATES), peer.name or "")
 
 
-def _format_peer(out: CommandOutput, peer: dict[str, Any], route: str, now: float) -> list[str]:
-    state = peer["state"]
+def _format_peer(out: CommandOutput, peer: Peer, route: str, now: float) -> list[str]:
+    state = peer.state
     if state == "live":
         styled_state = out.good(state)
     elif state in ("lost", "revoked"):
         styled_state = out.bad(state)
     else:
         styled_state = state
-    heard = (
-        f"{format_duration(now - peer['last_heard'])} ago" if peer.get("last_heard") else "never"
-    )
-    tasks = ", ".join(peer["tasks"]) or "–"
-    name = out.strong(truncate_text(peer["name"] or "?", 24))
-    if peer.get("own_name") and peer["own_name"] != peer["name"]:
+    heard = f"{format_duration(now - peer.last_heard)} ago" if peer.last_heard else "never"
+    tasks = ", ".join(peer.tasks) or "–"
+    name = out.strong(truncate_text(peer.name or "?", 24))
+    if peer.own_name and peer.own_name != peer.name:
         # The owner has given the device a nickname.
-        name += f" ({truncate_text(peer['own_name'], 24)})"
+        name += f" ({truncate_text(peer.own_name, 24)})"
     return [
         name,
-        peer["short"],
+        peer.short,
         styled_state,
         route,
         heard,
-        f"{peer['exchanges']:,}",
+        f"{peer.exchanges:,}",
         tasks,
-        peer.get("version") or "–",
-        " ".join(peer["addresses"][:2]),
+        peer.version or "–",
+        " ".join(peer.addresses[:2]),
     ]
 
 
@@ -166,13 +165,11 @@ def _format_status(out: CommandOutput, response: Status, now: float) -> list[str
         lines.append(
             f"  {out.bad('sharing is paused')} since {format_time(since, now)}: nothing derived from this device's rows leaves it"
         )
-    lines += [
-        f"  broker {format_relay(out, unwrap_response(relay))}" for relay in response.relays or []
-    ]
+    lines += [f"  broker {format_relay(out, relay)}" for relay in response.relays or []]
     if response.forwarding:
         lines += format_forwarding(response.forwarding)
     for feed in response.feeds or []:
-        lines += format_feed(out, unwrap_response(feed), f"feed {out.strong(feed.dataset)}   ", now)
+        lines += format_feed(out, feed, f"feed {out.strong(feed.dataset)}   ", now)
     return lines
 
 

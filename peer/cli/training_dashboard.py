@@ -10,11 +10,12 @@ import json
 import threading
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
-from ..client.responses import view_response
+from ..client import routes
+from ..client.responses import unwrap_response, view_response
 from ..core.tasks.activity_kinds import group_tasks
 from ..terminal.output import CommandOutput, get_output, sparkline, truncate_text
 from ..text.formatting import escape_unprintable, format_bytes, format_duration, format_score
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
     from rich.text import Text
 
     from ..local_api.api_client import Control, ControlError, ServerEvent
+    from ..web.responses import Status, TaskStatus
+    from ..web.routes.devices import Peer
 
 REDRAW_S: Final = 0.25
 """Minimum interval between redraws. Faster updates would be unreadable."""
@@ -47,7 +50,7 @@ def watch() -> None:
 
     out = get_output()
     control = Control.of(out.home)
-    control.get("/status")
+    routes.STATUS.call(control)
     vertical = find_vertical_task(out, None)
     if vertical is not None:
         watch_vertical_task(out, vertical)
@@ -106,8 +109,8 @@ def _draw(out: CommandOutput, control: Control) -> None:
         while feed.end is None:
             live.update(
                 render_dashboard(
-                    control.get("/status"),
-                    control.get("/peers")["peers"],
+                    routes.STATUS.call(control),
+                    routes.PEERS.call(control).peers,
                     list(feed.newest),
                     time.time(),
                     console.width,
@@ -120,8 +123,8 @@ def _draw(out: CommandOutput, control: Control) -> None:
 
 
 def render_dashboard(
-    status: dict[str, Any],
-    peers: list[dict[str, Any]],
+    status: Status,
+    peers: list[Peer],
     newest: list[tuple[float, ServerEvent]],
     now: float,
     columns: int,
@@ -136,26 +139,27 @@ def render_dashboard(
     from .tasks.custom_models import format_custom_status
 
     head = Text.assemble(
-        (escape_unprintable(status["name"]), "bold"),
-        f"  {status['short']}   up {format_duration(now - status['since'])}   {describe_connectivity(view_response(status), now)}",
+        (escape_unprintable(status.name), "bold"),
+        f"  {status.short}   up {format_duration(now - status.since)}   {describe_connectivity(status, now)}",
     )
     parts: list[RenderableType] = [head, Text()]
-    if not status["tasks"]:
+    if not status.tasks:
         parts += [Text("no task yet: chinwag task new NAME --model lda"), Text()]
-    groups = group_tasks(status["tasks"])
-    built_in = groups["task"]
+    groups = group_tasks(map(unwrap_response, status.tasks))
+    built_in: list[TaskStatus] = view_response(groups["task"])
+    custom: list[TaskStatus] = view_response(groups["custom"])
     if built_in:
         parts.append(_render_tasks(built_in, columns))
         for task in built_in:
-            if task.get("coverage") and task["coverage"]["summary"]:
+            if task.coverage and task.coverage.summary:
                 parts.append(
                     Text(
-                        escape_unprintable(f"{task['name']}: {task['coverage']['summary']}"),
+                        escape_unprintable(f"{task.name}: {task.coverage.summary}"),
                         style="dim",
                     )
                 )
         parts.append(Text())
-    for task in groups["custom"]:
+    for task in custom:
         parts += [
             *(
                 Text(escape_unprintable(adapt_commands(line[2:])))
@@ -173,48 +177,46 @@ def render_dashboard(
     return Group(*parts)
 
 
-def _render_tasks(tasks: list[dict[str, Any]], columns: int) -> RenderableType:
+def _render_tasks(tasks: list[TaskStatus], columns: int) -> RenderableType:
     table = _make_table("task", "state", "alone", "now", "history", "from", "exchanges", "sent")
     cells = max(8, min(24, columns - 66))
     for task in tasks:
-        history = sparkline([point[2] for point in task["history"]], cells, task["alone"])
-        if task["peers"] and task["peers"] > 1:
-            contributors = f"{task['peers']} peers"
-        elif task["peers"]:
+        scores = [score for _, _, score in task.history if score is not None]
+        history = sparkline(scores, cells, task.alone)
+        if task.peers and task.peers > 1:
+            contributors = f"{task.peers} peers"
+        elif task.peers:
             contributors = "itself"
         else:
             contributors = "–"
         row = [
-            truncate_text(task["name"], 16),
-            task["state"],
-            format_score(task["alone"], task["metric"]),
-            format_score(task["now"], task["metric"]),
+            truncate_text(task.name, 16),
+            task.state,
+            format_score(task.alone, task.metric),
+            format_score(task.now, task.metric),
             history,
             contributors,
         ]
         table.add_row(
             *(
                 _render_cell(text)
-                for text in [*row, f"{task['exchanges']:,}", format_bytes(task["bytes_sent"])]
+                for text in [*row, f"{task.exchanges:,}", format_bytes(task.bytes_sent)]
             )
         )
     return table
 
 
-def _render_peers(peers: list[dict[str, Any]], now: float, columns: int) -> RenderableType:
+def _render_peers(peers: list[Peer], now: float, columns: int) -> RenderableType:
     table = _make_table("peer", "id", "state", "heard", "exchanges", "address")
-    for peer in sorted(peers, key=lambda p: (p["state"] != "live", p["name"] or "")):
-        if peer.get("last_heard"):
-            heard = f"{format_duration(now - peer['last_heard'])} ago"
-        else:
-            heard = "never"
+    for peer in sorted(peers, key=lambda p: (p.state != "live", p.name or "")):
+        heard = f"{format_duration(now - peer.last_heard)} ago" if peer.last_heard else "never"
         row = [
-            truncate_text(peer["name"] or "?", 20),
-            peer["short"],
-            peer["state"],
+            truncate_text(peer.name or "?", 20),
+            peer.short,
+            peer.state,
             heard,
-            f"{peer['exchanges']:,}",
-            (peer["addresses"] or ["–"])[0],
+            f"{peer.exchanges:,}",
+            (peer.addresses or ["–"])[0],
         ]
         table.add_row(*(_render_cell(text) for text in row))
     return table

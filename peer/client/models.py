@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from ..text.formatting import format_count
+from . import routes
 
 if TYPE_CHECKING:
     from protocol.cards.tasks import Task
@@ -259,10 +260,9 @@ def fetch_task_status(home: Path, stored: StoredModel) -> TaskStatus | None:
     running.
     """
     from ..local_api.api_client import Control, ControlError
-    from .task_lookup import fetch_status
 
     try:
-        status = fetch_status(Control.of(home), timeout_s=2.0)
+        status = routes.STATUS.call(Control.of(home), timeout_s=2.0)
     except ControlError:
         return None
     return next((task for task in status.tasks if task.id == stored.task_id.hex()), None)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from . import routes
 from .responses import decode_response
 
 if TYPE_CHECKING:
@@ -49,5 +50,5 @@ def send_proposal(control: Control, card: Task, proposal: ProposedValues) -> dic
     proposed = {"classes": proposal.classes, "categories": proposal.categories}
     if not any(proposed.values()):
         return {}
-    control.post(f"/tasks/{card.id}/propose", proposed)
+    routes.PROPOSE_VALUES.call(control, card.id, body=proposed)
     return {"proposed": proposed}

@@ -3,7 +3,7 @@
 `decode_response` validates a response and builds its schema. `view_response` gives the same
 attributes without importing the schema, which would add a third to the start of `chinwag status`. A
 view also reads the answers of an older daemon that is still running, and keeps the JSON value
-intact for `--json`.
+intact for `--json`. The routes in `routes.py` return views.
 """
 
 from __future__ import annotations
@@ -37,20 +37,29 @@ class _ResponseView(dict[str, Any]):
             raise AttributeError(name)
         return self.get(name)
 
+    @property
+    def copy(self) -> Any:
+        """The field of `Status`, which the method of `dict` would hide."""
+        return self.get("copy")
+
 
 def view_response(value: object) -> Any:
     """Return a JSON response with attribute access. Annotate the result with its schema, so that
     mypy checks every field.
 
     A field that the daemon did not send reads as None, not as UNSET, so test it by its truth value.
-    A field with the name of a method of `dict`, such as `copy`, must be read from
-    `unwrap_response`.
     """
     if isinstance(value, dict):
         return _ResponseView({key: view_response(item) for key, item in value.items()})
-    if isinstance(value, list):
+    if isinstance(value, list | tuple):
         return [view_response(item) for item in value]
     return value
+
+
+def has_field(view: object, name: str) -> bool:
+    """Return True if the daemon sent a field of a view, even with the value null."""
+    assert isinstance(view, _ResponseView), type(view)
+    return name in view
 
 
 def unwrap_response(view: object) -> dict[str, Any]:

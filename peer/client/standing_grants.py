@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ..local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
-from .responses import view_response
+from ..local_api.api_client import Control, ControlError, Exit
+from . import routes
 
 if TYPE_CHECKING:
     from ..web.responses.standing_grants import StandingGrantSummary
@@ -78,10 +78,7 @@ def post_grant(
     """Send a `NewStandingGrant` request and return the grant. Raises ControlError."""
     if is_dry_run:
         body = body | {"dry_run": True}
-    grant: StandingGrantSummary = view_response(
-        control.post("/standing-grants", body, READ_TIMEOUT_S)
-    )
-    return grant
+    return routes.NEW_STANDING_GRANT.call(control, body=body)
 
 
 def revoke_grants(
@@ -95,13 +92,15 @@ def revoke_grants(
         terms = grant.terms
         has_effect = grant.state != "revoked" or bool(grant.running)
         if has_effect and dataset in (None, terms.dataset, terms.dataset_name):
-            revoked.append(control.post(f"/standing-grants/{grant.id}/revoke", {"leave": leave}))
+            revoked.append(
+                routes.REVOKE_STANDING_GRANT.call(control, grant.id, body={"leave": leave})
+            )
     if not revoked:
         scope = f" for {dataset}" if dataset else ""
         raise ControlError(
             f"{device} has no standing consent{scope}.", "chinwag grants", Exit.USAGE
         )
-    return [view_response(grant) for grant in revoked]
+    return revoked
 
 
 def find_grants(control: Control, device: str) -> list[StandingGrantSummary]:
@@ -110,9 +109,7 @@ def find_grants(control: Control, device: str) -> list[StandingGrantSummary]:
     if not grants:
         return []
     references = {
-        peer["id"]
-        for peer in control.get("/peers")["peers"]
-        if device in (peer["name"], peer["short"])
+        peer.id for peer in routes.PEERS.call(control).peers if device in (peer.name, peer.short)
     }
     references.add(device)
     return [
@@ -124,12 +121,5 @@ def find_grants(control: Control, device: str) -> list[StandingGrantSummary]:
 
 def fetch_standing_grants(control: Control) -> list[StandingGrantSummary]:
     """Fetch all standing grants. The daemon of a release without standing consent has none."""
-    try:
-        standing: list[StandingGrantSummary] = view_response(
-            control.get("/standing-grants")["grants"]
-        )
-    except ControlError as error:
-        if error.exit != Exit.USAGE:
-            raise
-        return []
-    return standing
+    response = routes.STANDING_GRANTS.call_if_served(control)
+    return response.grants if response else []

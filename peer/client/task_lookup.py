@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypeVar
 
-from ..local_api.api_client import CALL_TIMEOUT_S, Control, ControlError, Exit, match_tasks
-from .responses import view_response
+from ..local_api.api_client import Control, ControlError, Exit, match_tasks
+from . import routes
+from .responses import unwrap_response, view_response
 
 if TYPE_CHECKING:
     from protocol.cards.tasks import Task, UnsupportedTask
 
     from ..core.events import TaskId
     from ..core.persisted_records import Saved
-    from ..web.responses import Status
     from ..web.responses import Task as TaskSummary
+    from ..web.responses import TaskStatus
+    from ..web.routes.disclosure_approvals import OpenApproval
+    from ..web.routes.study_schemas import StudySummary
+
+Entry = TypeVar("Entry", "TaskSummary", "TaskStatus", "StudySummary", "OpenApproval")
 
 
 def open_task(card: bytes) -> Task | UnsupportedTask:
@@ -164,30 +170,29 @@ def describe_model_caveat(saved: Saved, task_id: TaskId, task: Task) -> str | No
     return None
 
 
-def fetch_status(control: Control, timeout_s: float = CALL_TIMEOUT_S) -> Status:
-    """Fetch the status of the device and its tasks."""
-    status: Status = view_response(control.get("/status", timeout_s))
-    return status
-
-
 def fetch_task(control: Control, name: str) -> TaskSummary:
     """Fetch the definition of a task by name or id prefix. Raise ControlError unless exactly one
     matches.
     """
-    task: TaskSummary = view_response(find_task(control.get("/tasks")["tasks"], name))
-    return task
+    return find_task(routes.TASKS.call(control).tasks, name)
 
 
-def find_task(tasks: list[dict[str, Any]], name: str) -> dict[str, Any]:
+def match_entries(entries: Sequence[Entry], reference: str) -> list[Entry]:
+    """Return the entries of a listing that a name or id prefix refers to (see `match_tasks`)."""
+    descriptions = [unwrap_response(entry) for entry in entries]
+    matches: list[Entry] = view_response(match_tasks(descriptions, reference))
+    return matches
+
+
+def find_task(tasks: Sequence[Entry], name: str) -> Entry:
     """Find a task, study or approval request in a listing by name or id prefix. Raise ControlError
     unless exactly one matches.
     """
-
-    matches = match_tasks(tasks, name)
+    matches = match_entries(tasks, name)
     if len(matches) == 1:
         return matches[0]
     if matches:
-        ids = ", ".join(t["id"][:8] for t in matches)
+        ids = ", ".join(t.id[:8] for t in matches)
         raise ControlError(
             f"{len(matches)} tasks are called {name}; name one by its id: {ids}.",
             "chinwag task list",
@@ -195,22 +200,9 @@ def find_task(tasks: list[dict[str, Any]], name: str) -> dict[str, Any]:
         )
     import difflib
 
-    near = difflib.get_close_matches(name, [t["name"] for t in tasks], 1)
+    near = difflib.get_close_matches(name, [t.name for t in tasks], 1)
     raise ControlError(
         f"There is no task {name!r} here{f'; did you mean {near[0]!r}?' if near else '.'}",
         "chinwag task list",
         Exit.USAGE,
     )
-
-
-def fetch_list(control: Control, name: str) -> list[dict[str, Any]]:
-    """Fetch the list that `GET /NAME` returns under `name`. It is empty if the daemon is of a
-    release without that route.
-    """
-    try:
-        entries: list[dict[str, Any]] = control.get(f"/{name}")[name]
-    except ControlError as error:
-        if error.exit != Exit.USAGE:
-            raise
-        return []
-    return entries

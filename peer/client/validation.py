@@ -8,7 +8,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from ..local_api.api_client import READ_TIMEOUT_S, Control
-from .responses import decode_response
+from . import routes
+from .responses import decode_response, view_response
 from .task_lookup import fetch_task
 
 if TYPE_CHECKING:
@@ -68,18 +69,18 @@ def _request_validation(
     """Revise a task so that it is validated by site, accept the revision on this device, and return
     its id.
     """
-    route = f"/tasks/{card.id}/revise"
-    preview = control.post(route, {"is_validated": True, "is_preview": True})
-    added = [
-        sentence for sentence in preview["task"]["disclosure"] if sentence not in card.disclosure
-    ]
-    for line in (*added, *preview["warnings"]):
+    preview = routes.REVISE_TASK.call(
+        control, card.id, body={"is_validated": True, "is_preview": True}
+    )
+    revision: Task = view_response(preview.task)
+    added = [sentence for sentence in revision.disclosure if sentence not in card.disclosure]
+    for line in (*added, *preview.warnings):
         report(line)
     if confirm is not None:
         confirm(f"Ask the other owners to accept {card.name} again, with validation?")
-    revised_id: str = control.post(route, {"is_validated": True})["id"]
+    revised_id = routes.REVISE_TASK.call(control, card.id, body={"is_validated": True}).id
     if card.decision == "accepted":
-        control.post(f"/tasks/{revised_id}/accept", timeout_s=READ_TIMEOUT_S)
+        routes.ACCEPT_TASK.call(control, revised_id, timeout_s=READ_TIMEOUT_S)
     command = shlex.join(["chinwag", "task", "accept", card.name])
     report(f"Requested. The other owners agree on their page, or with: {command}")
     return revised_id

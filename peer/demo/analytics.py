@@ -18,7 +18,9 @@ from ..analytics.queries.request_schemas import QuestionRequest
 from ..analytics.study_api_client import StudyClient
 from ..cli.studies.display import format_terms, print_answer
 from ..cli.system.open_web_page import has_display, open_browser
-from ..local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
+from ..client import routes
+from ..client.responses import view_response
+from ..local_api.api_client import Control, ControlError, Exit
 from ..terminal.output import CommandOutput
 from .peer_processes import NAMES, READY_TIMEOUT_S, DemoNetwork
 
@@ -52,12 +54,14 @@ def run_study_demo(
                 sources,
                 {"name": "diabetes", "about": "disease progression after one year"},
             )
-        out.print_info(*format_terms(out, client.get()))
+        out.print_info(*format_terms(out, routes.STUDY.call(client.control, client.reference)))
         for question in QUESTIONS:
             out.print_info("")
-            print_answer(out, client.wait(client.submit(question), READY_TIMEOUT_S))
+            answered = client.wait(client.submit(question), READY_TIMEOUT_S)
+            print_answer(out, view_response(answered))
         if out.is_terminal or seconds:
-            link = f"{controls[0].post('/links')['url']}/studies/{client.reference}"
+            page = routes.NEW_PAGE_LINK.call(controls[0])
+            link = f"{page.url}/studies/{client.reference}"
             is_shown = not no_browser and not out.is_json and has_display() and open_browser(link)
             out.note(
                 "\nAsk your own questions "
@@ -90,22 +94,23 @@ def start_study(
     """Create the demo's federated analytics study on the first peer, make all peers join it, and
     start it.
     """
-    study = controls[0].post(
-        "/studies", {"terms": terms, "source": str(sources[0])}, READ_TIMEOUT_S
-    )["id"]
+    study = routes.NEW_STUDY.call(controls[0], body={"terms": terms, "source": str(sources[0])}).id
 
     def accept(control: Control, source: Path) -> None:
         _wait_until(
-            lambda: any(known["id"] == study for known in control.get("/studies")["studies"])
+            lambda: any(known.id == study for known in routes.STUDIES.call(control).studies)
         )
-        StudyClient(control, study).post("/accept", {"source": str(source)})
+        routes.ACCEPT_STUDY.call(control, study, body={"source": str(source)})
 
     with ThreadPoolExecutor(len(controls)) as pool:
         list(pool.map(accept, controls, sources))
     client = StudyClient(controls[0], study)
     _wait_until(
         lambda: (
-            sum(device["decision"] == "accepted" for device in client.get()["devices"])
+            sum(
+                device.decision == "accepted"
+                for device in routes.STUDY.call(client.control, client.reference).devices
+            )
             == len(controls)
         )
     )

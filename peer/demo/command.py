@@ -131,23 +131,18 @@ def _start(network: DemoNetwork) -> dict[str, Any]:
 
 def _has_learned(peer: DemoPeer, count: int) -> bool:
     task = peer.task
-    return (
-        bool(task)
-        and task["now"] is not None
-        and task["alone"] is not None
-        and (task["exchanges"] > 0 or count == 1)
-    )
+    return task.now is not None and task.alone is not None and (task.exchanges > 0 or count == 1)
 
 
 def _summarize_peer(peer: DemoPeer, pooled: float | None) -> dict[str, Any]:
     task = peer.task
     result = {
         "name": peer.name,
-        "alone": task.get("alone"),
-        "now": task.get("now"),
+        "alone": task.alone,
+        "now": task.now,
         "pooled": pooled,
     }
-    return result | {"exchanges": task.get("exchanges", 0), "bytes_sent": task.get("bytes_sent", 0)}
+    return result | {"exchanges": task.exchanges, "bytes_sent": task.bytes_sent}
 
 
 def _log_progress(out: CommandOutput, network: DemoNetwork, title: str, seconds: float) -> None:
@@ -162,7 +157,7 @@ def _log_progress(out: CommandOutput, network: DemoNetwork, title: str, seconds:
         if now >= next_line:
             next_line += LOG_INTERVAL_S
             scores = "   ".join(
-                f"{p.name} {format_score(p.task.get('now'), 'accuracy')}" for p in network.peers
+                f"{p.name} {format_score(p.task.now, 'accuracy')}" for p in network.peers
             )
             if network.pooled is not None:
                 pooled = f"   all rows in one place {format_score(network.pooled, 'accuracy')}"

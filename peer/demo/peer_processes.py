@@ -16,15 +16,20 @@ import subprocess
 import tempfile
 import threading
 import time
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from ..client import subprocesses
+from ..client import routes, subprocesses
 from ..local_api.api_client import LAUNCH_ID_VARIABLE, READ_TIMEOUT_S, Control, ControlError, Exit
 from ..text.install_advice import format_install_command
 from .digits import CLASSES, COLUMNS, TARGET
+
+if TYPE_CHECKING:
+    from ..web.responses import Status
+
 
 NAMES: Final = ("ada", "bob", "cleo", "dan", "eve", "fay", "gus", "hal", "ida", "joe", "kim", "leo")
 """Names of the demo peers. There are twelve, because that many daemons and trainers saturate two
@@ -53,6 +58,28 @@ STOP_TIMEOUT_S: Final = 5.0
 ALPHA: Final = 1e-4
 
 
+@dataclass(frozen=True, slots=True)
+class TaskProgress:
+    """The figures of the demo's task on one peer. The defaults apply until it has the task."""
+
+    alone: float | None = None
+    now: float | None = None
+    history: Sequence[float] = ()
+    peers: int | None = None
+    exchanges: int = 0
+    bytes_sent: int = 0
+
+    @classmethod
+    def from_status(cls, status: Status) -> TaskProgress:
+        for task in status.tasks:
+            if task.name == TASK:
+                history = [score for _, _, score in task.history if score is not None]
+                return cls(
+                    task.alone, task.now, history, task.peers, task.exchanges, task.bytes_sent
+                )
+        return cls()
+
+
 @dataclass(slots=True)
 class DemoPeer:
     """A daemon process in the demo. `seen` caches its latest status, which stays on display after
@@ -64,7 +91,7 @@ class DemoPeer:
     home: Path
     process: subprocess.Popen[bytes] | None = None
     is_wanted: bool = True
-    seen: dict[str, Any] = field(default_factory=dict)
+    task: TaskProgress = TaskProgress()
     mark: str = ""
     lock: threading.Lock = field(default_factory=threading.Lock)
     """Lock that serializes starting and killing, which the keyboard and the web page can request at
@@ -74,13 +101,6 @@ class DemoPeer:
     @property
     def is_running(self) -> bool:
         return self.process is not None and self.process.poll() is None
-
-    @property
-    def task(self) -> dict[str, Any]:
-        """The latest status of the demo task on this peer, or {} if the peer has not received the
-        task.
-        """
-        return next((t for t in self.seen.get("tasks", ()) if t["name"] == TASK), {})
 
     def start(self) -> None:
         """Start the daemon unless it is running. It exits when this process does."""
@@ -136,9 +156,10 @@ class DemoPeer:
         """Refresh the cached status. Keep the previous status if the daemon is stopped or busy."""
         if self.is_running:
             try:
-                self.seen = Control.of(self.home).get("/status", timeout_s=2.0)
+                status = routes.STATUS.call(Control.of(self.home), timeout_s=2.0)
             except ControlError:
-                pass
+                return
+            self.task = TaskProgress.from_status(status)
 
     def read_last_error(self) -> str:
         """Return the error message from the last line of the daemon's log, or the raw line if it
@@ -277,12 +298,12 @@ class DemoNetwork:
         """
         deadline = time.monotonic() + READY_TIMEOUT_S
         controls = [peer.control(deadline) for peer in self.peers]
-        task = str(
-            controls[0].post("/tasks", card or build_task_card(self.model, len(self.peers)))["id"]
-        )
+        task = routes.NEW_TASK.call(
+            controls[0], body=card or build_task_card(self.model, len(self.peers))
+        ).id
 
         def accept(control: Control) -> None:
-            while not any(t["id"] == task for t in control.get("/tasks")["tasks"]):
+            while not any(t.id == task for t in routes.TASKS.call(control).tasks):
                 if time.monotonic() > deadline:
                     raise ControlError(
                         "The peers on this computer did not find each other.",
@@ -290,7 +311,7 @@ class DemoNetwork:
                         Exit.TIMEOUT,
                     )
                 time.sleep(0.1)
-            control.post(f"/tasks/{task}/accept", {}, timeout_s=READ_TIMEOUT_S)
+            routes.ACCEPT_TASK.call(control, task, body={}, timeout_s=READ_TIMEOUT_S)
 
         with ThreadPoolExecutor(len(controls)) as pool:
             for waiting in [pool.submit(accept, control) for control in controls]:

@@ -18,6 +18,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
+from ..client import routes
 from ..local_api.api_client import Control, ControlError, Exit
 from ..web import static
 from ..web.auth import AuthMiddleware, JsonResponse, RequestRefused, build_error_response
@@ -152,7 +153,7 @@ def create_demo_app(network: DemoNetwork, web: WebServer) -> ASGIApp:
     async def serve(request: Request) -> Response:
         return Response(page[1], media_type=page[0], headers=static.HEADERS)
 
-    routes = [
+    app_routes = [
         json_route("POST", "/session", log_in, Entered, takes=Entry, command=None),
         json_route("GET", "/demo", get_status, DemoStatus, command=None),
         json_route("GET", "/demo/examples", examples, Examples, command=None),
@@ -171,7 +172,7 @@ def create_demo_app(network: DemoNetwork, web: WebServer) -> ASGIApp:
         *static.routes(),
     ]
     return AuthMiddleware(
-        Starlette(routes=routes, exception_handlers={ControlError: _on_error}),
+        Starlette(routes=app_routes, exception_handlers={ControlError: _on_error}),
         web.token,
         web.sessions,
     )
@@ -184,17 +185,21 @@ async def _on_error(request: Request, error: Exception) -> Response:
 
 def _describe_peer(peer: DemoPeer) -> dict[str, Any]:
     result = {"name": peer.name, "knows": peer.knows, "is_running": peer.is_running}
-    return result | {"alone": peer.task.get("alone"), "now": peer.task.get("now")}
+    return result | {"alone": peer.task.alone, "now": peer.task.now}
 
 
-def _predict_digit(peer: DemoPeer, ink: Sequence[float]) -> dict[str, str | None]:
+def _predict_digit(peer: DemoPeer, ink: Sequence[float]) -> dict[str, float | str | None]:
     try:
-        result = Control.of(peer.home).post(
-            f"/predict/{TASK}", {"values": dict(zip(COLUMNS, ink, strict=True))}, PREDICT_TIMEOUT_S
+        result = routes.PREDICT.call(
+            Control.of(peer.home),
+            TASK,
+            body={"values": dict(zip(COLUMNS, ink, strict=True))},
+            timeout_s=PREDICT_TIMEOUT_S,
         )
     except ControlError:  # The peer is stopped or has no model yet.
         return {"alone": None, "now": None}
-    return {"alone": result["alone"] and result["alone"]["answer"], "now": result["now"]["answer"]}
+    alone = result.alone.answer if result.alone else None
+    return {"alone": alone, "now": result.now.answer}
 
 
 def _select_examples(network: DemoNetwork) -> list[list[float]]:

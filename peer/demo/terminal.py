@@ -22,22 +22,22 @@ def build_rows(network: DemoNetwork) -> list[list[str]]:
     table = [["", "knows only", "alone", "now", "", "exchanges", "sent"]]
     for peer in network.peers:
         task = peer.task
-        points = [point[2] for point in task.get("history", ())]
-        history = sparkline(
-            [task["alone"], *points] if task.get("alone") is not None else points, SPARKLINE_WIDTH
-        )
+        points = list(task.history)
+        if task.alone is not None:
+            points.insert(0, task.alone)
+        history = sparkline(points, SPARKLINE_WIDTH)
         cells = [
             peer.name,
             " ".join(map(str, peer.knows)),
-            format_score(task.get("alone"), "accuracy"),
-            format_score(task.get("now"), "accuracy"),
+            format_score(task.alone, "accuracy"),
+            format_score(task.now, "accuracy"),
         ]
         table.append(
             [
                 *cells,
                 history,
-                f"{task.get('exchanges', 0):,}",
-                format_bytes(task.get("bytes_sent", 0)),
+                f"{task.exchanges:,}",
+                format_bytes(task.bytes_sent),
             ]
         )
     return table
@@ -97,7 +97,7 @@ def _describe_exit(peer: DemoPeer) -> str:
 
 def _format_state(network: DemoNetwork, elapsed_s: float) -> str:
     running = [p for p in network.peers if p.is_running]
-    model = next((p.task.get("peers") for p in running if p.task.get("peers")), None)
+    model = next((p.task.peers for p in running if p.task.peers), None)
     contributors = f", the model is made of {plural(model, 'peer')}" if model else ""
     return f"{network.model}, {elapsed_s:.0f} s: {plural(len(running), 'peer')} of {len(network.peers)} running{contributors}"
 

@@ -7,10 +7,13 @@ from __future__ import annotations
 import shlex
 import shutil
 import textwrap
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from .output import CommandOutput
+
+if TYPE_CHECKING:
+    from ..consent.short_forms import ShortForm
+
 
 LABEL_WIDTH: Final = 11
 MAX_LINE_WIDTH: Final = 100
@@ -35,8 +38,9 @@ _COMMANDS: Final = {
 
 def format_request(
     out: CommandOutput,
-    description: Mapping[str, Any],
+    form: ShortForm,
     *,
+    author: str = "",
     dataset: str | None = None,
     is_own: bool = False,
     details: str | None = None,
@@ -45,8 +49,10 @@ def format_request(
 
     Parameters
     ----------
-    description
-        The JSON description of a task, study or other request, with its short form under "form".
+    form
+        The short form of a task, study or other request.
+    author
+        The name of a task's author, which its form does not hold.
     dataset
         The name of the dataset or file that would be read, if it is known.
     is_own
@@ -54,37 +60,36 @@ def format_request(
     details
         How to see the details, if not with the usual command.
     """
-    form = description["form"]
-    stop_command, details_command = _COMMANDS[form["kind"]]
-    if form.get("subject") is not None:
-        stop_command = _COMMANDS[form["subject"]][0]
-    stop = form["stop"]
+    stop_command, details_command = _COMMANDS[form.kind]
+    if form.subject is not None:
+        stop_command = _COMMANDS[form.subject][0]
+    stop = form.stop
     if stop_command is not None:
-        stop = f"Any time: {_format_command(out, stop_command, form['name'])}. {stop}"
+        stop = f"Any time: {_format_command(out, stop_command, form.name)}. {stop}"
     if details is None and details_command is not None:
-        details = _format_command(out, details_command, form["name"])
-    purpose = form["purpose"]
-    if form["about"]:
-        purpose += f" “{form['about']}”"
+        details = _format_command(out, details_command, form.name)
+    purpose = form.purpose
+    if form.about:
+        purpose += f" “{form.about}”"
 
-    lines = [out.strong(_format_title(description, is_own))]
+    lines = [out.strong(_format_title(form, author, is_own))]
     lines += _format_field("Why", purpose)
-    if form.get("who"):  # A form that an earlier release wrote or stored has no such answer.
-        lines += _format_field("Who", form["who"])
+    if form.who:  # A form that an earlier release wrote or stored has no such answer.
+        lines += _format_field("Who", form.who)
     lines += _format_field("Reads", _describe_reading(form, dataset))
-    lines += _format_field("Sends", form["sends"])
-    lines += [out.strong(line) for line in _format_field("Risk", form["risk"])]
+    lines += _format_field("Sends", form.sends)
+    lines += [out.strong(line) for line in _format_field("Risk", form.risk)]
     lines += _format_field("Stop", stop)
     if details is not None:
         lines.append(f"  {'Details':{LABEL_WIDTH - 2}}{details}")
     return lines
 
 
-def format_columns(form: Mapping[str, Any]) -> str:
+def format_columns(form: ShortForm) -> str:
     """List the targets and columns that a request reads. The targets come first, so that a long
     list cannot hide them.
     """
-    names = [f"{target} (the target)" for target in form["targets"]] + form["columns"]
+    names = [f"{target} (the target)" for target in form.targets] + form.columns
     shown = names[:1]
     for name in names[1:]:
         if len(", ".join([*shown, name])) > MAX_COLUMN_CHARACTERS:
@@ -93,22 +98,20 @@ def format_columns(form: Mapping[str, Any]) -> str:
     return ", ".join(shown)
 
 
-def _format_title(description: Mapping[str, Any], is_own: bool) -> str:
-    form = description["form"]
-    if form["kind"] == "standing":
-        return f"You are about to {form['request']}."
+def _format_title(form: ShortForm, author: str, is_own: bool) -> str:
+    if form.kind == "standing":
+        return f"You are about to {form.request}."
     if is_own:
-        return f"You are about to create and {form['request']}."
-    requester = form["requester"] or description.get("author_name") or description["author"][:8]
-    return f"{requester} asks you to {form['request']}."
+        return f"You are about to create and {form.request}."
+    return f"{form.requester or author} asks you to {form.request}."
 
 
-def _describe_reading(form: Mapping[str, Any], dataset: str | None) -> str:
-    if form["reads"]:
-        return str(form["reads"])
+def _describe_reading(form: ShortForm, dataset: str | None) -> str:
+    if form.reads:
+        return form.reads
     columns = format_columns(form)
-    if form.get("also_reads"):  # A form that an earlier release wrote or stored has no such field.
-        columns += f", and {form['also_reads']}"
+    if form.also_reads:  # A form that an earlier release wrote or stored has no such field.
+        columns += f", and {form.also_reads}"
     return f"From {dataset or 'your dataset'}: {columns}."
 
 

@@ -5,15 +5,22 @@ because it could expose their data.
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response
+from ...client.task_lookup import match_entries
 from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_request
 from ..activity_lists import describe_other_request, list_other_requests, review_other_request
 from ..root_command import Command
 from .own_columns import fetch_mappings, name_own_columns
+
+if TYPE_CHECKING:
+    from ...web.routes.disclosure_approvals import OpenApproval
+
 
 KIND_LABELS = {
     "correction": "a correction of this device's rows",
@@ -42,32 +49,34 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
     and this command releases them early. An approval is signed and logged, and cannot be undone.
     """
     from ...client.task_lookup import find_task
-    from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit, match_tasks
+    from ...local_api.api_client import Control, ControlError, Exit
     from ..tasks.display import require_consent
 
     out = get_output()
     control = Control.of(out.home)
-    response = control.get("/approvals")
-    requests = response["approvals"]
+    response = routes.APPROVALS.call(control)
+    requests = response.approvals
     if task is None:
         if is_per_site:
             raise click.UsageError("--per-site needs the name of a task or study.")
         lines = [line for request in requests for line in _summarize_request(out, request)]
         others = list_other_requests(out.home)
         lines += [describe_other_request(*other) for other in others]
-        out.print_result(response, *(lines or ["Nothing is waiting for your approval."]))
+        out.print_result(
+            unwrap_response(response), *(lines or ["Nothing is waiting for your approval."])
+        )
         for request in requests:
-            out.next(request["next"])
+            out.next(request.next)
         for _, other in others:
             out.next(other.command)
         return
-    if not match_tasks(requests, task):
+    if not match_entries(requests, task):
         # The daemon may still run an earlier release, which lacks this route and lets no rows wait
         # unread.
         with suppress(ControlError):
-            response = control.post("/approvals", timeout_s=READ_TIMEOUT_S)
-        requests = response["approvals"]
-    candidates = match_tasks(requests, task) or match_tasks(response.get("optional", []), task)
+            response = routes.REFRESH_APPROVALS.call(control)
+        requests = response.approvals
+    candidates = match_entries(requests, task) or match_entries((response.optional or []), task)
     if not candidates and not is_per_site:
         others = list_other_requests(out.home, task)
         if len(others) == 1:
@@ -80,58 +89,59 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
             Exit.REFUSED,
         )
     request = find_task(candidates, task)
-    if is_per_site and not request.get("per_site"):
+    if is_per_site and not request.per_site:
         raise ControlError(
-            f"{request['name']} does not ask for a waiver, so --per-site does not apply.",
-            request["next"],
+            f"{request.name} does not ask for a waiver, so --per-site does not apply.",
+            request.next,
             Exit.REFUSED,
         )
-    if request.get("per_site") and not is_per_site and not is_sure and out.is_terminal:
+    if request.per_site and not is_per_site and not is_sure and out.is_terminal:
         out.print_info(*_summarize_request(out, request))
         is_per_site = click.confirm(
             "Move this dataset to per-site updates instead of exposing every edit?", default=True
         )
     out.print_info(*_format_approval(out, request, is_per_site, is_requested=request in requests))
     require_consent(out, is_sure, "Approve this?")
-    body = {"exposes": request["exposes"]} | ({"per_site": True} if is_per_site else {})
-    answer = control.post(f"/approvals/{request['id']}", body)
-    label = "per-site updates" if is_per_site else KIND_LABELS[request["kind"]]
-    out.print_result(answer, f"Approved {label} for {request['name']}.")
+    body = {"exposes": request.exposes} | ({"per_site": True} if is_per_site else {})
+    answer = routes.APPROVE.call(control, request.id, body=body)
+    label = "per-site updates" if is_per_site else KIND_LABELS[request.kind]
+    out.print_result(unwrap_response(answer), f"Approved {label} for {request.name}.")
     out.next("chinwag status")
 
 
-def _summarize_request(out: CommandOutput, request: dict[str, Any]) -> list[str]:
-    lines = [f"{out.strong(request['name'])} asks you to approve {KIND_LABELS[request['kind']]}."]
-    if request.get("per_site"):
-        lines.append(f"  With --per-site, which suits an organisation: {request['per_site']}")
-        lines.append(f"  Otherwise: {request['exposes']}")
+def _summarize_request(out: CommandOutput, request: OpenApproval) -> list[str]:
+    lines = [f"{out.strong(request.name)} asks you to approve {KIND_LABELS[request.kind]}."]
+    if request.per_site:
+        lines.append(f"  With --per-site, which suits an organisation: {request.per_site}")
+        lines.append(f"  Otherwise: {request.exposes}")
     else:
-        lines.append(f"  {request['exposes']}")
+        lines.append(f"  {request.exposes}")
     return lines + _describe_context(request)
 
 
 def _format_approval(
-    out: CommandOutput, request: dict[str, Any], is_per_site: bool, is_requested: bool
+    out: CommandOutput, request: OpenApproval, is_per_site: bool, is_requested: bool
 ) -> list[str]:
     """Format what the owner is about to approve."""
     from ...local_api.api_client import Control
 
-    if "form" not in request:  # The daemon is older than this command.
+    if not request.form:  # The daemon is older than this command.
         return _summarize_request(out, request)
-    form = request["per_site_form"] if is_per_site else request["form"]
+    form = request.per_site_form if is_per_site else request.form
+    assert form is not None
     # The list of requests gives the full exposure and its cause. An approval that nobody has asked
     # for is not listed there.
     details = out.settings.add_home_option("chinwag approve") if is_requested else None
-    mapping = fetch_mappings(Control.of(out.home)).get(request["id"], {})
+    mapping = fetch_mappings(Control.of(out.home)).get(request.id, {})
     return format_request(
-        out, name_own_columns({"form": form}, mapping), dataset=request["dataset"], details=details
+        out, name_own_columns(form, mapping), dataset=request.dataset, details=details
     )
 
 
-def _describe_context(request: dict[str, Any]) -> list[str]:
+def _describe_context(request: OpenApproval) -> list[str]:
     lines = []
-    if request["devices"] and request["kind"] != "lost-device":
-        lines.append(f"  Also asked: {', '.join(request['devices'])}.")
-    if request["why"]:
-        lines.append(f"  Cause: {request['why']}.")
+    if request.devices and request.kind != "lost-device":
+        lines.append(f"  Also asked: {', '.join(request.devices)}.")
+    if request.why:
+        lines.append(f"  Cause: {request.why}.")
     return lines

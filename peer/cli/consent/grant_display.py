@@ -3,36 +3,38 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from ...terminal.output import CommandOutput
 from .own_columns import label_columns
 
+if TYPE_CHECKING:
+    from ...consent.short_forms import ShortForm
+    from ...web.routes.study_schemas import StudySummary
+
 
 def format_study_grant(
     out: CommandOutput,
-    study: Mapping[str, Any],
-    form: Mapping[str, Any] | None,
+    study: StudySummary,
+    form: ShortForm | None,
     mapping: Mapping[str, str],
 ) -> list[str]:
     """Format the owner's consent to a study. Without the short `form`, the disclosures are given in
     full.
     """
-    columns = label_columns([column["name"] for column in study["columns"]], mapping)
-    fields = {"for": study["about"] or "(no description)", "reads": ", ".join(columns)}
-    fields |= describe_disclosure(" ".join(study["disclosure"]), form)
-    review = "each after your review" if study["is_reviewed"] else "without review"
+    columns = label_columns([column.name for column in study.columns], mapping)
+    fields = {"for": study.about or "(no description)", "reads": ", ".join(columns)}
+    fields |= describe_disclosure(" ".join(study.disclosure), form)
+    review = "each after your review" if study.is_reviewed else "without review"
     fields["terms"] = (
-        f"answers the questions of {study['analyst']}, {review}; {study['asked']:,} of {study['questions']:,} asked"
+        f"answers the questions of {study.analyst}, {review}; {study.asked:,} of {study.questions:,} asked"
     )
-    return format_fields(out, f"study {study['name']}", fields)
+    return format_fields(out, f"study {study.name}", fields)
 
 
-def describe_disclosure(full_text: str, form: Mapping[str, Any] | None) -> dict[str, str]:
+def describe_disclosure(full_text: str, form: ShortForm | None) -> dict[str, str]:
     """Return the labelled fields that say what leaves this device."""
-    return (
-        {"leaves": full_text} if form is None else {"leaves": form["sends"], "risk": form["risk"]}
-    )
+    return {"leaves": full_text} if form is None else {"leaves": form.sends, "risk": form.risk}
 
 
 def format_fields(out: CommandOutput, title: str, fields: Mapping[str, str]) -> list[str]:

@@ -12,10 +12,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ...client.responses import unwrap_response
+from ...client import routes
+from ...client.responses import unwrap_response, view_response
 from ...client.standing_grants import fetch_standing_grants
+from ...client.task_lookup import match_entries
 from ...core.tasks.activity import list_sharing
-from ...local_api.api_client import Control, ControlError, Exit, match_tasks, quote_segment
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, format_time, get_output
 from ...terminal.short_form import format_columns
 from ...text.formatting import format_duration
@@ -29,6 +31,8 @@ from .own_columns import fetch_mappings, label_columns
 from .standing_consent import format_standing_requests
 
 if TYPE_CHECKING:
+    from ...consent.short_forms import ShortForm
+    from ...web.responses import Allowed, GrantTold
     from ...web.responses.standing_grants import StandingGrantSummary
 
 AWAY_EFFECT: Final = (
@@ -45,30 +49,33 @@ def grants(details: bool) -> None:
     """
     out = get_output()
     control = Control.of(out.home)
-    response = control.get("/grants")
+    response = routes.GRANTS.call(control)
+    result = unwrap_response(response)
     activities = list_sharing(fetch_activities(control))
     if details:
         forms = {}
     else:
-        forms = {activity.id: activity.description.get("form") for activity in activities}
+        forms = {
+            activity.id: view_response(activity.description.get("form")) for activity in activities
+        }
     mappings = fetch_mappings(control)
     lines = []
-    for grant in response["grants"]:
-        lines += _format_grant(out, grant, forms.get(grant["id"]), mappings.get(grant["id"]))
+    for grant in response.grants:
+        lines += _format_grant(out, grant, forms.get(grant.id), mappings.get(grant.id))
     for activity in activities:
         if activity.collection != "tasks":  # The grants of tasks are in the response already.
-            response.setdefault(activity.collection, []).append(activity.description)
+            result.setdefault(activity.collection, []).append(activity.description)
         lines += create_handler(out, control, activity).format_grant(has_details=details)
     if not lines:
         lines.append(
             "This device takes part in no task or study, so it shares nothing derived from its rows."
         )
     for standing in fetch_standing_grants(control):
-        response.setdefault("standing", []).append(unwrap_response(standing))
+        result.setdefault("standing", []).append(unwrap_response(standing))
         if standing.state in ("active", "damaged") or standing.running:
             lines += _format_standing_grant(out, standing, has_details=details)
-    out.print_result(response, *lines)
-    if response["grants"]:
+    out.print_result(result, *lines)
+    if response.grants:
         out.next(
             "chinwag grant TASK --hours 22:00-06:00",
             "to restrict a grant; chinwag leave TASK to end it",
@@ -82,7 +89,7 @@ def _format_standing_grant(
     form = grant.form
     fields = {
         "for": form.purpose,
-        "reads": f"{terms.dataset_name}: {format_columns(unwrap_response(form))}",
+        "reads": f"{terms.dataset_name}: {format_columns(form)}",
         "leaves": form.sends,
     }
     if form.also_reads:
@@ -102,49 +109,48 @@ def _format_standing_grant(
 
 def _format_grant(
     out: CommandOutput,
-    grant: dict[str, Any],
-    form: Mapping[str, Any] | None = None,
+    grant: GrantTold,
+    form: ShortForm | None = None,
     mapping: Mapping[str, str] | None = None,
 ) -> list[str]:
-    names = grant["columns"] if form is None else [*form["targets"], *form["columns"]]
+    names = grant.columns if form is None else [*form.targets, *form.columns]
     columns = ", ".join(label_columns(names, mapping or {})) or "your script's data"
     fields = {
-        "for": grant["about"] or "(no description)",
+        "for": grant.about or "(no description)",
         "reads": columns,
-        **describe_disclosure(grant["leaves"], form),
+        **describe_disclosure(grant.leaves, form),
         "terms": describe_terms(grant),
     }
-    if grant.get("shut"):
-        fields["now"] = f"nothing leaves: {grant['shut']}"
-    if grant["hours"] or grant.get("not_on_battery") or grant.get("not_metered"):
+    if grant.is_whole is False:  # An older daemon does not send the field.
+        command = shlex.join(["chinwag", "grant", grant.name, "--no-terms"])
+        fields["terms"] = (
+            f"nothing leaves: the stored grant differs from the one you approved; renew it: {command}"
+        )
+    if grant.shut:
+        fields["now"] = f"nothing leaves: {grant.shut}"
+    if grant.hours or grant.not_on_battery or grant.not_metered:
         fields["away"] = AWAY_EFFECT
-    return format_fields(out, grant["name"], fields)
+    return format_fields(out, grant.name, fields)
 
 
-def describe_terms(grant: dict[str, Any]) -> str:
+def describe_terms(grant: Allowed) -> str:
     """Describe in one sentence with whom, when and for how long the owner allows a task to share
     data.
     """
-    if not grant.get("is_whole", True):
-        command = shlex.join(["chinwag", "grant", grant["name"], "--no-terms"])
-        return f"nothing leaves: the stored grant differs from the one you approved; renew it: {command}"
-    if grant["only"]:
-        recipients = (
-            "with " + " and ".join(p["name"] or p["id"][:8] for p in grant["only"]) + " only"
-        )
+
+    if grant.only:
+        recipients = "with " + " and ".join(p.name or p.id[:8] for p in grant.only) + " only"
     else:
         recipients = "with all participants"
-    when = "at any time" if grant["hours"] is None else "between {} and {}".format(*grant["hours"])
-    limits = f", every {format_duration(grant['every_s'])} at most" if grant["every_s"] else ""
+    when = "at any time" if grant.hours is None else "between {} and {}".format(*grant.hours)
+    limits = f", every {format_duration(grant.every_s)} at most" if grant.every_s else ""
     limits += ", not on battery" * bool(
-        grant.get("not_on_battery")
-    ) + ", not over a metered connection" * bool(grant.get("not_metered"))
-    if (publisher := grant.get("publish")) is not None:
-        limits += (
-            f", and predictions are published at {publisher['broker']} under {publisher['topic']}"
-        )
-    end = grant["until"] if grant["until"] is not None else grant["ends"]
-    origin = f", under standing consent {grant['standing'][:8]}" if grant.get("standing") else ""
+        grant.not_on_battery
+    ) + ", not over a metered connection" * bool(grant.not_metered)
+    if (publisher := grant.publish) is not None:
+        limits += f", and predictions are published at {publisher.broker} under {publisher.topic}"
+    end = grant.until if grant.until is not None else grant.ends
+    origin = f", under standing consent {grant.standing[:8]}" if grant.standing else ""
     return f"{recipients}, {when}{limits}, until {format_time(end) if end is not None else 'you leave the task'}{origin}"
 
 
@@ -227,37 +233,38 @@ def grant(
     before = fetch_grant(control, task)
     if before is not None and not no_terms:
         terms = extract_terms(before) | terms
-    elif before is not None and before.get("publish"):
-        terms["publish"] = before["publish"]
-    control.post(f"/tasks/{quote_segment(task)}/grant", terms)
+    elif before is not None and before.publish:
+        terms["publish"] = unwrap_response(before.publish)
+    routes.SET_GRANT.call(control, task, body=terms)
     updated = fetch_grant(control, task)
     assert updated is not None
-    out.print_result(updated, *_format_grant(out, updated))
+    out.print_result(unwrap_response(updated), *_format_grant(out, updated))
 
 
-def extract_terms(grant: dict[str, Any]) -> dict[str, Any]:
+def extract_terms(grant: GrantTold) -> dict[str, Any]:
     """Convert a task's consent record, as returned by the REST API, to a request body that sets the
     same data-sharing limits.
     """
+    fields = unwrap_response(grant)
     terms = {
-        name: grant[name]
+        name: fields[name]
         for name in ("until", "hours", "every_s", "not_on_battery", "not_metered", "publish")
-        if name in grant
+        if name in fields
     }
-    return terms | {"only": [peer["id"] for peer in grant["only"]] if grant["only"] else None}
+    return terms | {"only": [peer.id for peer in grant.only] if grant.only else None}
 
 
-def fetch_grant(control: Control, task: str) -> dict[str, Any] | None:
+def fetch_grant(control: Control, task: str) -> GrantTold | None:
     """Fetch the owner's consent terms for a task, given its name or a current or former id. Return
     None if there are none.
     """
     # Resolve the task exactly as the daemon does, or an update could overwrite terms that were
     # never read.
-    matches = match_tasks(control.get("/tasks")["tasks"], task)
-    return find_grant(control.get("/grants")["grants"], matches[0]["id"] if matches else task)
+    matches = match_entries(routes.TASKS.call(control).tasks, task)
+    return find_grant(routes.GRANTS.call(control).grants, matches[0].id if matches else task)
 
 
-def find_grant(candidates: list[dict[str, Any]], task: str) -> dict[str, Any] | None:
+def find_grant(candidates: list[GrantTold], task: str) -> GrantTold | None:
     """Return the consent record of the task with the given name, id or id prefix, or None if there
     is none.
     """
@@ -265,7 +272,7 @@ def find_grant(candidates: list[dict[str, Any]], task: str) -> dict[str, Any] | 
         (
             g
             for g in candidates
-            if task in (g["name"], g["id"]) or (len(task) >= 6 and g["id"].startswith(task))
+            if task in (g.name, g.id) or (len(task) >= 6 and g.id.startswith(task))
         ),
         None,
     )

@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
+from ...client import routes
+from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import Control, ControlError
+
+if TYPE_CHECKING:
+    from ...consent.short_forms import ShortForm
+
 
 ABSENT: Final = "NA"
 """The mapping of a column that this device does not have."""
@@ -25,16 +31,13 @@ def label_columns(names: Sequence[str], mapping: Mapping[str, str]) -> list[str]
     return labels
 
 
-def name_own_columns(description: Mapping[str, Any], mapping: Mapping[str, str]) -> dict[str, Any]:
-    """Return a copy of a request's description whose short form names the local columns."""
-    form = description.get("form")
-    if not form:
-        return dict(description)
-    labels = {
-        "columns": label_columns(form["columns"], mapping),
-        "targets": label_columns(form["targets"], mapping),
-    }
-    return {**description, "form": {**form, **labels}}
+def name_own_columns(form: ShortForm, mapping: Mapping[str, str]) -> ShortForm:
+    """Return a copy of a request's short form that names the local columns."""
+    fields = unwrap_response(form)
+    fields["columns"] = label_columns(form.columns, mapping)
+    fields["targets"] = label_columns(form.targets, mapping)
+    renamed: ShortForm = view_response(fields)
+    return renamed
 
 
 def fetch_task_mapping(
@@ -44,22 +47,22 @@ def fetch_task_mapping(
     completed with the saved ones.
     """
     try:
-        answer = control.post(
-            f"/tasks/{task_id}/mapping", {"source": source, "map": dict(given) or None}
+        answer = routes.TASK_MAPPING.call(
+            control, task_id, body={"source": source, "map": dict(given) or None}
         )
     except ControlError:
         return dict(given)  # The daemon is older than this command.
-    return dict(answer["map"])
+    return dict(answer.map)
 
 
 def fetch_mappings(control: Control) -> dict[str, dict[str, str]]:
     """Return the column mapping of each accepted task and study, by its id."""
     try:
-        datasets = control.get("/datasets")["datasets"]
+        datasets = routes.DATASETS.call(control).datasets
     except ControlError:
         return {}  # The daemon is older than this command.
     mappings = {}
     for dataset in datasets:
-        for use in dataset["used_by"]:
-            mappings[use["id"]] = use.get("map", {})
+        for use in dataset.used_by:
+            mappings[use.id] = use.map or {}
     return mappings

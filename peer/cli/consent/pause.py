@@ -5,12 +5,17 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
+from ...client import routes
 from ...terminal.output import format_time, get_output
 from ..activity_lists import describe_sharing
 from ..root_command import Command
+
+if TYPE_CHECKING:
+    from ...web.responses import Paused
 
 
 @click.command(cls=Command, short_help="Pause all sharing.")
@@ -22,7 +27,9 @@ def pause() -> None:
     predictions.
     """
     out = get_output()
-    since = _update_pause(out.home, "/pause", lambda since: time.time() if since is None else since)
+    since = _update_pause(
+        out.home, routes.PAUSE, lambda since: time.time() if since is None else since
+    )
     out.print_result(
         {"paused_since": since},
         f"Sharing is paused since {format_time(since or 0.0)}: nothing derived from this device's rows leaves it.",
@@ -36,13 +43,13 @@ def pause() -> None:
 def resume() -> None:
     """Resume all tasks that were active before `chinwag pause`."""
     out = get_output()
-    _update_pause(out.home, "/resume", lambda since: None)
+    _update_pause(out.home, routes.RESUME, lambda since: None)
     out.print_result({"paused_since": None}, "Sharing has resumed.")
     out.print_info(*describe_sharing(out.home, "Sharing again"))
 
 
 def _update_pause(
-    home: Path, route: str, change: Callable[[float | None], float | None]
+    home: Path, route: routes.Route[Paused], change: Callable[[float | None], float | None]
 ) -> float | None:
     """Pause or resume data sharing through the daemon, or directly in its database if it is
     stopped.
@@ -52,8 +59,7 @@ def _update_pause(
     from ...local_api.api_client import Control, ControlError, Exit
 
     try:
-        answer: float | None = Control.of(home).post(route)["paused_since"]
-        return answer
+        return route.call(Control.of(home)).paused_since
     except ControlError as error:
         if error.exit != Exit.NOT_RUNNING or not (home / "identity").exists():
             raise

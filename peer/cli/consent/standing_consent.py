@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ...client.responses import unwrap_response, view_response
+from ...client import routes
+from ...client.responses import unwrap_response
 from ...client.sources import resolve_storable_source
 from ...client.standing_grants import (
     GrantLimits,
@@ -20,7 +21,7 @@ from ...client.standing_grants import (
     post_grant,
     revoke_grants,
 )
-from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError
+from ...local_api.api_client import Control, ControlError
 from ...terminal.output import CommandOutput, format_time, get_output
 from ...terminal.short_form import format_request
 from ...text.formatting import escape_unprintable
@@ -143,15 +144,13 @@ def allow(
     control = Control.of(out.home)
     draft = allow_device(control, device, limits, is_dry_run=True)
     if is_dry_run:
-        form = format_request(out, unwrap_response(draft), dataset=draft.terms.dataset_name)
+        form = format_request(out, draft.form, dataset=draft.terms.dataset_name)
         out.print_result(
             unwrap_response(draft), *form, "", *draft.form.details, "Dry run: nothing was allowed."
         )
         return
     out.print_info(
-        *format_request(
-            out, unwrap_response(draft), dataset=draft.terms.dataset_name, details="add --dry-run"
-        ),
+        *format_request(out, draft.form, dataset=draft.terms.dataset_name, details="add --dry-run"),
         "",
     )
     if draft.feed_topics and not topics and not columns:
@@ -218,10 +217,10 @@ def offer_standing_consent(out: CommandOutput, request_id: str, *, is_sure: bool
         return
     control = Control.of(out.home)
     try:
-        suggestion = control.post("/standing-grants/suggest", {"id": request_id}, READ_TIMEOUT_S)
+        suggestion = routes.SUGGEST_STANDING_GRANT.call(control, body={"id": request_id})
     except ControlError:
         return  # The daemon is older than this command.
-    draft: StandingGrantSummary | None = view_response(suggestion["draft"])
+    draft = suggestion.draft
     if draft is None:
         return
     terms = draft.terms
@@ -242,7 +241,7 @@ def offer_standing_consent(out: CommandOutput, request_id: str, *, is_sure: bool
     out.print_info(
         *format_request(
             out,
-            unwrap_response(draft),
+            draft.form,
             dataset=terms.dataset_name,
             details="afterwards, chinwag grants --details",
         ),
@@ -255,12 +254,9 @@ def offer_standing_consent(out: CommandOutput, request_id: str, *, is_sure: bool
 def _is_first_request(control: Control, terms: StandingTerms) -> bool:
     if any(grant.terms.device == terms.device for grant in fetch_standing_grants(control)):
         return False
-    activities = control.get("/activities")["activities"]
+    activities = routes.ACTIVITIES.call(control).activities
     return (
-        sum(
-            each["author"] == terms.device_name and each["decision"] != "offered"
-            for each in activities
-        )
+        sum(each.author == terms.device_name and each.decision != "offered" for each in activities)
         <= 1
     )
 

@@ -5,14 +5,19 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response
 from ...local_api.api_client import Control, ControlError, Exit
 from ...privacy.accounting import DELTA, MAX_CAP
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
+
+if TYPE_CHECKING:
+    from ...web.routes.privacy_budgets import Budget
 
 
 @click.command(cls=Command, short_help="Show or cap the differential privacy budgets.")
@@ -37,16 +42,14 @@ def budget(dataset: str | None, cap: float | None) -> None:
         _identify_dataset(out.home, dataset) if dataset is not None or cap is not None else {}
     )
     if cap is None:
-        response = control.get("/budgets")
+        response = routes.BUDGETS.call(control)
     else:
-        response = control.post("/budgets", {**selected, "cap": cap})
+        response = routes.CAP_BUDGET.call(control, body={**selected, "cap": cap})
     budgets = [
-        entry
-        for entry in response["budgets"]
-        if not selected or entry["dataset"] == selected["dataset"]
+        entry for entry in response.budgets if not selected or entry.dataset == selected["dataset"]
     ]
     out.print_result(
-        {"budgets": budgets},
+        {"budgets": [unwrap_response(entry) for entry in budgets]},
         *(_format_budgets(out, budgets) if budgets else ["No privacy budget has been spent."]),
     )
 
@@ -72,26 +75,25 @@ def _identify_dataset(home: Path, dataset: str | None) -> dict[str, str]:
     return {"dataset": register_source(home, source).budget, "label": source_label(source)}
 
 
-def _format_budgets(out: CommandOutput, budgets: list[dict[str, Any]]) -> Iterator[str]:
+def _format_budgets(out: CommandOutput, budgets: list[Budget]) -> Iterator[str]:
     rows = [["dataset", "id", "spent", "left", "cap"]]
     for entry in budgets:
         rows.append(
             [
-                entry["label"],
-                entry["dataset"],
-                f"{entry['spent']:.2f}",
-                f"{entry['left']:.2f}",
-                f"{entry['cap']:g}",
+                entry.label,
+                entry.dataset,
+                f"{entry.spent:.2f}",
+                f"{entry.left:.2f}",
+                f"{entry.cap:g}",
             ]
         )
         rows += [
-            [f"  {charge['name']}", "", f"{charge['epsilon']:.2f}", "", ""]
-            for charge in entry["charges"]
+            [f"  {charge.name}", "", f"{charge.epsilon:.2f}", "", ""] for charge in entry.charges
         ]
     yield from out.table(rows)
     yield out.faint(
         f"Values are epsilon at delta {DELTA:g}. Several releases together cost less than the sum of their epsilons."
     )
     for entry in budgets:
-        if entry["has_exact_release"]:
-            yield f"{entry['label'] or entry['dataset']} is also used without noise, so it is not covered by differential privacy."
+        if entry.has_exact_release:
+            yield f"{entry.label or entry.dataset} is also used without noise, so it is not covered by differential privacy."

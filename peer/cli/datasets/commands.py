@@ -5,16 +5,17 @@ task.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ...client.responses import view_response
+from ...client import routes
+from ...client.responses import unwrap_response, view_response
 from ...client.sources import resolve_source
-from ...client.task_lookup import find_task
+from ...client.task_lookup import find_task, match_entries
 from ...core.tasks.activity_kinds import decode_task
 from ...tabular.mapping.column_names import KIND_KEY_SUFFIX
 from ...terminal.output import CommandOutput, align_columns, get_output
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
     from ...local_api.api_client import Control
     from ...tabular.profiling.column_profile import ColumnReport
     from ...tabular.profiling.dataset_profile import DataReport
+    from ...web.responses import Task
 
 MAX_CATEGORIES_SHOWN: Final = 5
 """Maximum number of categories listed per column, so that each column fits on one line of the
@@ -160,7 +162,6 @@ def map_columns(
         ControlError,
         Exit,
         check_task_supported,
-        match_tasks,
     )
     from ..tasks.accept import format_proposal
 
@@ -170,8 +171,8 @@ def map_columns(
     source = select_sheet(out, source, sheet)
     try:
         control = Control.of(out.home)
-        tasks = control.get("/tasks")["tasks"]
-        if not match_tasks(tasks, task):
+        tasks = routes.TASKS.call(control).tasks
+        if not match_entries(tasks, task):
             _refer_to_study(control, task, source, texts, units)
         task_info = find_task(tasks, task)
     except ControlError as error:
@@ -189,28 +190,28 @@ def map_columns(
             f"Saved in config.toml; the daemon uses it when it starts: {_format_mapping(saved)}",
         )
         return
-    check_task_supported(task_info)
+    check_task_supported(unwrap_response(task_info))
     updates = parse_mapping(texts, task_info) | _parse_units(units, task_info)
     updates |= _parse_kinds(readings, task_info)
     if readings and not texts and source is None:
         _check_series(control, task_info, readings)
-    mapping = _merge_mappings(load_mapping(out.home, task_info), updates)
+    mapping = _merge_mappings(load_mapping(out.home, task_info.id, task_info.name), updates)
     fields = build_dataset_fields(source, test, holdout)
     fields |= {} if cluster is None else {"cluster": cluster}
-    if task_info["decision"] != "accepted":
-        proposal = find_proposal(control, view_response(task_info), fields.get("source"), mapping)
-        handler = create_handler(out, control, decode_task(task_info))
+    if task_info.decision != "accepted":
+        proposal = find_proposal(control, task_info, fields.get("source"), mapping)
+        handler = create_handler(out, control, decode_task(unwrap_response(task_info)))
         out.print_info(*handler.format_card(), "", *format_proposal(task_info, proposal))
         require_consent(out, is_sure, "Take part in this task with these columns?")
-        send_proposal(control, view_response(task_info), proposal)
-    answer = accept_task(out, control, task_info["id"], task_info["name"], fields, mapping, updates)
+        send_proposal(control, task_info, proposal)
+    answer = accept_task(out, control, task_info.id, task_info.name, fields, mapping, updates)
     out.print_result(
-        answer | {"map": mapping},
-        f"{task_info['name']}: {_format_mapping(mapping)}",
-        *format_acceptance(answer.get("report") or {}),
+        unwrap_response(answer) | {"map": mapping},
+        f"{task_info.name}: {_format_mapping(mapping)}",
+        *format_acceptance(answer),
     )
     if readings:
-        print_first_answer(out, control, task_info["id"])
+        print_first_answer(out, control, task_info.id)
 
 
 def _refer_to_study(
@@ -226,7 +227,7 @@ def _refer_to_study(
     from ...local_api.api_client import ControlError, Exit
     from ..tasks.resolve import fetch_studies
 
-    if all(study["name"] != name for study in fetch_studies(control)):
+    if all(study.name != name for study in fetch_studies(control)):
         return
     words = ["chinwag", "study", "accept", name]
     if source is not None:
@@ -320,9 +321,7 @@ def _count_usable_rows(home: Path, name: str | None, source: str) -> int:
     return len(read_rows(task, source, table.map if table else {}))
 
 
-def _parse_units(
-    units: Iterable[tuple[str, str]], task: Mapping[str, Any] | None
-) -> dict[str, str]:
+def _parse_units(units: Iterable[tuple[str, str]], task: Task | None) -> dict[str, str]:
     """Convert the measurement units given with --unit to a dict of per-column settings. Raise
     ControlError for an unknown column.
     """
@@ -336,21 +335,21 @@ def _parse_units(
     }
 
 
-def _parse_kinds(choices: Sequence[KindChoice], task: Mapping[str, Any] | None) -> dict[str, str]:
+def _parse_kinds(choices: Sequence[KindChoice], task: Task | None) -> dict[str, str]:
     """Convert --readings to mapping entries. Raise UsageError unless the task is a forecast."""
-    if choices and task is not None and "forecast" not in task:
-        raise click.UsageError(f"--readings applies to forecasts, and {task['name']} is none.")
+    if choices and task is not None and not task.forecast:
+        raise click.UsageError(f"--readings applies to forecasts, and {task.name} is none.")
     return build_kind_entries(choices)
 
 
-def _check_series(control: Control, task: Mapping[str, Any], choices: Sequence[KindChoice]) -> None:
+def _check_series(control: Control, task: Task, choices: Sequence[KindChoice]) -> None:
     """Raise UsageError if --readings names a series that this device does not forecast."""
-    summary = fetch_summary(control, task["id"])
+    summary = fetch_summary(control, task.id)
     if summary is not None:
         require_series(choices, [each.column for each in summary.series or [summary]])
 
 
-def _load_task_card(home: Path, name: str) -> dict[str, Any] | None:
+def _load_task_card(home: Path, name: str) -> Task | None:
     """Return a stored task definition in its REST representation, or None if this device has not
     received it.
     """
@@ -362,7 +361,8 @@ def _load_task_card(home: Path, name: str) -> dict[str, Any] | None:
         task_id, task, _ = load_saved_task(home, name)
     except ControlError:
         return None
-    return describe(task_id, task)
+    card: Task = view_response(describe(task_id, task))
+    return card
 
 
 def _merge_mappings(before: dict[str, str], updates: dict[str, str]) -> dict[str, str]:

@@ -5,7 +5,7 @@ with that dataset.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import wraps
 from pathlib import Path
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...client import routes
 from ...client.sources import resolve_dataset_name, resolve_storable_source
 from ...terminal.output import CommandOutput
 from ..tasks.evaluation_options import add_evaluation_options, get_evaluation_fields
@@ -21,6 +22,7 @@ from .profile_cache import is_large
 
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
+    from ...web.responses import Accepted, Task
 
 LAYOUT_OPTIONS: Final = {
     "sheet": ("NAME", "Worksheet, database table or archive member to read."),
@@ -191,7 +193,7 @@ def accept_task(
     fields: dict[str, Any],
     mapping: dict[str, str] | None,
     new: dict[str, str],
-) -> dict[str, Any]:
+) -> Accepted:
     """Ask the daemon to load the local dataset and join a task, and return its response.
 
     Raise ControlError, with a suggested fix, if the data is incompatible with the task.
@@ -201,20 +203,21 @@ def accept_task(
     from ...local_api.api_client import READ_TIMEOUT_S, ControlError
 
     source = fields.get("source") or load_config(Home(out.home)).rows.source
-    task = {"id": task_id, "name": name}
-    before = load_mapping(out.home, task)
+    before = load_mapping(out.home, task_id, name)
     body = fields if mapping is None else fields | {"map": mapping}
     try:
         progress: AbstractContextManager[object] = nullcontext()
         if source and is_large(source):
             progress = _show_read_progress(out, control, source)
         with progress:
-            answer = control.post(f"/tasks/{task_id}/accept", body, timeout_s=READ_TIMEOUT_S)
+            answer = routes.ACCEPT_TASK.call(control, task_id, body=body, timeout_s=READ_TIMEOUT_S)
     except ControlError as error:
         error.next = extend_map_suggestion(error.next, name, fields, new)
         raise
     out.print_info(
-        *describe_saved_mapping(load_mapping(out.home, task), {**before, **(mapping or {})})
+        *describe_saved_mapping(
+            load_mapping(out.home, task_id, name), {**before, **(mapping or {})}
+        )
     )
     return answer
 
@@ -288,7 +291,7 @@ def _format_map_argument(theirs: str, ours: str, rest: str) -> str:
     return f"--unit={column}={ours}"
 
 
-def parse_mapping(texts: Iterable[str], task: Mapping[str, Any] | None = None) -> dict[str, str]:
+def parse_mapping(texts: Iterable[str], task: Task | None = None) -> dict[str, str]:
     """Parse TASK_COLUMN=LOCAL_COLUMN arguments into a dictionary.
 
     An argument with several "=" signs is split according to the task's column names. Raise
@@ -297,7 +300,7 @@ def parse_mapping(texts: Iterable[str], task: Mapping[str, Any] | None = None) -
     return dict(_parse_mapping_entry(text, task) for text in texts)
 
 
-def _parse_mapping_entry(text: str, task: Mapping[str, Any] | None) -> tuple[str, str]:
+def _parse_mapping_entry(text: str, task: Task | None) -> tuple[str, str]:
     from ...local_api.api_client import ControlError, Exit
 
     splits = [(text[:i], text[i + 1 :]) for i, letter in enumerate(text) if letter == "="]
@@ -307,35 +310,35 @@ def _parse_mapping_entry(text: str, task: Mapping[str, Any] | None) -> tuple[str
         )
     if task is None:
         return splits[0]
-    known = {c.get("source") or c["name"] for c in task["columns"]} | {
-        task["target"],
-        *task.get("extra_targets", ()),
+    known = {c.source or c.name for c in task.columns} | {
+        task.target,
+        *(task.extra_targets or ()),
     }
-    if task.get("definitions"):
-        known |= {column["name"] for column in task["definitions"]["columns"]}
+    if task.definitions:
+        known |= {column.name for column in task.definitions.columns}
     if fitting := [split for split in splits if split[0] in known]:
         return fitting[0]
-    if task["classes"] and text.startswith(f"{task['target']}:"):
-        return next((split for split in splits if split[1] in task["classes"]), splits[0])
+    if task.classes and text.startswith(f"{task.target}:"):
+        return next((split for split in splits if split[1] in task.classes), splits[0])
     if any(text.startswith(f"{column}:") for column in known):
         return splits[-1]
     from ...text.cell_text import find_similar_name
 
     near = find_similar_name(splits[0][0], known)
     hint = f"; did you mean {near!r}?" if near else "."
-    remedy = shlex.join(["chinwag", "task", "show", task["name"]])
+    remedy = shlex.join(["chinwag", "task", "show", task.name])
     raise ControlError(
-        f"The task {task['name']} has no column {splits[0][0]!r}{hint}", remedy, Exit.SCHEMA
+        f"The task {task.name} has no column {splits[0][0]!r}{hint}", remedy, Exit.SCHEMA
     )
 
 
-def load_mapping(home: Path, task: dict[str, Any]) -> dict[str, str]:
-    """Return the column mapping saved for `task` in config.toml."""
+def load_mapping(home: Path, task_id: str, name: str) -> dict[str, str]:
+    """Return the column mapping saved for a task in config.toml."""
     from ...home.config import Home, NoPeerHere, load_config
 
     try:
         tables = load_config(Home(home)).tasks
     except NoPeerHere:
         return {}
-    table = tables.get(task["id"][:16]) or tables.get(task["name"])
+    table = tables.get(task_id[:16]) or tables.get(name)
     return dict(table.map) if table else {}

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response, view_response
 from ...client.sources import FEED_URL, resolve_storable_source
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
@@ -22,6 +24,8 @@ from .options import select_sheet, sheet_option
 if TYPE_CHECKING:
     from ...feeds.storage import Feed
     from ...local_api.api_client import Control
+    from ...web.responses.device_status import FeedStatus
+    from ...web.routes.dataset_registry import DatasetAdded, DatasetReader, DatasetSummary
 
 EXISTING_FILE: Final = click.Path(exists=True, dir_okay=False)
 
@@ -114,7 +118,7 @@ def add(
             )
 
         def register(source: str, name: str) -> None:
-            out.print_info(*_register(out.home, source, name, replace, {})["notes"])
+            out.print_info(*_register(out.home, source, name, replace, {}).notes)
 
         add_feed(
             out, file, name, FeedOptions(**feed_options), is_replaced=replace, register=register
@@ -128,23 +132,23 @@ def add(
     source = resolve_storable_source(select_sheet(out, file, sheet) or file)
     with out.busy(f"reading {Path(source).name}"):
         result = _register(out.home, source, name, replace, mapping)
-    dataset = result["dataset"]
-    summary = f"The dataset {out.strong(dataset['name'])} reads {dataset['source']}: {plural(result['rows'], 'row')}."
-    out.print_result(result, summary, *_format_mapping(dataset), *result["notes"])
+    dataset = result.dataset
+    summary = f"The dataset {out.strong(dataset.name)} reads {dataset.source}: {plural(result.rows, 'row')}."
+    out.print_result(unwrap_response(result), summary, *_format_mapping(dataset), *result.notes)
     if replace:
-        _print_replacement_notes(out, dataset["used_by"])
-    out.next(shlex.join(["chinwag", "data", "check", dataset["name"]]), "to see how it is read")
+        _print_replacement_notes(out, dataset.used_by)
+    out.next(shlex.join(["chinwag", "data", "check", dataset.name]), "to see how it is read")
 
 
-def _print_replacement_notes(out: CommandOutput, uses: list[dict[str, Any]]) -> None:
+def _print_replacement_notes(out: CommandOutput, uses: list[DatasetReader]) -> None:
     """Name the activities that do not use a dataset's new file at once."""
     from ..activity_handlers import HANDLERS
 
     names_by_note: dict[str, list[str]] = {}
     for use in uses:
-        note = HANDLERS[use["kind"]].replacement_note
+        note = HANDLERS[use.kind].replacement_note
         if note is not None:
-            names_by_note.setdefault(note, []).append(use["name"])
+            names_by_note.setdefault(note, []).append(use.name)
     for note, names in names_by_note.items():
         out.print_info(f"{note}: {', '.join(names)}.")
 
@@ -161,28 +165,32 @@ def list_datasets() -> None:
     if control is None:
         datasets = _describe_offline(out.home)
     else:
-        datasets = control.get("/datasets", timeout_s=READ_TIMEOUT_S)["datasets"]
+        datasets = routes.DATASETS.call(control, timeout_s=READ_TIMEOUT_S).datasets
     lines = []
+    entries = []
     for dataset in datasets:
+        entry = unwrap_response(dataset)
+        entries.append(entry)
         lines.append(
-            f"{out.strong(dataset['name'])}{' (default)' if dataset['is_default'] else ''}   {dataset['source']}"
+            f"{out.strong(dataset.name)}{' (default)' if dataset.is_default else ''}   {dataset.source}"
         )
-        feed = _find_feed(out.home, dataset["source"])
+        feed = _find_feed(out.home, dataset.source)
         if feed is not None:
-            dataset["feed"] = _describe_feed(control, feed, dataset["name"])
-            lines += format_feed(out, dataset["feed"], "feed      ", time.time())
-        if dataset["used_by"]:
-            lines.append(f"  used by   {', '.join(use['name'] for use in dataset['used_by'])}")
+            status = _describe_feed(control, feed, dataset.name)
+            entry["feed"] = unwrap_response(status)
+            lines += format_feed(out, status, "feed      ", time.time())
+        if dataset.used_by:
+            lines.append(f"  used by   {', '.join(use.name for use in dataset.used_by)}")
         lines += _format_mapping(dataset)
-        if dataset["split_by"] or dataset["split_time"]:
+        if dataset.split_by or dataset.split_time:
             lines.append(
-                f"  split by  {', '.join(filter(None, [dataset['split_by'], dataset['split_time']]))}"
+                f"  split by  {', '.join(filter(None, [dataset.split_by, dataset.split_time]))}"
             )
-        if dataset["shares_budget_with"]:
+        if dataset.shares_budget_with:
             lines.append(
-                f"  budget    shared with {dataset['shares_budget_with']}, whose rows it repeats"
+                f"  budget    shared with {dataset.shares_budget_with}, whose rows it repeats"
             )
-    out.print_result({"datasets": datasets}, *(lines or ["There are no datasets."]))
+    out.print_result({"datasets": entries}, *(lines or ["There are no datasets."]))
     if not datasets:
         out.next("chinwag data add FILE")
     elif control is None:
@@ -232,27 +240,27 @@ def remove(name: str, is_sure: bool) -> None:
 
     out = get_output()
     control = Control.of(out.home)
-    datasets = control.get("/datasets", timeout_s=READ_TIMEOUT_S)["datasets"]
-    dataset = next((each for each in datasets if name in (each["name"], each["id"])), None)
+    datasets = routes.DATASETS.call(control, timeout_s=READ_TIMEOUT_S).datasets
+    dataset = next((each for each in datasets if name in (each.name, each.id)), None)
     if dataset is None:
         raise ControlError(f"There is no dataset {name!r}.", "chinwag data list", Exit.USAGE)
-    if dataset["is_copy"] and not dataset["used_by"]:
-        require_consent(out, is_sure, f"Delete the uploaded copy of {dataset['label']}?")
-    feed = _find_feed(out.home, dataset["source"])
-    if feed is not None and not dataset["used_by"]:
+    if dataset.is_copy and not dataset.used_by:
+        require_consent(out, is_sure, f"Delete the uploaded copy of {dataset.label}?")
+    feed = _find_feed(out.home, dataset.source)
+    if feed is not None and not dataset.used_by:
         require_consent(
             out,
             is_sure,
-            f"Stop the feed of {dataset['name']} and delete the rows that it has collected?",
+            f"Stop the feed of {dataset.name} and delete the rows that it has collected?",
         )
-    result = control.post(f"/datasets/{dataset['id']}/remove", timeout_s=READ_TIMEOUT_S)
-    file = "Its uploaded copy was deleted." if dataset["is_copy"] else "Its file was not touched."
+    result = routes.REMOVE_DATASET.call(control, dataset.id)
+    file = "Its uploaded copy was deleted." if dataset.is_copy else "Its file was not touched."
     if feed is not None:
         from .feeds import delete_feed
 
         delete_feed(out.home, feed)
         file = "Its feed was stopped, and its table and password were deleted."
-    out.print_result(result, f"Removed {dataset['name']}. {file}")
+    out.print_result(unwrap_response(result), f"Removed {dataset.name}. {file}")
 
 
 def _connect(home: Path) -> Control | None:
@@ -281,48 +289,45 @@ def _find_feed(home: Path, source: str) -> Feed | None:
     return find_feed(home, source)
 
 
-def _describe_feed(control: Control | None, feed: Feed, name: str) -> dict[str, Any]:
+def _describe_feed(control: Control | None, feed: Feed, name: str) -> FeedStatus:
     """Return a feed's status from the daemon, or else as it was last stored."""
     from ...feeds.storage import describe_feed
 
-    running: list[dict[str, Any]] = (
-        [] if control is None else control.get("/status").get("feeds", [])
-    )
-    for status in running:
-        if status["source"] == str(feed.table):
-            return status
-    return describe_feed(feed, name, feed.load_settings(), feed.load_state())
+    if control is not None:
+        for status in routes.STATUS.call(control).feeds or ():
+            if status.source == str(feed.table):
+                return status
+    fields = describe_feed(feed, name, feed.load_settings(), feed.load_state())
+    stored: FeedStatus = view_response(fields)
+    return stored
 
 
 def _register(
     home: Path, source: str, name: str | None, replace: bool, mapping: dict[str, str]
-) -> dict[str, Any]:
+) -> DatasetAdded:
     """Add a file as a dataset, through the daemon if it is running."""
-    from ...local_api.api_client import READ_TIMEOUT_S
 
     control = _connect(home)
     if control is None:
         return _add_offline(home, source, name, replace, mapping)
-    result: dict[str, Any] = control.post(
-        "/datasets",
-        {"source": source, "name": name, "replace": replace, "map": mapping},
-        READ_TIMEOUT_S,
-    )
-    return result
+    body = {"source": source, "name": name, "replace": replace, "map": mapping}
+    return routes.ADD_DATASET.call(control, body=body)
 
 
 def _add_offline(
     home: Path, source: str, name: str | None, replace: bool, mapping: dict[str, str]
-) -> dict[str, Any]:
+) -> DatasetAdded:
     from ...worker.dataset_registration import add_dataset
 
     _describe_offline(home)  # --replace may name a dataset that only config.toml knows so far.
     result = add_dataset(home, source, name, replace=replace, mapping=mapping)
-    dataset = next(each for each in _describe_offline(home) if each["id"] == result["id"])
-    return {"dataset": dataset, "rows": result["rows"], "notes": result["notes"]}
+    dataset = next(each for each in _describe_offline(home) if each.id == result["id"])
+    fields = {"dataset": dataset, "rows": result["rows"], "notes": result["notes"]}
+    added: DatasetAdded = view_response(fields)
+    return added
 
 
-def _describe_offline(path: Path) -> list[dict[str, Any]]:
+def _describe_offline(path: Path) -> list[DatasetSummary]:
     """Describe the datasets without the daemon, after registering the files that config.toml
     names.
     """
@@ -339,9 +344,11 @@ def _describe_offline(path: Path) -> list[dict[str, Any]]:
     register_sources(
         path, [source for source in sources if source and find_by_source(known, source) is None]
     )
-    return describe_datasets(home, registry.load(), config.rows.source, [])
+    descriptions = describe_datasets(home, registry.load(), config.rows.source, [])
+    datasets: list[DatasetSummary] = view_response(descriptions)
+    return datasets
 
 
-def _format_mapping(dataset: dict[str, Any]) -> list[str]:
-    entries = ", ".join(f"{key}={value}" for key, value in dataset["map"].items())
+def _format_mapping(dataset: DatasetSummary) -> list[str]:
+    entries = ", ".join(f"{key}={value}" for key, value in dataset.map.items())
     return [f"  mapping   {entries}"] if entries else []

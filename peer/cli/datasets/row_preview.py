@@ -7,10 +7,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from ...client.responses import unwrap_response
 from ...terminal.output import align_columns
 
 if TYPE_CHECKING:
     from protocol.cards.tasks import Task
+
+    from ...web.responses import Task as TaskSummary
 
 PREVIEW_ROWS: Final = 3
 """Number of rows previewed: the first, middle and last. The last row reveals a totals line below
@@ -62,7 +65,7 @@ def format_row_preview(
     ]
 
 
-def draft_from_card(card: Mapping[str, Any]) -> Task:
+def draft_from_card(card: TaskSummary) -> Task:
     """Build an unsigned `Task` from a task definition returned by the REST API."""
     import msgspec
 
@@ -71,51 +74,55 @@ def draft_from_card(card: Mapping[str, Any]) -> Task:
     from protocol.cards.task_drafts import draft_task
     from protocol.cards.tasks import Column, Settings, Target
 
-    def lists_to_tuples(values: Mapping[str, Any]) -> dict[str, Any]:
+    def lists_to_tuples(view: object) -> dict[str, Any]:
         return {
             name: tuple(value) if isinstance(value, list) else value
-            for name, value in values.items()
+            for name, value in unwrap_response(view).items()
         }
 
-    columns = tuple(Column(**lists_to_tuples(column)) for column in card["columns"])
+    columns = tuple(Column(**lists_to_tuples(column)) for column in card.columns)
     fields: dict[str, Any] = _build_secagg_fields(card) | {
-        "definitions": msgspec.convert(card.get("definitions"), TaskDefinitions | None)
+        "definitions": msgspec.convert(card.definitions, TaskDefinitions | None)
     }
-    if card.get("extra_targets"):
+    if card.extra_targets:
         # A file may lack any of the targets, so preview only the features.
-        return draft_task(columns, Target("", ()), "standard-scaling", name=card["name"], **fields)
-    settings = Settings(**lists_to_tuples(card["settings"])) if card.get("settings") else None
-    if "forecast" in card:
+        return draft_task(columns, Target("", ()), "standard-scaling", name=card.name, **fields)
+    settings = Settings(**lists_to_tuples(card.settings)) if card.settings else None
+    if card.forecast:
         return draft_task(
             columns,
             Target("", ()),
-            card["model"],
-            name=card["name"],
-            forecast=Forecast(**card["forecast"]),
+            card.model,
+            name=card.name,
+            forecast=Forecast(**unwrap_response(card.forecast)),
         )
-    target = Target(card["target"], tuple(card["classes"]), *card.get("target_range", ()))
+    target = Target(card.target, tuple(card.classes), *(card.target_range or ()))
     return draft_task(
         columns,
         target,
-        card["model"],
-        card["alpha"],
-        name=card["name"],
+        card.model,
+        card.alpha,
+        name=card.name,
         settings=settings,
         **fields,
     )
 
 
-def _build_secagg_fields(card: Mapping[str, Any]) -> dict[str, Any]:
+def _build_secagg_fields(card: TaskSummary) -> dict[str, Any]:
     from protocol.cards.tasks import Thresholds
 
-    limits = dict(card.get("thresholds", {}))
-    if card.get("epsilon"):
+    limits = unwrap_response(card.thresholds) if card.thresholds else {}
+    if card.epsilon:
         # The summary fills in a default, which a card with noise may not have.
         limits.pop("max_rows", None)
-    if card.get("privacy") == "sums":
+    if card.privacy == "sums":
         fields = {"privacy": "sums", "thresholds": Thresholds(**limits)}
     else:
         fields = {}
-    return fields | {
-        name: card[name] for name in ("updates", "is_extensible", "epsilon") if card.get(name)
-    }
+    if card.updates:
+        fields["updates"] = card.updates
+    if card.is_extensible:
+        fields["is_extensible"] = True
+    if card.epsilon:
+        fields["epsilon"] = card.epsilon
+    return fields

@@ -6,16 +6,19 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response, view_response
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
 
 if TYPE_CHECKING:
     from ...core.events import Address
     from ...local_api.api_client import Control
+    from ...web.routes.devices import Joined, RevocationPreview
 
 # A script can pass --yes to every membership command, whether or not that one would ask.
 unneeded_yes_option = click.option(
@@ -48,7 +51,7 @@ def join(link: tuple[str, ...], at: tuple[str, ...], name: str | None, leave_net
     `init`.
     """
     from ...links.join_client import parse_inviter_addresses, parse_link
-    from ...local_api.api_client import JOIN_TIMEOUT_S, Control, ControlError, Exit
+    from ...local_api.api_client import Control, ControlError, Exit
 
     out = get_output()
     text = "".join(link)  # A terminal or mail client may have wrapped the link.
@@ -66,18 +69,18 @@ def join(link: tuple[str, ...], at: tuple[str, ...], name: str | None, leave_net
         if at:
             request["at"] = list(at)
         with out.busy("joining …"):
-            answer = control.post("/join", request, timeout_s=JOIN_TIMEOUT_S)
-        tasks = control.get("/tasks")["tasks"]
+            answer = routes.JOIN.call(control, body=request)
+        tasks = routes.TASKS.call(control).tasks
         out.print_result(
-            answer | {"tasks": tasks},
-            format_membership(answer),
-            *format_verification_words(answer.get("words")),
+            unwrap_response(answer) | {"tasks": [unwrap_response(task) for task in tasks]},
+            format_membership(answer.peer),
+            *format_verification_words(answer.words),
         )
         if not tasks:
             out.print_info(
                 "The network's tasks will appear after the first connection to a neighbour."
             )
-        offered = next((task["name"] for task in tasks if task["decision"] == "offered"), None)
+        offered = next((task.name for task in tasks if task.decision == "offered"), None)
         if offered:
             out.next(f"chinwag task accept {shlex.quote(offered)}")
         elif tasks:
@@ -86,13 +89,17 @@ def join(link: tuple[str, ...], at: tuple[str, ...], name: str | None, leave_net
             out.next("chinwag task list")
         return
     answer = _join_without_daemon(out, text, addresses, name, leave_network)
-    out.print_result(answer, format_membership(answer), *format_verification_words(answer["words"]))
+    out.print_result(
+        unwrap_response(answer),
+        format_membership(answer.peer),
+        *format_verification_words(answer.words),
+    )
     out.next("chinwag start", "then, in another terminal: chinwag task list")
 
 
 def _join_without_daemon(
     out: CommandOutput, link: str, at: tuple[Address, ...], name: str | None, leave_network: bool
-) -> dict[str, Any]:
+) -> Joined:
     """Join a network directly and save the new identity, creating the home folder if needed.
 
     The store discards the previous network's state when it is next opened.
@@ -152,14 +159,16 @@ def _join_without_daemon(
     words = derive_verification_words(
         identity.network, identity.certificate.invited_by, identity.peer
     )
-    return {"network": identity.network.hex(), "peer": identity.peer.hex(), "words": words}
+    fields = {"network": identity.network.hex(), "peer": identity.peer.hex(), "words": words}
+    answer: Joined = view_response(fields)
+    return answer
 
 
-def format_membership(answer: dict[str, Any]) -> str:
+def format_membership(peer: str) -> str:
     """Confirm a join, and state the device's id, which is new in every network."""
     from protocol.membership.identity import PeerId, format_short_id
 
-    return f"This device is a member now. Its new id is {format_short_id(PeerId(bytes.fromhex(answer['peer'])))}."
+    return f"This device is a member now. Its new id is {format_short_id(PeerId(bytes.fromhex(peer)))}."
 
 
 def format_verification_words(words: Sequence[str] | None) -> list[str]:
@@ -199,9 +208,9 @@ def admit(device: str | None, is_same: bool | None, is_sure: bool) -> None:
         raise click.UsageError("--yes cannot compare the words for you. Add --same or --other.")
     out = get_output()
     control = Control.of(out.home)
-    waiting = control.get("/pending")["pending"]
+    waiting = routes.PENDING_PEERS.call(control).pending
     lines = [
-        f"{member['name']}  {member['short']}   {out.strong('  '.join(member['words']))}"
+        f"{member.name}  {member.short}   {out.strong('  '.join(member.words))}"
         for member in waiting
     ]
     if (
@@ -209,17 +218,18 @@ def admit(device: str | None, is_same: bool | None, is_sure: bool) -> None:
         or (is_same is None and not out.is_terminal)
         or (device is None and len(waiting) > 1)
     ):
-        out.print_result({"pending": waiting}, *(lines or ["No device is awaiting confirmation."]))
+        out.print_result(
+            {"pending": [unwrap_response(member) for member in waiting]},
+            *(lines or ["No device is awaiting confirmation."]),
+        )
         if waiting:
             out.next(
-                f"chinwag admit {shlex.quote(waiting[0]['name'])} --same",
+                f"chinwag admit {shlex.quote(waiting[0].name)} --same",
                 "if its screen shows these words; --other if not",
             )
         return
     matches = [
-        member
-        for member in waiting
-        if device in (None, member["name"], member["id"], member["short"])
+        member for member in waiting if device in (None, member.name, member.id, member.short)
     ]
     if len(matches) != 1:
         raise ControlError(
@@ -229,15 +239,13 @@ def admit(device: str | None, is_same: bool | None, is_sure: bool) -> None:
         )
     [member] = matches
     if is_same is None:
-        is_same = click.confirm(
-            f"{member['name']} shows  {'  '.join(member['words'])} ", default=None
-        )
-    answer = control.post(f"/pending/{member['id']}", {"yes": is_same})
+        is_same = click.confirm(f"{member.name} shows  {'  '.join(member.words)} ", default=None)
+    answer = routes.ADMIT_PEER.call(control, member.id, body={"yes": is_same})
     if is_same:
-        message = f"{member['name']} was admitted."
+        message = f"{member.name} was admitted."
     else:
-        message = f"{member['name']} is no longer a member. Send the next invite another way."
-    out.print_result(answer | {"is_same": is_same}, message)
+        message = f"{member.name} is no longer a member. Send the next invite another way."
+    out.print_result(unwrap_response(answer) | {"is_same": is_same}, message)
 
 
 @click.command(cls=Command)
@@ -249,14 +257,13 @@ def name(device: str, name: str | None) -> None:
 
     The nickname is visible only on this device. Omit NAME to restore the device's own name.
     """
-    from urllib.parse import quote
 
     from ...local_api.api_client import Control
 
     out = get_output()
-    answer = Control.of(out.home).post(f"/peers/{quote(device, safe='')}/name", {"name": name})
+    answer = routes.NAME_PEER.call(Control.of(out.home), device, body={"name": name})
     out.print_result(
-        answer | {"name": name},
+        unwrap_response(answer) | {"name": name},
         f"{device} is called {name} here." if name else f"{device} has its own name again.",
     )
 
@@ -277,30 +284,29 @@ def revoke(peer: str, dismiss: bool, is_sure: bool) -> None:
     ahead of other messages. Only the founder can revoke an inviter, which also revokes the members
     whose certificates that inviter signed.
     """
-    from urllib.parse import quote
 
     from ...local_api.api_client import Control, ControlError, Exit
 
     out = get_output()
     control = Control.of(out.home)
-    path = f"/peers/{quote(peer, safe='')}"
-    preview = _fetch_preview(control, path, peer)
-    name = preview["name"]
+    preview = _fetch_preview(control, peer)
+    name = preview.name
     if dismiss:
         out.print_result(
-            control.post(f"{path}/keep") | {"revoked": False}, f"{name} stays a member."
+            unwrap_response(routes.KEEP_PEER.call(control, peer)) | {"revoked": False},
+            f"{name} stays a member.",
         )
         return
-    if preview["refusal"] is not None:
-        raise ControlError(preview["refusal"], None, Exit.REFUSED)
-    dependents = preview["dependents"]
+    if preview.refusal is not None:
+        raise ControlError(preview.refusal, None, Exit.REFUSED)
+    dependents = preview.dependents
     if dependents:
         out.note(
             f"{name} signed the certificates of {', '.join(dependents)}, which are revoked with it."
         )
     if dependents and not is_sure:
         out.note(f"To keep them, first run: {shlex.join(['chinwag', 'renew', *dependents])}")
-    out.print_info(*preview["effects"])
+    out.print_info(*preview.effects)
     if not is_sure:
         if not out.is_terminal:
             raise ControlError(
@@ -309,57 +315,60 @@ def revoke(peer: str, dismiss: bool, is_sure: bool) -> None:
                 Exit.USAGE,
             )
         click.confirm(f"Revoke {name}'s membership? This cannot be undone", abort=True)
-    answer = control.post("/revocations", {"peer": peer})
-    result = answer | {"revoked": True, "dependents": dependents, "effects": preview["effects"]}
+    answer = routes.REVOKE_PEER.call(control, body={"peer": peer})
+    result = unwrap_response(answer) | {
+        "revoked": True,
+        "dependents": dependents,
+        "effects": preview.effects,
+    }
     out.print_result(result, f"{name} is no longer a member.")
-    if any(entry["devices"] is not None for entry in _fetch_list(control, "invites")):
+    if _has_open_invite(control):
         out.next(
             "chinwag invite --list",
             "an invite is still open, and anyone with its link can join under a new id",
         )
 
 
-def _fetch_preview(control: Control, path: str, reference: str) -> dict[str, Any]:
+def _fetch_preview(control: Control, reference: str) -> RevocationPreview:
     """Fetch the consequences of a revocation. The daemon of an earlier release reports only who
     signed each certificate.
     """
     from ...local_api.api_client import ControlError
 
     try:
-        return control.get(f"{path}/revocation")
+        return routes.REVOCATION_PREVIEW.call(control, reference)
     except ControlError:
-        return {
-            "name": reference,
-            "dependents": _list_dependents(control, reference),
-            "effects": [],
-            "refusal": None,
-        }
+        dependents = _list_dependents(control, reference)
+        fields = {"name": reference, "dependents": dependents, "effects": [], "refusal": None}
+        preview: RevocationPreview = view_response(fields)
+        return preview
 
 
 def _list_dependents(control: Control, reference: str) -> list[str]:
     """Return the names of the members whose certificate a device signed, given its id, short id or
     name.
     """
-    peers = [peer for peer in _fetch_list(control, "peers") if peer["state"] != "revoked"]
-    ids = {
-        peer["id"]
-        for peer in peers
-        if reference in (peer["id"], peer["name"], peer["own_name"])
-        or reference.upper() == peer["short"]
-    }
-    return [
-        peer["name"] for peer in peers if peer.get("certified_by") in ids and peer["id"] not in ids
-    ]
-
-
-def _fetch_list(control: Control, name: str) -> list[dict[str, Any]]:
-    """Fetch the list of peers or invites for a warning. The daemon of an earlier release may not
-    serve it.
-    """
     from ...local_api.api_client import ControlError
 
     try:
-        entries: list[dict[str, Any]] = control.get(f"/{name}")[name]
+        known = routes.PEERS.call(control).peers
     except ControlError:
-        return []
-    return entries
+        return []  # The list serves only a warning.
+    peers = [peer for peer in known if peer.state != "revoked"]
+    ids = {
+        peer.id
+        for peer in peers
+        if reference in (peer.id, peer.name, peer.own_name) or reference.upper() == peer.short
+    }
+    return [peer.name for peer in peers if peer.certified_by in ids and peer.id not in ids]
+
+
+def _has_open_invite(control: Control) -> bool:
+    """Return True if an invite still admits new devices."""
+    from ...local_api.api_client import ControlError
+
+    try:
+        invites = routes.INVITES.call(control).invites
+    except ControlError:
+        return False  # The daemon of an earlier release does not list them.
+    return any(entry.devices is not None for entry in invites)

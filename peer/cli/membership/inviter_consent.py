@@ -6,17 +6,18 @@ from __future__ import annotations
 
 import shlex
 import time
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
-from ...client.responses import unwrap_response
+from ...client import routes
 from ...terminal.output import CommandOutput
 from ...terminal.short_form import format_request
 from ..tasks.display import require_consent
 
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
+    from ...web.responses.standing_grants import StandingGrantSummary
 
 CONNECT_TIMEOUT_S: Final = 30.0
 """Seconds to wait for the first connection to the inviter, which supplies its name for the consent
@@ -74,7 +75,7 @@ def allow_inviter(
     exact_times: bool = False,
     is_mine: bool = False,
     is_agreed: bool = False,
-) -> dict[str, Any]:
+) -> StandingGrantSummary:
     """Show the terms, give the device with the id `inviter` standing consent without an end date,
     and return the grant. If the owner `is_agreed` through `--mine`, nothing is shown or asked.
     """
@@ -97,25 +98,25 @@ def allow_inviter(
         limits = limits._replace(topics=draft.feed_topics)
         draft = allow_device(control, inviter, limits, is_dry_run=True)
     if is_agreed:
-        return unwrap_response(allow_device(control, inviter, limits.restrict_to(draft)))
+        return allow_device(control, inviter, limits.restrict_to(draft))
     out.print_info(
         *format_request(
             out,
-            unwrap_response(draft),
+            draft.form,
             dataset=draft.terms.dataset_name,
             details="afterwards, chinwag grants --details",
         ),
         "",
     )
     require_consent(out, is_sure, "Give this standing consent?")
-    return unwrap_response(allow_device(control, inviter, limits.restrict_to(draft)))
+    return allow_device(control, inviter, limits.restrict_to(draft))
 
 
-def format_grant(grant: dict[str, Any]) -> str:
+def format_grant(grant: StandingGrantSummary) -> str:
     """Confirm a standing consent without an end date."""
-    device = grant["terms"]["device_name"]
+    device = grant.terms.device_name
     command = shlex.join(["chinwag", "disallow", device])
-    return f"The tasks of {device} may use {grant['terms']['dataset_name']} without asking, until you run: {command}"
+    return f"The tasks of {device} may use {grant.terms.dataset_name} without asking, until you run: {command}"
 
 
 def wait_for_name(control: Control, peer_id: str) -> None:
@@ -126,7 +127,7 @@ def wait_for_name(control: Control, peer_id: str) -> None:
 
     deadline = time.monotonic() + CONNECT_TIMEOUT_S
     while not any(
-        peer["id"] == peer_id and peer["own_name"] for peer in control.get("/peers")["peers"]
+        peer.id == peer_id and peer.own_name for peer in routes.PEERS.call(control).peers
     ):
         if time.monotonic() > deadline:
             message = "This device is a member, but has not reached the inviter since, so no consent was given."

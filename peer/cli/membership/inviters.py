@@ -4,17 +4,19 @@ inviter.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
-from urllib.parse import quote
+from typing import TYPE_CHECKING
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
 from .commands import unneeded_yes_option
 
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
+    from ...web.responses import Member, Status
 
 
 @click.command(cls=Command, short_help="Let another member invite devices.")
@@ -36,14 +38,14 @@ def promote(device: str | None, is_sure: bool) -> None:
         return
     if is_sure or not out.is_terminal:
         raise ControlError("Name the device that may invite.", "chinwag promote DEVICE", Exit.USAGE)
-    candidates = _list_candidates(control.get("/status"))
+    candidates = _list_candidates(routes.STATUS.call(control))
     if not candidates:
         raise ControlError(
             "No connected member lacks the right to invite.", "chinwag peers", Exit.REFUSED
         )
-    choice = _choose_inviter(out, [member["name"] for member in candidates])
+    choice = _choose_inviter(out, [member.name for member in candidates])
     if choice is not None:
-        _promote_member(out, control, candidates[choice]["id"], candidates[choice]["name"])
+        _promote_member(out, control, candidates[choice].id, candidates[choice].name)
 
 
 @click.command(cls=Command, short_help="Renew a member's certificate now.")
@@ -56,16 +58,14 @@ def renew(devices: tuple[str, ...]) -> None:
     revokes every certificate that it signed. Another inviter can renew only the certificates that
     it signed itself.
     """
-    from ...local_api.api_client import JOIN_TIMEOUT_S, Control
+    from ...local_api.api_client import Control
 
     out = get_output()
     control = Control.of(out.home)
     for device in devices:
         with out.busy("renewing …"):
-            answer = control.post(
-                f"/peers/{quote(device, safe='')}/renew", timeout_s=JOIN_TIMEOUT_S
-            )
-        out.print_result(answer, f"{device} has a certificate from this device.")
+            answer = routes.RENEW_PEER.call(control, device)
+        out.print_result(unwrap_response(answer), f"{device} has a certificate from this device.")
 
 
 def offer_second_inviter(out: CommandOutput, control: Control, *, with_new_device: bool) -> bool:
@@ -74,12 +74,12 @@ def offer_second_inviter(out: CommandOutput, control: Control, *, with_new_devic
 
     Return True if the owner chose the device that is about to be invited.
     """
-    status = control.get("/status")
-    membership = status.get("membership")  # The daemon of an earlier release does not report this.
-    if membership is None or not membership["is_founder"] or len(membership["inviters"]) > 1:
+    status = routes.STATUS.call(control)
+    membership = status.membership  # The daemon of an earlier release does not report this.
+    if membership is None or not membership.is_founder or len(membership.inviters) > 1:
         return False
     candidates = _list_candidates(status)
-    names = [member["name"] for member in candidates]
+    names = [member.name for member in candidates]
     if with_new_device:
         names.append("the new device")
     if not names:
@@ -89,14 +89,12 @@ def offer_second_inviter(out: CommandOutput, control: Control, *, with_new_devic
     )
     choice = _choose_inviter(out, names)
     if choice is not None and choice < len(candidates):
-        _promote_member(out, control, candidates[choice]["id"], names[choice])
+        _promote_member(out, control, candidates[choice].id, names[choice])
     return choice == len(candidates)
 
 
-def _list_candidates(status: dict[str, Any]) -> list[dict[str, Any]]:
-    return [
-        member for member in status["members"] if member["is_online"] and not member["may_invite"]
-    ]
+def _list_candidates(status: Status) -> list[Member]:
+    return [member for member in status.members if member.is_online and not member.may_invite]
 
 
 def _choose_inviter(out: CommandOutput, names: list[str]) -> int | None:
@@ -112,10 +110,9 @@ def _choose_inviter(out: CommandOutput, names: list[str]) -> int | None:
 
 
 def _promote_member(out: CommandOutput, control: Control, reference: str, name: str) -> None:
-    from ...local_api.api_client import JOIN_TIMEOUT_S
 
     with out.busy("promoting …"):
-        answer = control.post(
-            f"/peers/{quote(reference, safe='')}/promote", timeout_s=JOIN_TIMEOUT_S
-        )
-    out.print_result(answer, f"{name} can invite devices and renew memberships now.")
+        answer = routes.PROMOTE_PEER.call(control, reference)
+    out.print_result(
+        unwrap_response(answer), f"{name} can invite devices and renew memberships now."
+    )

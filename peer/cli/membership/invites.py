@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import time
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response
 from ...terminal.output import CommandOutput, format_time, get_output
 from ...text.formatting import format_duration, plural
 from ..duration_option import DurationOption
@@ -16,6 +17,7 @@ from .inviters import offer_second_inviter
 
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
+    from ...web.routes.invites import Invited
 
 CREATION_OPTIONS = ("ttl", "devices", "may_invite", "confirm", "has_code")
 
@@ -102,10 +104,10 @@ def invite(
         request["confirm"] = True
     if devices > 1:
         request["devices"] = devices
-    response = control.post("/invites", request)
-    command = f"chinwag {'join' if devices == 1 else 'setup'} {response['link']}"
+    response = routes.NEW_INVITE.call(control, body=request)
+    command = f"chinwag {'join' if devices == 1 else 'setup'} {response.link}"
     if has_code or (has_code is None and out.is_terminal):
-        code = _render_qr_code(out, response["link"])
+        code = _render_qr_code(out, response.link)
     else:
         code = []
     lines = [
@@ -114,56 +116,56 @@ def invite(
         f"  {command}",
         "",
     ]
-    out.print_result(response | {"command": command}, *lines, *code)
+    out.print_result(unwrap_response(response) | {"command": command}, *lines, *code)
     out.print_info(*describe_invite(response, devices))
     if confirm:
         out.next("chinwag admit", "once it has joined, to compare the words on both screens")
 
 
-def describe_invite(response: dict[str, Any], devices: int) -> list[str]:
+def describe_invite(response: Invited, devices: int) -> list[str]:
     """State how often, how long and where a new invite can be used."""
-    where = f"on a network that reaches {' or '.join(response['addresses'])}"
-    if all(address.startswith("127.") for address in response["addresses"]):
+    where = f"on a network that reaches {' or '.join(response.addresses)}"
+    if all(address.startswith("127.") for address in response.addresses):
         where = (
             "on this computer only, because no network interface is in use (see: chinwag doctor)"
         )
     uses = "once" if devices == 1 else f"by {devices} devices"
-    duration = format_duration(response["expires"] - time.time())
+    duration = format_duration(response.expires - time.time())
     lines = [
-        f"It can be used {uses}, for {duration} (until {format_time(response['expires'])}), {where}.",
+        f"It can be used {uses}, for {duration} (until {format_time(response.expires)}), {where}.",
         "Anyone with the link can join, so treat it like a password.",
     ]
     if devices > 1:
-        lines.append(f"To withdraw it: chinwag invite --withdraw {response['id']}")
+        lines.append(f"To withdraw it: chinwag invite --withdraw {response.id}")
     return lines
 
 
 def _list_invites(out: CommandOutput, control: Control) -> None:
-    response = control.get("/invites")
-    if not response["invites"]:
-        out.print_result(response, "This device has no open invite.")
+    response = routes.INVITES.call(control)
+    if not response.invites:
+        out.print_result(unwrap_response(response), "This device has no open invite.")
         return
     rows = [["id", "admits", "until"]]
-    for entry in response["invites"]:
-        if entry["devices"] is None:
+    for entry in response.invites:
+        if entry.devices is None:
             admits = "former members (recovery)"
         else:
-            admits = plural(entry["devices"], "more device")
-        if entry["may_invite"]:
+            admits = plural(entry.devices, "more device")
+        if entry.may_invite:
             admits += ", which may invite"
-        rows.append([entry["id"], admits, format_time(entry["expires"])])
-    out.print_result(response, *out.table(rows))
+        rows.append([entry.id, admits, format_time(entry.expires)])
+    out.print_result(unwrap_response(response), *out.table(rows))
     out.next("chinwag invite --withdraw ID", "to withdraw one")
 
 
 def _withdraw_invites(out: CommandOutput, control: Control, reference: str) -> None:
-    response = control.post(f"/invites/{quote(reference, safe='')}/withdraw")
-    if not response["invites"]:
-        out.print_result(response, "This device has no open invite.")
+    response = routes.WITHDRAW_INVITE.call(control, reference)
+    if not response.invites:
+        out.print_result(unwrap_response(response), "This device has no open invite.")
         return
     out.print_result(
-        response,
-        f"Withdrew {plural(len(response['invites']), 'invite')}. The devices that have joined remain members.",
+        unwrap_response(response),
+        f"Withdrew {plural(len(response.invites), 'invite')}. The devices that have joined remain members.",
     )
 
 

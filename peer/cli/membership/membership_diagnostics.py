@@ -4,9 +4,13 @@ and `doctor`.
 
 from __future__ import annotations
 
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...terminal.output import format_time
+
+if TYPE_CHECKING:
+    from ...web.responses import Status
+
 
 DOCTOR_COMMAND: Final = "chinwag doctor"
 
@@ -27,21 +31,21 @@ class MembershipProblem(NamedTuple):
     kind: str = "error"
 
 
-def find_membership_problems(status: dict[str, Any], now: float) -> list[MembershipProblem]:
+def find_membership_problems(status: Status, now: float) -> list[MembershipProblem]:
     """Return the problems in a GET /status response: a revoked membership, a cloned identity, an
     expired certificate or a warning.
     """
-    if status.get("is_revoked"):
+    if status.is_revoked:
         message = "This device's membership was revoked; it can no longer take part in tasks."
         return [
             MembershipProblem(message, REJOIN_COMMAND, "with a new invite, if that was a mistake")
         ]
     problems = []
-    if copy := status.get("copy"):
-        where = " ".join(copy["addresses"]) or "an unknown address"
-        silent = "This one" if copy["is_silent"] else "That one"
+    if copy := status.copy:
+        where = " ".join(copy.addresses) or "an unknown address"
+        silent = "This one" if copy.is_silent else "That one"
         message = (
-            f"Another device is using this device's identity: {copy['name']} at {where}, noticed {format_time(copy['at'], now)}. "
+            f"Another device is using this device's identity: {copy.name} at {where}, noticed {format_time(copy.at, now)}. "
             f"Was its disk copied? {silent} is suspended until this is resolved."
         )
         problems.append(
@@ -51,15 +55,16 @@ def find_membership_problems(status: dict[str, Any], now: float) -> list[Members
                 "on one of the two, with a new invite: it keeps its rows and tasks",
             )
         )
-    until = status.get("certificate_until")
+    until = status.certificate_until
     if until is not None and until <= now:
         message = (
             f"This device's membership ended at {format_time(until, now)}, if its clock is right. "
             "It is renewed on the next connection to a device that can issue invites. If all of those are lost, run: chinwag recover"
         )
         problems.append(MembershipProblem(message, DOCTOR_COMMAND, "compares the clock"))
-    for warning in status.get("membership", {}).get("warnings", ()):
+    warnings = status.membership.warnings if status.membership else None
+    for warning in warnings or ():
         problems.append(
-            MembershipProblem(warning["message"], warning["next"], warning["hint"], warning["kind"])
+            MembershipProblem(warning.message, warning.next, warning.hint, warning.kind)
         )
     return problems

@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response
 from ...terminal.output import CommandOutput, format_time, get_output
 from ...terminal.short_form import format_request
 from ..duration_option import DurationOption
@@ -27,6 +29,7 @@ from .inviter_consent import (
 
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
+    from ...web.responses.standing_grants import StandingGrantSummary
 
 KEPT: Final = "its id, datasets, consent, ledgers, privacy budgets and models"
 
@@ -105,16 +108,15 @@ def recover(
 
 
 def _create_link(out: CommandOutput, control: Control, ttl: int | None, is_sure: bool) -> None:
-    from ...local_api.api_client import JOIN_TIMEOUT_S
 
-    status = control.get("/status")
+    status = routes.STATUS.call(control)
     request: dict[str, Any] = {} if ttl is None else {"ttl_s": ttl}
-    if not status["membership"]["is_founder"] and not status["is_revoked"]:
+    if not status.membership.is_founder and not status.is_revoked:
         out.print_info(
             f"This device becomes the network's founder, and keeps {KEPT}.",
             "Do this on one device only. It cannot connect to another member until that one has followed its link.",
         )
-        connected = [member["name"] for member in status["members"] if member["may_invite"]]
+        connected = [member.name for member in status.members if member.may_invite]
         if connected:
             out.print_info(
                 f"{out.bad('warning')}: {connected[0]} is connected and still renews memberships."
@@ -122,17 +124,17 @@ def _create_link(out: CommandOutput, control: Control, ttl: int | None, is_sure:
         require_consent(out, is_sure, "Make this device the founder?")
         request["replace_root"] = True
     with out.busy("recovering …"):
-        response = control.post("/recovery", request, timeout_s=JOIN_TIMEOUT_S)
-    command = f"chinwag recover {response['link']}"
+        response = routes.START_RECOVERY.call(control, body=request)
+    command = f"chinwag recover {response.link}"
     out.print_result(
-        response | {"command": command},
+        unwrap_response(response) | {"command": command},
         "This device is the network's founder. On each of the other devices run:",
         "",
         f"  {command}",
         "",
     )
     out.print_info(
-        f"The link admits only members that this device does not know to be revoked, until {format_time(response['expires'])}. "
+        f"The link admits only members that this device does not know to be revoked, until {format_time(response.expires)}. "
         "Running this command again prints a new one."
     )
     out.next(
@@ -155,67 +157,65 @@ def _follow_link(
     from protocol.membership.identity import format_short_id
 
     from ...daemon.membership_warnings import warn_of_withheld
-    from ...local_api.api_client import JOIN_TIMEOUT_S
 
     grants = []
     if grantee is not None:
         grants = _require_grants(control, grantee)
     with out.busy("recovering …"):
-        answer = control.post("/recovery/join", {"link": link}, timeout_s=JOIN_TIMEOUT_S)
-    names = {peer["id"]: peer["name"] for peer in control.get("/peers")["peers"]}
-    names[answer["peer"]] = "this device"
-    founder = names.get(answer["founder"]) or format_short_id(bytes.fromhex(answer["founder"]))
+        answer = routes.JOIN_RECOVERY.call(control, body={"link": link})
+    result = unwrap_response(answer)
+    names = {peer.id: peer.name for peer in routes.PEERS.call(control).peers}
+    names[answer.peer] = "this device"
+    founder = names.get(answer.founder) or format_short_id(bytes.fromhex(answer.founder))
     message = f"The network's founder is {founder} now. This device has kept {KEPT}."
-    is_follower = answer["founder"] != answer["peer"]
-    membership = control.get("/status")["membership"]
-    if withheld := membership.get("withheld"):
-        answer["withheld"] = withheld
+    is_follower = answer.founder != answer.peer
+    membership = routes.STATUS.call(control).membership
+    if withheld := membership.withheld:
+        result["withheld"] = withheld
         out.note(warn_of_withheld(withheld).message)
     if grantee is None:
-        former_founders = membership.get("former_founders", ())
+        former_founders = membership.former_founders or ()
         grants = [
-            grant
-            for grant in _list_active_grants(control)
-            if grant["terms"]["device"] in former_founders
+            grant for grant in _list_active_grants(control) if grant.terms.device in former_founders
         ]
-    grants = [
-        grant for grant in grants if is_follower and grant["terms"]["device"] != answer["founder"]
-    ]
+    grants = [grant for grant in grants if is_follower and grant.terms.device != answer.founder]
     next_step = ("chinwag status", "")
     if allow and is_follower:
         out.print_info(message)
-        answer["grant"] = allow_inviter(
+        granted = allow_inviter(
             out,
             control,
-            answer["founder"],
+            answer.founder,
             trees=trees,
             exact_answers=exact_answers,
             is_sure=is_sure,
         )
-        message = format_grant(answer["grant"])
+        result["grant"] = unwrap_response(granted)
+        message = format_grant(granted)
     elif grants and (grantee is not None or (out.is_terminal and not is_sure)):
         out.print_info(message)
-        answer["moved_grants"] = _move_grants(out, control, grants, answer["founder"], is_sure)
-        datasets = ", ".join(grant["terms"]["dataset_name"] for grant in answer["moved_grants"])
+        moved = _move_grants(out, control, grants, answer.founder, is_sure)
+        result["moved_grants"] = [unwrap_response(grant) for grant in moved]
+        datasets = ", ".join(grant.terms.dataset_name for grant in moved)
         if datasets:
             message = f"{founder} has standing consent for {datasets}."
         else:
             message = "No standing consent was moved."
     elif grants:
-        holder = grants[0]["terms"]["device_name"]
+        holder = grants[0].terms.device_name
         command = shlex.join(["chinwag", "recover", link, "--move-consent", holder])
         next_step = (command, f"{holder} has standing consent here; this moves it to {founder}")
-    out.print_result(answer, message)
+    out.print_result(result, message)
     out.next(*next_step)
 
 
-def _list_active_grants(control: Control) -> list[dict[str, Any]]:
+def _list_active_grants(control: Control) -> list[StandingGrantSummary]:
     return [
-        grant for grant in control.get("/standing-grants")["grants"] if grant["state"] == "active"
+        grant for grant in routes.STANDING_GRANTS.call(control).grants if grant.state == "active"
     ]
 
 
-def _require_grants(control: Control, reference: str) -> list[dict[str, Any]]:
+def _require_grants(control: Control, reference: str) -> list[StandingGrantSummary]:
     """Return the active standing grants of a device, given its name, id or short id. Raises
     ControlError unless one device matches.
     """
@@ -225,11 +225,11 @@ def _require_grants(control: Control, reference: str) -> list[dict[str, Any]]:
 
     grants = []
     for grant in _list_active_grants(control):
-        device = grant["terms"]["device"]
+        device = grant.terms.device
         if reference in (
             device,
             format_short_id(bytes.fromhex(device)),
-            grant["terms"]["device_name"],
+            grant.terms.device_name,
         ):
             grants.append(grant)
     if not grants:
@@ -238,7 +238,7 @@ def _require_grants(control: Control, reference: str) -> list[dict[str, Any]]:
             "chinwag grants",
             Exit.USAGE,
         )
-    if len({grant["terms"]["device"] for grant in grants}) > 1:
+    if len({grant.terms.device for grant in grants}) > 1:
         raise ControlError(
             f"Several devices are called {reference!r}; name one by its id.",
             "chinwag peers",
@@ -248,28 +248,36 @@ def _require_grants(control: Control, reference: str) -> list[dict[str, Any]]:
 
 
 def _move_grants(
-    out: CommandOutput, control: Control, grants: list[dict[str, Any]], founder: str, is_sure: bool
-) -> list[dict[str, Any]]:
+    out: CommandOutput,
+    control: Control,
+    grants: list[StandingGrantSummary],
+    founder: str,
+    is_sure: bool,
+) -> list[StandingGrantSummary]:
     """Show the terms of each standing grant, move those that the owner confirms to the device
     `founder`, and return the new grants.
     """
-    from ...local_api.api_client import READ_TIMEOUT_S
 
     with out.busy("connecting …"):
         wait_for_name(control, founder)
     moved = []
     for grant in grants:
-        path = f"/standing-grants/{grant['id']}/move"
-        draft = control.post(path, {"device": founder, "dry_run": True}, READ_TIMEOUT_S)
-        terms = draft["terms"]
+        draft = routes.MOVE_STANDING_GRANT.call(
+            control, grant.id, body={"device": founder, "dry_run": True}
+        )
+        terms = draft.terms
         out.print_info(
             "",
             *format_request(
-                out, draft, dataset=terms["dataset_name"], details="chinwag grants --details"
+                out, draft.form, dataset=terms.dataset_name, details="chinwag grants --details"
             ),
             "",
         )
-        question = f"Move this standing consent from {grant['terms']['device_name']} to {terms['device_name']}?"
+        question = (
+            f"Move this standing consent from {grant.terms.device_name} to {terms.device_name}?"
+        )
         if is_sure or click.confirm(question, default=False):
-            moved.append(control.post(path, {"device": founder}, READ_TIMEOUT_S))
+            moved.append(
+                routes.MOVE_STANDING_GRANT.call(control, grant.id, body={"device": founder})
+            )
     return moved

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response
 from ...client.sources import is_empty_feed, is_feed_table
 from ...terminal.output import CommandOutput, get_output
 from ..datasets.options import select_sheet, sheet_option
@@ -189,21 +191,21 @@ def setup(
         del lines[0]  # It names an id that joining replaces.
     out.print_info(*lines)
     control = ensure_daemon(out, Home(out.home))
-    control.post("/reload")  # A daemon that was running already must adopt a new name.
+    routes.RELOAD.call(control)  # A daemon that was running already must adopt a new name.
     if entries:
         _save_mapping(out, control, entries)
     lines = []
     if invite is not None:
         result |= _join_once(out, control, text, invite, at)
         if result["has_joined"]:
-            lines.append(format_membership(result))
+            lines.append(format_membership(result["peer"]))
         else:
             lines.append("This device is a member of that network already.")
         lines += format_verification_words(result.get("words"))
     if is_mine:
         record_own_devices(Home(out.home))
     if (allow or is_mine) and invite is not None and invite.inviter.hex() != result["peer"]:
-        result["grant"] = allow_inviter(
+        grant = allow_inviter(
             out,
             control,
             invite.inviter.hex(),
@@ -212,7 +214,8 @@ def setup(
             is_agreed=not allow,
             **limits,
         )
-        lines.append(format_grant(result["grant"]))
+        result["grant"] = unwrap_response(grant)
+        lines.append(format_grant(grant))
     if result.get("has_joined") and name is None:
         lines += _distinguish_name(out, control, result, is_mine=is_mine, is_prompted=is_prompted)
     if not is_service and is_prompted:
@@ -234,9 +237,9 @@ def setup(
         control = ensure_daemon(out, Home(out.home))
     if devices is not None:
         request = {"ttl_s": DEFAULT_TTL_S if ttl is None else ttl, "devices": devices}
-        if is_mine and control.get("/status")["membership"]["is_founder"]:
+        if is_mine and routes.STATUS.call(control).membership.is_founder:
             request["may_invite"] = True
-        response = control.post("/invites", request)
+        response = routes.NEW_INVITE.call(control, body=request)
         flags = {
             "--mine": is_mine,
             "--allow": allow,
@@ -246,9 +249,9 @@ def setup(
         }
         flags |= {"--service": is_service, "--yes": is_sure and (allow or is_mine)}
         command = _format_command(
-            out, response["link"], [flag for flag, is_set in flags.items() if is_set]
+            out, response.link, [flag for flag, is_set in flags.items() if is_set]
         )
-        result |= {"invite": response, "command": command}
+        result |= {"invite": unwrap_response(response), "command": command}
         lines += [
             "On each of the other devices run:",
             "",
@@ -313,12 +316,11 @@ def _save_mapping(out: CommandOutput, control: Control, entries: tuple[str, ...]
     accept tasks without them.
     """
     from ...home.config import Home, load_config
-    from ...local_api.api_client import READ_TIMEOUT_S
 
     mapping = dict(entry.rsplit("=", 1) for entry in entries)
     source = load_config(Home(out.home)).rows.source
-    result = control.post("/datasets", {"source": source, "map": mapping}, READ_TIMEOUT_S)
-    out.print_info(f"Saved the mapping {', '.join(entries)}.", *result["notes"])
+    result = routes.ADD_DATASET.call(control, body={"source": source, "map": mapping})
+    out.print_info(f"Saved the mapping {', '.join(entries)}.", *result.notes)
 
 
 def _wait_for_first_reading(out: CommandOutput, name: str) -> None:
@@ -356,22 +358,24 @@ def _join_once(
     from ...home.config import Home, load_identity
     from ...home.static_addresses import save_static_addresses
     from ...links.join_client import parse_inviter_addresses
-    from ...local_api.api_client import JOIN_TIMEOUT_S
 
     home = Home(out.home)
     identity = load_identity(home)
-    members = {peer["id"] for peer in control.get("/peers")["peers"]}
+    members = {peer.id for peer in routes.PEERS.call(control).peers}
     members |= {identity.peer.hex(), identity.certificate.invited_by.hex()}
-    if invite.inviter.hex() in members and not control.get("/status")["is_revoked"]:
+    if invite.inviter.hex() in members and not routes.STATUS.call(control).is_revoked:
         if at:
             save_static_addresses(home, map(format_address, parse_inviter_addresses(at, invite)))
-            control.post("/reload")
+            routes.RELOAD.call(control)
         return {"has_joined": False}
     request = {"link": link, "at": at} if at else {"link": link}
     with out.busy("joining …"):
-        answer = control.post("/join", request, timeout_s=JOIN_TIMEOUT_S)
+        answer = routes.JOIN.call(control, body=request)
     save_static_addresses(home, invite.addresses)
-    return answer | {"has_joined": True, "short": format_short_id(bytes.fromhex(answer["peer"]))}
+    return unwrap_response(answer) | {
+        "has_joined": True,
+        "short": format_short_id(bytes.fromhex(answer.peer)),
+    }
 
 
 def _format_command(out: CommandOutput, link: str, flags: list[str]) -> str:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from ...client import routes
 from ...terminal.output import CommandOutput
 from ..system.service import can_start_at_boot
 from ..tasks.display import require_consent
@@ -60,14 +61,14 @@ def suggest_distinct_name(control: Control) -> str | None:
     """
     deadline = time.monotonic() + NAMES_TIMEOUT_S
     while True:
-        names = [peer["own_name"] for peer in control.get("/peers")["peers"]]
+        names = [peer.own_name for peer in routes.PEERS.call(control).peers]
         if (names and all(names)) or time.monotonic() > deadline:
             break
         time.sleep(0.1)
-    status = control.get("/status")
-    if status["name"] not in names:
+    status = routes.STATUS.call(control)
+    if status.name not in names:
         return None
-    return f"{status['name'][:MAX_BASE_NAME_CHARACTERS]}-{status['short'][:4].lower()}"
+    return f"{status.name[:MAX_BASE_NAME_CHARACTERS]}-{status.short[:4].lower()}"
 
 
 def rename_device(out: CommandOutput, control: Control, suggestion: str, *, asks: bool) -> str:
@@ -80,7 +81,7 @@ def rename_device(out: CommandOutput, control: Control, suggestion: str, *, asks
             question = "Another device has this one's name. What should this one be called?"
             name = click.prompt(question, default=suggestion, err=True)
         try:
-            control.post("/name", {"name": name})
+            routes.RENAME_DEVICE.call(control, body={"name": name})
         except ControlError as error:
             if not asks or error.exit != Exit.USAGE:
                 raise

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ...client.responses import view_response
+from ...client.responses import unwrap_response, view_response
 from ...terminal.output import get_output
 from ...text.formatting import plural
 from ..datasets.options import sheet_option
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from protocol.cards.tasks import Task
 
     from ...learning.forecasting.regression import FleetModel
-    from ...learning.forecasting.report import ForecastReport, ForecastSummary
+    from ...learning.forecasting.report import ForecastReport
 
 MAX_LISTED_EVENTS: Final = 5
 
@@ -88,30 +88,37 @@ def forecast(
 
     report = None
     if exported is not None:
-        report = _to_json(_forecast_with_file(out.home, exported, str(file), sheet))
+        report = _view_report(_forecast_with_file(out.home, exported, str(file), sheet))
     elif file is None:
         report = fetch_forecast(out.home, task)
     if report is None:
-        report = _to_json(_forecast_with_task(out.home, task, file, sheet))
-    for each in (report, *report.get("series", ())):
-        del each["recent"]
+        report = _view_report(_forecast_with_task(out.home, task, file, sheet))
+
     if target == "-" and sys.stdout.isatty() and not out.is_json:
         _show_report(report, has_details=has_details)
     else:
         _print_report(report, target)
 
 
-def _to_json(report: ForecastReport) -> dict[str, Any]:
+def _view_report(report: ForecastReport) -> ForecastReport:
+    """Return a report that was computed here in the form in which the daemon's arrives."""
     import msgspec
 
-    values: dict[str, Any] = msgspec.to_builtins(report.as_of(time.time()))
-    return values
+    view: ForecastReport = view_response(msgspec.to_builtins(report.as_of(time.time())))
+    return view
 
 
-def _show_report(values: dict[str, Any], *, has_details: bool) -> None:
+def _build_result(report: ForecastReport) -> dict[str, Any]:
+    """Return a report for --json, without the recent readings that only the page draws."""
+    fields = unwrap_response(report)
+    for each in (fields, *fields.get("series", ())):
+        del each["recent"]
+    return fields
+
+
+def _show_report(report: ForecastReport, *, has_details: bool) -> None:
     """Print a report for a reader, beginning with its answer."""
     out = get_output()
-    report: ForecastReport = view_response(values)
     summary = report.summary
     lines = format_answers(summary)
     lines += format_warnings(out, report.task, summary)
@@ -119,19 +126,18 @@ def _show_report(values: dict[str, Any], *, has_details: bool) -> None:
         lines[0] = out.strong(lines[0])
         lines += ["", *format_step_table(summary, report.steps)]
     if has_details:
-        lines += ["", *_list_details(values)]
+        lines += ["", *_list_details(report)]
     elif report.notes:
         lines += ["", *report.notes]
-    out.print_result(values, *lines)
+    out.print_result(_build_result(report), *lines)
     if not has_details:
         command = out.settings.extend_command("--details")
         out.next(command, "or add -o FILE for every value")
 
 
-def _list_details(values: dict[str, Any]) -> list[str]:
+def _list_details(report: ForecastReport) -> list[str]:
     """Describe how the log was read, the method with its errors, and the unusual readings."""
-    report: ForecastReport = view_response(values)
-    lines = [*report.notes, *describe_forecast(values["summary"])]
+    lines = [*report.notes, *describe_forecast(report.summary)]
     for each in report.summary.series or [report.summary]:
         lines += [
             f"{each.column} was unusual: {describe_event(event, each.answer.unit)}"
@@ -140,28 +146,28 @@ def _list_details(values: dict[str, Any]) -> list[str]:
     return lines
 
 
-def _print_report(report: dict[str, Any], target: str) -> None:
+def _print_report(report: ForecastReport, target: str) -> None:
     out = get_output()
-    steps = report["steps"]
-    if report.get("series"):
+    steps = [unwrap_response(step) for step in report.steps]
+    if report.series:
         steps = [
-            step | {"series": each["summary"]["column"]}
-            for each in report["series"]
-            for step in each["steps"]
+            unwrap_response(step) | {"series": each.summary.column}
+            for each in report.series
+            for step in each.steps
         ]
     if target != "-" or not out.is_json:
         _write_steps(steps, target)
     if target == "-":
-        out.print_result(report)
+        out.print_result(_build_result(report))
     else:
         out.print_result(
-            report | {"out": str(Path(target).absolute())},
+            _build_result(report) | {"out": str(Path(target).absolute())},
             f"{plural(len(steps), 'step')} forecast into {target}",
         )
     if out.is_json:
         return
-    summary: ForecastSummary = view_response(report["summary"])
-    warnings = format_warnings(out, report["task"], summary)
+    summary = report.summary
+    warnings = format_warnings(out, report.task, summary)
     for line in (*format_answers(summary), *warnings, *_list_details(report)):
         out.note(line)
     if steps[0]["low"] is None:

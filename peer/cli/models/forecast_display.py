@@ -5,8 +5,7 @@ as JSON values.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from protocol.cards.forecasts import DAY_S, format_span
 
@@ -14,6 +13,8 @@ from ...text.formatting import plural
 
 if TYPE_CHECKING:
     from protocol.cards.tasks import Task
+
+    from ...learning.forecasting.report import ForecastSummary, SeriesSummary
 
 
 def reject_forecast(task: Task) -> None:
@@ -25,71 +26,75 @@ def reject_forecast(task: Task) -> None:
         raise ControlError(problem, shlex.join(["chinwag", "forecast", task.name]), Exit.USAGE)
 
 
-def format_errors(summary: Mapping[str, Any]) -> str:
+def format_errors(summary: ForecastSummary) -> str:
     """Format the mean absolute errors of the mixture, the model and the naive forecasts."""
-    if summary.get("series"):
-        return _format_relative_error(summary["series"])
-    errors = summary["errors"]
+    if summary.series:
+        return _format_relative_error(summary.series)
+    return _format_series_errors(summary)
+
+
+def _format_series_errors(summary: SeriesSummary) -> str:
+    errors = summary.errors
     if not errors:
         return "no score yet"
-    cycle = "previous week" if summary["step_s"] == DAY_S else "previous day"
+    cycle = "previous week" if summary.step_s == DAY_S else "previous day"
     labels = {
         "mixture": "mixture",
         "model": "model",
         "last_value": "last value",
         "previous_cycle": cycle,
     }
-    unit = f" in {summary['unit']}" if summary["unit"] else ""
+    unit = f" in {summary.unit}" if summary.unit else ""
     return f"mean error{unit}: " + ", ".join(
         f"{label} {errors[method]:,.4g}" for method, label in labels.items() if method in errors
     )
 
 
-def _format_relative_error(series: list[Mapping[str, Any]]) -> str:
+def _format_relative_error(series: list[SeriesSummary]) -> str:
     """Compare the served forecasts with the naive ones. The errors themselves cannot be averaged,
     because their units differ.
     """
     ratios = []
     for each in series:
-        errors = each["errors"]
+        errors = each.errors
         naive_error = min(errors.get("last_value", 0.0), errors.get("previous_cycle", 0.0))
-        if naive_error and each["method"] in errors:
-            ratios.append(errors[each["method"]] / naive_error)
+        if naive_error and each.method in errors:
+            ratios.append(errors[each.method] / naive_error)
     if not ratios:
         return f"{len(series):,} series, no score yet"
     return f"{len(series):,} series, with {sum(ratios) / len(ratios):.2f} times the error of the better naive forecast on average"
 
 
-def describe_forecast(summary: Mapping[str, Any]) -> list[str]:
+def describe_forecast(summary: ForecastSummary) -> list[str]:
     """Return the served method and the scores."""
-    if summary.get("series"):
+    if summary.series:
         return [
-            f"{each['column']}: serves the {each['method'].replace('_', ' ')}; {format_errors(each)}"
-            for each in summary["series"]
+            f"{each.column}: serves the {each.method.replace('_', ' ')}; {_format_series_errors(each)}"
+            for each in summary.series
         ]
-    lines = [summary["explanation"]]
-    if summary["errors"]:
+    lines = [summary.explanation]
+    if summary.errors:
         lines.append(f"{format_errors(summary)} ({describe_scoring(summary)})")
-    if summary["is_counter"]:
+    if summary.is_counter:
         lines.append(
-            f"The values are the increase of {summary['column']} in the {format_span(summary['step_s'])} up to each time."
+            f"The values are the increase of {summary.column} in the {format_span(summary.step_s)} up to each time."
         )
-    elif summary.get("is_amount"):
+    elif summary.is_amount:
         lines.append(
-            f"The values are the sum of {summary['column']} in the {format_span(summary['step_s'])} from each time."
+            f"The values are the sum of {summary.column} in the {format_span(summary.step_s)} from each time."
         )
     return lines
 
 
-def describe_scoring(summary: Mapping[str, Any]) -> str:
+def describe_scoring(summary: SeriesSummary) -> str:
     """Say on which readings the errors were measured."""
-    horizon = format_span(summary["step_s"] * summary["horizon"])
-    return f"up to {horizon} ahead, on the latest {plural(summary['scored_steps'], 'step')}, which are held out from training"
+    horizon = format_span(summary.step_s * summary.horizon)
+    return f"up to {horizon} ahead, on the latest {plural(summary.scored_steps, 'step')}, which are held out from training"
 
 
-def offer_mixture(name: str, summary: Mapping[str, Any]) -> list[str]:
+def offer_mixture(name: str, summary: SeriesSummary) -> list[str]:
     """Return the advice to switch the task `name` to the mixture, unless it serves that already."""
-    if summary["method"] == "mixture":
+    if summary.method == "mixture":
         return []
     command = shlex.join(["chinwag", "model", "use", name, "mixture"])
     return [

@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import shlex
 import time
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
-from ...local_api.api_client import Control, ControlError, Exit, quote_segment
+from ...client import routes
+from ...client.responses import unwrap_response, view_response
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
+
+if TYPE_CHECKING:
+    from ...web.responses import GrantTold, Published
+
 
 DELIVERY_TIMEOUT_S: Final = 6.0
 """Seconds for the daemon to connect, publish and read its first message back."""
@@ -50,17 +56,16 @@ def publish(
     control = Control.of(out.home)
     if task is None:
         _print_publications(
-            out, control.get("/grants")["grants"], control.get("/status")["published"]
+            out, routes.GRANTS.call(control).grants, routes.STATUS.call(control).published
         )
         return
     if (before := fetch_grant(control, task)) is None:
         raise ControlError(
             f"This device takes part in no task {task}.", "chinwag task list", Exit.USAGE
         )
-    card: dict[str, Any] = next(
-        (card for card in control.get("/tasks")["tasks"] if card["id"] == before["id"]), {}
-    )
-    is_forecast = "forecast" in card
+    cards = routes.TASKS.call(control).tasks
+    card = next((card for card in cards if card.id == before.id), None)
+    is_forecast = bool(card and card.forecast)
     if is_forecast and listen:
         raise ControlError(
             "A forecast continues this device's own log, so it answers no rows.",
@@ -71,8 +76,8 @@ def publish(
         url = parse_broker_url(broker).url if broker else None
     except BadUrl as error:
         raise ControlError(error.why, "chinwag relay", Exit.USAGE) from None
-    status = control.get("/status")
-    brokers = [entry["url"] for entry in status["relays"]]
+    status = routes.STATUS.call(control)
+    brokers = [entry.url for entry in status.relays]
     if not stop and not brokers:
         raise ControlError("No broker is used yet.", EXAMPLE, Exit.REFUSED)
     if url is not None and url not in brokers:
@@ -87,39 +92,38 @@ def publish(
             f"chinwag publish {shlex.quote(task)} --broker {shlex.quote(brokers[0])}",
             Exit.USAGE,
         )
-    level = before["name"].replace("+", "_").replace("#", "_")  # MQTT reserves these as wildcards.
-    topic = (
-        topic or (before["publish"] or {}).get("topic") or f"chinwag/{level}/{status['peer'][:8]}"
-    )
+    level = before.name.replace("+", "_").replace("#", "_")  # MQTT reserves these as wildcards.
+    if not topic and before.publish:
+        topic = before.publish.topic
+    topic = topic or f"chinwag/{level}/{status.peer[:8]}"
     publisher = {"broker": url or brokers[0] if brokers else "", "topic": topic, "is_asked": listen}
-    control.post(
-        f"/tasks/{quote_segment(task)}/grant",
-        extract_terms(before) | {"publish": None if stop else publisher},
+    routes.SET_GRANT.call(
+        control, task, body=extract_terms(before) | {"publish": None if stop else publisher}
     )
     if stop:
-        if any(entry["task"] == before["name"] for entry in control.get("/status")["published"]):
+        if any(entry.task == before.name for entry in routes.STATUS.call(control).published):
             problem = "Publishing has stopped, but the last messages are still on the broker. They are deleted as soon as it answers."
             raise ControlError(problem, "chinwag publish", Exit.UNREACHABLE)
         out.print_result(
-            {"task": before["name"], "publish": None}, f"Stopped publishing for {before['name']}."
+            {"task": before.name, "publish": None}, f"Stopped publishing for {before.name}."
         )
         return
-    if (warning := _wait_for_delivery(control, before["name"])) is not None:
+    if (warning := _wait_for_delivery(control, before.name)) is not None:
         out.note(f"warning: {warning}")
     where = f"{publisher['topic']} at {publisher['broker']}"
     if listen:
         what = f"for rows that arrive under {publisher['topic']}/rows"
     else:
         what = "for the newest row of your file"
-    message = f"Publishing {before['name']} predictions {what} to {where}. Anyone with access to the broker can read them."
-    if card.get("definitions", {}).get("where") and not listen:
+    message = f"Publishing {before.name} predictions {what} to {where}. Anyone with access to the broker can read them."
+    if card and card.definitions and card.definitions.where and not listen:
         message += " This also covers rows that the task's --where excludes, and a prediction can reveal a row's values."
     if is_forecast:
         message = (
-            f"Publishing the forecast of {before['name']}, and whether the latest reading is unusual, to {where}. Anyone with access to "
+            f"Publishing the forecast of {before.name}, and whether the latest reading is unusual, to {where}. Anyone with access to "
             "the broker can read them, and a forecast reveals the recent readings."
         )
-    out.print_result({"task": before["name"], "publish": publisher}, message)
+    out.print_result({"task": before.name, "publish": publisher}, message)
     out.next("chinwag publish", "to check the connection")
 
 
@@ -129,39 +133,43 @@ def _wait_for_delivery(control: Control, task: str) -> str | None:
     """
     deadline = time.monotonic() + DELIVERY_TIMEOUT_S
     while True:
-        entry: dict[str, Any] = next(
-            (entry for entry in control.get("/status")["published"] if entry["task"] == task), {}
-        )
-        if entry.get("is_confirmed", True) or entry["trouble"] or time.monotonic() > deadline:
-            return entry.get("trouble")
+        published = routes.STATUS.call(control).published
+        entry = next((entry for entry in published if entry.task == task), None)
+        if entry is None:
+            return None
+        is_awaited = entry.is_confirmed is False  # An older daemon does not send the field.
+        if not is_awaited or entry.trouble or time.monotonic() > deadline:
+            return entry.trouble
         time.sleep(0.2)
 
 
 def _print_publications(
-    out: CommandOutput, grants: list[dict[str, Any]], statuses: list[dict[str, Any]]
+    out: CommandOutput, grants: list[GrantTold], statuses: list[Published]
 ) -> None:
-    by_task = {entry["task"]: entry for entry in statuses if not entry.get("is_stopping")}
-    publications = [
-        by_task.get(
-            grant["name"], {"task": grant["name"], **grant["publish"], "is_connected": False}
-        )
-        for grant in grants
-        if grant["publish"]
-    ]
-    publications += [entry for entry in statuses if entry.get("is_stopping")]
+    by_task = {entry.task: entry for entry in statuses if not entry.is_stopping}
+    publications: list[Published] = []
+    for grant in grants:
+        if grant.publish:
+            unreached = {
+                "task": grant.name,
+                **unwrap_response(grant.publish),
+                "is_connected": False,
+            }
+            publications.append(by_task.get(grant.name) or view_response(unreached))
+    publications += [entry for entry in statuses if entry.is_stopping]
     if not publications:
         out.print_result({"published": []}, "Nothing is published.")
         out.next("chinwag publish TASK", "to let Home Assistant show what its model predicts")
         return
     lines = []
     for entry in publications:
-        error = entry.get("trouble") or (
-            "still trying" if entry["task"] in by_task else "this device no longer uses that broker"
+        error = entry.trouble or (
+            "still trying" if entry.task in by_task else "this device no longer uses that broker"
         )
         state = (
-            out.good("connected") if entry["is_connected"] else f"{out.bad('not reached')}: {error}"
+            out.good("connected") if entry.is_connected else f"{out.bad('not reached')}: {error}"
         )
-        lines.append(f"{entry['task']}  {entry['topic']} at {entry['broker']}  {state}")
-        if entry["is_connected"] and entry.get("trouble"):
-            lines.append(f"  {entry['trouble']}")
-    out.print_result({"published": publications}, *lines)
+        lines.append(f"{entry.task}  {entry.topic} at {entry.broker}  {state}")
+        if entry.is_connected and entry.trouble:
+            lines.append(f"  {entry.trouble}")
+    out.print_result({"published": [unwrap_response(entry) for entry in publications]}, *lines)

@@ -9,6 +9,7 @@ from pathlib import Path
 from protocol.membership.identity import PeerId, format_short_id
 from protocol.membership.peer_records import open_record
 
+from ...client import routes
 from ...client.models import StoredModel
 from ...home.config import Home, load_config, load_identity
 from ...local_api.api_client import Control, ControlError
@@ -25,8 +26,8 @@ def load_device_names(home: Path, stored: StoredModel) -> dict[bytes, str]:
         peer, record = open_record(card)
         names[peer] = stored.saved.names.get(peer, record.name)
     with suppress(ControlError):
-        for member in Control.of(home).get("/status", timeout_s=2.0).get("members", ()):
-            names[bytes.fromhex(member["id"])] = member["name"]
+        for member in routes.STATUS.call(Control.of(home), timeout_s=2.0).members or ():
+            names[bytes.fromhex(member.id)] = member.name
     names[load_identity(Home(home)).peer] = load_config(Home(home)).peer.name
     return names
 

@@ -4,14 +4,18 @@ held-out rows.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
-from ...client.responses import view_response
+from ...client import routes
+from ...client.responses import unwrap_response
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
 from ..tasks.status import format_evaluation
+
+if TYPE_CHECKING:
+    from ...web.responses import Evaluation, TaskStatus
 
 
 @click.command(cls=Command, short_help="Show the model's score across all devices.")
@@ -26,13 +30,13 @@ def scores(task: str | None) -> None:
     from ...local_api.api_client import Control, ControlError, Exit
 
     out = get_output()
-    tasks = Control.of(out.home).get("/status")["tasks"]
+    tasks = routes.STATUS.call(Control.of(out.home)).tasks
     matches = [
         t
         for t in tasks
         if task is None
-        or task in (t["name"], t["id"])
-        or (len(task) >= 6 and t["id"].startswith(task.lower()))
+        or task in (t.name, t.id)
+        or (len(task) >= 6 and t.id.startswith(task.lower()))
     ]
     if not matches:
         raise ControlError(
@@ -40,31 +44,29 @@ def scores(task: str | None) -> None:
             "chinwag task list",
             Exit.USAGE,
         )
-    evaluations = {t["name"]: t["evaluation"] for t in matches}
+    evaluations = {t.name: t.evaluation and unwrap_response(t.evaluation) for t in matches}
     if not any(evaluations.values()):
         message = "There is no network-wide score yet. It requires a task created with --evaluate and a few exchanges."
-        raise ControlError(message, "chinwag task show " + matches[0]["name"], Exit.FAILED)
-    lines = [line for t in matches if t["evaluation"] for line in _format_scores(out, t)]
+        raise ControlError(message, "chinwag task show " + matches[0].name, Exit.FAILED)
+    lines = [line for t in matches if t.evaluation for line in _format_scores(out, t, t.evaluation)]
     out.print_result(evaluations, *lines)
 
 
-def _format_scores(out: CommandOutput, task: dict[str, Any]) -> list[str]:
-    evaluation = task["evaluation"]
-    devices = f"{round(evaluation['devices']):,}" if evaluation["devices"] else "several"
-    lines = [
-        f"{out.strong(task['name'])}  {devices} devices: {format_evaluation(view_response(task), view_response(evaluation))}"
-    ]
-    if "recall" not in evaluation:
+def _format_scores(out: CommandOutput, task: TaskStatus, evaluation: Evaluation) -> list[str]:
+    devices = f"{round(evaluation.devices):,}" if evaluation.devices else "several"
+    lines = [f"{out.strong(task.name)}  {devices} devices: {format_evaluation(task, evaluation)}"]
+    if not evaluation.recall:
         return lines
-    table = [["class", "recall", *(["confused with"] if "confusion" in evaluation else [])]]
-    labels = list(evaluation["recall"])
-    for k, (label, recall) in enumerate(evaluation["recall"].items()):
+    table = [["class", "recall", *(["confused with"] if evaluation.confusion else [])]]
+    labels = list(evaluation.recall)
+    for k, (label, recall) in enumerate(evaluation.recall.items()):
         row = [label, f"{100 * recall:.0f} %" if recall is not None else "–"]
-        if "confusion" in evaluation:
-            row.append(_format_confusions(labels, evaluation["confusion"][k], k))
+        if evaluation.confusion:
+            row.append(_format_confusions(labels, evaluation.confusion[k], k))
         table.append(row)
     lines += ["  " + line for line in out.table(table)]
-    error = evaluation["calibration"]["error"]
+    assert evaluation.calibration
+    error = evaluation.calibration.error
     lines.append(f"  mean calibration error: {100 * error:.1f} percentage points")
     return lines
 

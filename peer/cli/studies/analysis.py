@@ -8,6 +8,8 @@ from typing import Any, Final
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response
 from ...terminal.output import get_output
 from ...text.formatting import plural
 from ..root_command import Command
@@ -102,12 +104,13 @@ def report(name: str | None, path: Path | None, is_rounded: bool) -> None:
 
     out = get_output()
     client = connect(out, name)
-    summary = client.get()
+    summary = routes.STUDY.call(client.control, client.reference)
     entries = client.fetch_answers()
     if path is None:
-        path = Path(re.sub(r"[^\w-]+", "-", summary["name"]).lstrip("-") + "-report.html")
+        path = Path(re.sub(r"[^\w-]+", "-", summary.name).lstrip("-") + "-report.html")
+    report = render_report(unwrap_response(summary), entries, is_rounded=is_rounded)
     try:
-        path.write_text(render_report(summary, entries, is_rounded=is_rounded), encoding="utf-8")
+        path.write_text(report, encoding="utf-8")
     except OSError as error:
         raise click.ClickException(f"Cannot write {path}: {error.strerror}.") from None
     count = sum(
@@ -117,7 +120,7 @@ def report(name: str | None, path: Path | None, is_rounded: bool) -> None:
     out.print_result(
         {"path": str(path), "answers": count}, f"Wrote {path} with {plural(count, 'answer')}."
     )
-    if not is_rounded and summary["epsilon"] is None:
+    if not is_rounded and summary.epsilon is None:
         out.print_info(
             "Its figures are exact. Before it leaves the study's members, write it again with --round."
         )

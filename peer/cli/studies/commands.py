@@ -6,10 +6,12 @@ import os
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from ...client import routes
+from ...client.responses import has_field, unwrap_response, view_response
 from ...client.sources import resolve_storable_source
 from ...terminal.output import CommandOutput, align_columns, format_time, get_output
 from ...terminal.short_form import format_request
@@ -21,6 +23,7 @@ from ..root_command import Group
 from .analysis import ANALYSIS_COMMANDS
 from .display import (
     connect,
+    fetch_study,
     format_budget,
     format_columns,
     format_terms,
@@ -31,6 +34,11 @@ from .display import (
 )
 from .plans import PLAN_COMMANDS, PLAN_FILE, apply_plan_terms
 from .spellings import ask_for_meanings, format_unmatched, suggest_mapping
+
+if TYPE_CHECKING:
+    from ...web.routes.studies import StudyCheck
+    from ...web.routes.study_schemas import StudyProposal, StudySummary
+
 
 Pairs = tuple[tuple[str, str], ...]
 
@@ -169,7 +177,7 @@ def new(
     """Create the study NAME, offer it to every device, and contribute this device's rows."""
     from ...home.config import Home
     from ...home.default_updates import ENVIRONMENT_VARIABLE, load_default_updates
-    from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError
+    from ...local_api.api_client import Control, ControlError
     from ..tasks.display import require_consent
 
     out = get_output()
@@ -196,31 +204,32 @@ def new(
     if "updates" not in terms and os.environ.get(ENVIRONMENT_VARIABLE):
         # The daemon applies its own default, but it does not see this command's environment.
         body["default_updates"] = load_default_updates(Home(out.home))
-    proposal = control.post("/studies", body | {"dry_run": True}, READ_TIMEOUT_S)
+    proposal = routes.NEW_STUDY.call(control, body=body | {"dry_run": True})
     out.print_info(*format_columns(proposal))
-    for note in proposal.get("notes", ()):
+    for note in proposal.notes or ():
         out.note(note)
-    out.print_info("", *_format_request(out, proposal, body["source"], is_own=True))
+    out.print_info("", *_format_request(out, proposal, body["source"], {}, is_own=True))
     require_consent(
         out,
         is_sure,
         "Create this study?" if no_contribute else "Create this study and contribute your rows?",
     )
-    client = connect(out, control.post("/studies", body, READ_TIMEOUT_S)["id"])
+    study_id = routes.NEW_STUDY.call(control, body=body).id
+    n_rows = 0
     try:
-        result = (
-            client.get() if no_contribute else client.post("/accept", {"source": body["source"]})
-        )
+        if no_contribute:
+            result = routes.STUDY.call(control, study_id)
+        else:
+            result = routes.ACCEPT_STUDY.call(control, study_id, body={"source": body["source"]})
+            n_rows = result.rows
     except ControlError as error:
         raise ControlError(
             f"The study was created, but without this device's rows. {error.sentence}",
             error.next,
             error.exit,
         ) from None
-    _print_acceptance(out, result, "Created")
-    out.next(
-        shlex.join(["chinwag", "study", "start", result["name"]]), "once every site has accepted"
-    )
+    _print_acceptance(out, result, "Created", n_rows)
+    out.next(shlex.join(["chinwag", "study", "start", result.name]), "once every site has accepted")
 
 
 @study.command(short_help="Contribute this device's rows to a study.")
@@ -262,7 +271,7 @@ def accept(
 
     The dataset keeps the mapping and the units, and later tasks and studies start from them.
     """
-    from ...local_api.api_client import ControlError, Exit
+    from ...local_api.api_client import Control, ControlError, Exit
     from ...tabular.mapping.column_names import UNIT_KEY_SUFFIX
     from ..tasks.display import require_consent
     from .units import ask_for_units
@@ -270,23 +279,23 @@ def accept(
     out = get_output()
     if not all("=" in text for text in mapping):
         raise click.UsageError("--map takes THEIRS=OURS: the study's column, then this file's.")
-    offer = connect(out, name).get()
-    client = connect(out, offer["id"])
+    offer = fetch_study(out, name)
+    control = Control.of(out.home)
     entries = dict(text.rsplit("=", 1) for text in mapping)
     entries |= {column + UNIT_KEY_SUFFIX: unit for column, unit in units}
-    source = _resolve_source(out, source, sheet) or offer["source"]
-    check: dict[str, Any] = {"source": source, "notes": [], "unmatched": []}
-    if "updates" in offer:  # A daemon of release 0.3.0 cannot check a file in advance.
-        check = client.post("/check", {"source": source, "map": entries})
-    if check.get("unconfirmed_units") and out.is_terminal and not is_sure:
-        entries |= ask_for_units(out, check["unconfirmed_units"], offer["analyst"])
-        check = client.post("/check", {"source": source, "map": entries})
-    if check.get("error"):
-        raise ControlError(check["error"], check["next"], Exit.SCHEMA)
-    out.print_info(*check["notes"])
-    for unit in check.get("unconfirmed_units", ()):
-        out.note(unit["note"])
-    unmatched = check["unmatched"]
+    source = _resolve_source(out, source, sheet) or offer.source
+    check: StudyCheck = view_response({"source": source, "notes": [], "unmatched": []})
+    if has_field(offer, "updates"):  # A daemon of release 0.3.0 cannot check a file in advance.
+        check = routes.CHECK_STUDY.call(control, offer.id, body={"source": source, "map": entries})
+    if check.unconfirmed_units and out.is_terminal and not is_sure:
+        entries |= ask_for_units(out, check.unconfirmed_units, offer.analyst)
+        check = routes.CHECK_STUDY.call(control, offer.id, body={"source": source, "map": entries})
+    if check.error:
+        raise ControlError(check.error, check.next or None, Exit.SCHEMA)
+    out.print_info(*check.notes)
+    for unit in check.unconfirmed_units or ():
+        out.note(unit.note)
+    unmatched = check.unmatched
     for line in format_unmatched(unmatched):
         out.note(line)
     if unmatched and out.is_terminal and not is_sure:
@@ -295,24 +304,20 @@ def accept(
         out.note(
             f"If one is another spelling, map it before the study starts or is refreshed: {suggest_mapping(out, unmatched)}"
         )
-    if offer.get("has_plan"):
+    if offer.has_plan:
         out.print_info(
-            f"To read the analyst's plan first: {shlex.join(['chinwag', 'study', 'plan', offer['name']])}",
+            f"To read the analyst's plan first: {shlex.join(['chinwag', 'study', 'plan', offer.name])}",
             "",
         )
-    out.print_info(
-        *_format_request(
-            out, name_own_columns(offer, check.get("map", {}) | entries), check["source"]
-        )
-    )
-    if optional and offer["optional_warning"]:
-        out.print_info(out.strong(offer["optional_warning"]))
+    own_mapping = (check.map or {}) | entries
+    out.print_info(*_format_request(out, offer, check.source, own_mapping))
+    if optional and offer.optional_warning:
+        out.print_info(out.strong(offer.optional_warning))
     require_consent(out, is_sure, "Contribute your rows to this study?")
-    result = client.post(
-        "/accept", {"source": source, "map": entries, "optional": optional, "review": review}
-    )
-    _print_acceptance(out, result, "Accepted", shown=check["notes"])
-    offer_standing_consent(out, result["id"], is_sure=is_sure)
+    body = {"source": source, "map": entries, "optional": optional, "review": review}
+    result = routes.ACCEPT_STUDY.call(control, offer.id, body=body)
+    _print_acceptance(out, result, "Accepted", result.rows, shown=check.notes)
+    offer_standing_consent(out, result.id, is_sure=is_sure)
 
 
 @study.command(short_help="Fix the cohort and freeze its rows.")
@@ -325,28 +330,28 @@ def start(name: str | None, partial: bool, timeout_s: float | None, is_sure: boo
     from ..tasks.display import require_consent
 
     out = get_output()
-    summary = connect(out, name).get()
-    if summary["state"] == "running":
+    summary = fetch_study(out, name)
+    if summary.state == "running":
         out.print_result(
-            summary,
-            f"{summary['name']} has started already. Use chinwag study refresh to include new rows or devices.",
+            unwrap_response(summary),
+            f"{summary.name} has started already. Use chinwag study refresh to include new rows or devices.",
         )
         return
     undecided = [
-        device["name"]
-        for device in summary["devices"]
-        if device["decision"] == "offered" and device["name"] != summary["analyst"]
+        device.name
+        for device in summary.devices
+        if device.decision == "offered" and device.name != summary.analyst
     ]
-    if undecided and summary.get("updates", "batched") != "batched":
+    if undecided and (summary.updates or "batched") != "batched":
         out.note(
             f"Not accepted yet on {', '.join(undecided)}. Run chinwag study refresh to include them later."
         )
-    elif undecided and summary["epsilon"] is None:
+    elif undecided and summary.epsilon is None:
         out.note(
             f"Not accepted yet on {', '.join(undecided)}. Adding a device later may need its owner to waive the release rule."
         )
         require_consent(out, is_sure or not out.is_terminal, "Start anyway?")
-    _form_cohort(out, summary["id"], partial, timeout_s, "Started")
+    _form_cohort(out, summary.id, partial, timeout_s, "Started")
 
 
 @study.command(short_help="Include changed files and new devices.")
@@ -367,20 +372,23 @@ def list_studies() -> None:
     from ...local_api.api_client import Control
 
     out = get_output()
-    response = Control.of(out.home).get("/studies")
+    response = routes.STUDIES.call(Control.of(out.home))
     rows = [
         [
-            s["name"],
-            s["analyst"],
-            s["state"],
-            DECISIONS[s["decision"]],
-            str(s["asked"]),
-            s["id"][:8],
+            s.name,
+            s.analyst,
+            s.state,
+            DECISIONS[s.decision],
+            str(s.asked),
+            s.id[:8],
         ]
-        for s in response["studies"]
+        for s in response.studies
     ]
     header = ["study", "analyst", "state", "this device", "questions", "id"]
-    out.print_result(response, *(out.table([header, *rows]) if rows else ["There are no studies."]))
+    out.print_result(
+        unwrap_response(response),
+        *(out.table([header, *rows]) if rows else ["There are no studies."]),
+    )
 
 
 @study.command(short_help="Show a study's terms, devices and budget.")
@@ -388,24 +396,24 @@ def list_studies() -> None:
 def status(name: str | None) -> None:
     """Show the terms of a study, who takes part, and what it is waiting for."""
     out = get_output()
-    summary = connect(out, name).get()
+    summary = fetch_study(out, name)
     devices = [
         [
-            f"  {d['name']}",
-            DECISIONS[d["decision"]],
-            PRESENCE[d["is_online"]],
-            "in the cohort" * d["is_in_cohort"],
+            f"  {d.name}",
+            DECISIONS[d.decision],
+            PRESENCE[d.is_online],
+            "in the cohort" * d.is_in_cohort,
         ]
-        for d in summary["devices"]
+        for d in summary.devices
     ]
     lines = [
         *format_terms(out, summary),
         "",
-        f"State: {summary['state']}. {format_budget(summary)}",
+        f"State: {summary.state}. {format_budget(summary)}",
         *align_columns(devices),
     ]
-    out.print_result(summary, *lines, *filter(None, [summary["why"]]))
-    out.next(summary["next"])
+    out.print_result(unwrap_response(summary), *lines, *filter(None, [summary.why]))
+    out.next(summary.next)
 
 
 @study.command(short_help="Show every question and answer.")
@@ -418,29 +426,33 @@ def log(name: str | None, number: int | None, answers: bool, outputs: tuple[Path
     out = get_output()
     client = connect(out, name)
     if number is not None:
-        return print_answer(out, client.wait(client.get(f"/questions/{number}"), 0), outputs)
+        answered = client.wait(client.get(f"/questions/{number}"), 0)
+        return print_answer(out, view_response(answered), outputs)
     if outputs:
         raise click.UsageError("Give the NUMBER of the question to save.")
-    entries = client.get("/questions")["questions"]
+    entries = routes.QUESTIONS.call(client.control, client.reference).questions
     if answers:
-        entries = [client.get(f"/questions/{entry['number']}") for entry in entries]
+        entries = [
+            routes.QUESTION.call(client.control, client.reference, entry.number)
+            for entry in entries
+        ]
     lines = []
     for entry in entries:
-        asked = "    –" if entry["at"] is None else format_time(entry["at"])
-        lines.append(f"{entry['number']:>3}  {asked}  {entry['state']:8}  {entry['text']}")
-        if entry["display"]:
-            table = [*align_columns(entry["display"]["table"]), entry["display"]["statistics"]]
+        asked = "    –" if entry.at is None else format_time(entry.at)
+        lines.append(f"{entry.number:>3}  {asked}  {entry.state:8}  {entry.text}")
+        if entry.display:
+            table = [*align_columns(entry.display.table), entry.display.statistics]
         else:
             table = []
-        lines += [f"     {line}" for line in (entry["error"], entry["why"], *table) if line]
-    out.print_result({"questions": entries}, *(lines or ["No questions have been asked."]))
+        lines += [f"     {line}" for line in (entry.error, entry.why, *table) if line]
+    out.print_result(
+        {"questions": [unwrap_response(entry) for entry in entries]},
+        *(lines or ["No questions have been asked."]),
+    )
     if entries and not answers:
-        out.next(
-            shlex.join(
-                ["chinwag", "study", "log", client.get()["name"], str(entries[-1]["number"])]
-            ),
-            "to see one answer",
-        )
+        study = routes.STUDY.call(client.control, client.reference)
+        command = shlex.join(["chinwag", "study", "log", study.name, str(entries[-1].number)])
+        out.next(command, "to see one answer")
 
 
 @study.command(short_help="Approve or decline held questions.")
@@ -456,24 +468,28 @@ def review(name: str | None, numbers: tuple[int, ...], decline: bool, is_sure: b
 
     out = get_output()
     client = connect(out, name)
-    summary = client.get()
-    forms = dict(zip(summary["held"], summary.get("held_forms", ()), strict=False))
-    chosen = numbers or summary["held"]
+    summary = routes.STUDY.call(client.control, client.reference)
+    forms = dict(zip(summary.held, summary.held_forms or (), strict=False))
+    chosen = numbers or summary.held
     verb = "Decline" if decline else "Approve"
     for number in chosen:
         if number in forms and not decline:
-            out.print_info(*format_request(out, {"form": forms[number]}), "")
+            out.print_info(*format_request(out, forms[number]), "")
         else:
-            out.print_info(f"{number:>3}  {client.get(f'/questions/{number}')['text']}")
+            question = routes.QUESTION.call(client.control, client.reference, number)
+            out.print_info(f"{number:>3}  {question.text}")
     require_consent(out, is_sure or not chosen, f"{verb} {plural(len(chosen), 'question')}?")
     entries = [
-        client.post(f"/questions/{number}/review", {"approve": not decline}) for number in chosen
+        routes.REVIEW_QUESTION.call(
+            client.control, client.reference, number, body={"approve": not decline}
+        )
+        for number in chosen
     ]
     if chosen:
         outcome = f"{verb}d {plural(len(chosen), 'question')}."
     else:
         outcome = "No question awaits your review."
-    out.print_result({"questions": entries}, outcome)
+    out.print_result({"questions": [unwrap_response(entry) for entry in entries]}, outcome)
 
 
 @study.command(short_help="Remove a question from the queue.")
@@ -482,9 +498,9 @@ def review(name: str | None, numbers: tuple[int, ...], decline: bool, is_sure: b
 def cancel(name: str, number: int) -> None:
     """Cancel the waiting question NUMBER of the study NAME."""
     out = get_output()
-    out.print_result(
-        connect(out, name).post(f"/questions/{number}/cancel"), f"Cancelled question {number}."
-    )
+    client = connect(out, name)
+    entry = routes.CANCEL_QUESTION.call(client.control, client.reference, number)
+    out.print_result(unwrap_response(entry), f"Cancelled question {number}.")
 
 
 @study.command(short_help="Decline or leave a study.")
@@ -498,11 +514,13 @@ def leave(name: str, is_sure: bool) -> None:
 
     out = get_output()
     require_consent(out, is_sure or not out.is_terminal, f"Leave {name}?")
-    summary = connect(out, name).post("/leave")
+    client = connect(out, name)
+    summary = routes.LEAVE_STUDY.call(client.control, client.reference)
     out.print_result(
-        summary, f"This device answers no questions of {name}. Earlier answers cannot be recalled."
+        unwrap_response(summary),
+        f"This device answers no questions of {name}. Earlier answers cannot be recalled.",
     )
-    offer_to_end_standing_consent(out, summary["analyst"], is_sure=is_sure)
+    offer_to_end_standing_consent(out, summary.analyst, is_sure=is_sure)
 
 
 @study.command(short_help="End a study on all devices.")
@@ -516,7 +534,9 @@ def close(name: str, is_sure: bool) -> None:
 
     out = get_output()
     require_consent(out, is_sure or not out.is_terminal, f"Close {name} for good?")
-    out.print_result(connect(out, name).post("/close"), f"Closed {name}.")
+    client = connect(out, name)
+    summary = routes.CLOSE_STUDY.call(client.control, client.reference)
+    out.print_result(unwrap_response(summary), f"Closed {name}.")
 
 
 for _command in (*ANALYSIS_COMMANDS, *PLAN_COMMANDS):
@@ -527,40 +547,49 @@ def _form_cohort(
     out: CommandOutput, name: str | None, partial: bool, timeout_s: float | None, verb: str
 ) -> None:
     client = connect(out, name)
-    entry = wait_for_answer(out, client, client.post("/start", {"partial": partial}), timeout_s)
-    summary, rows = client.get(), entry["answer"]["rows"]
+    entry = routes.START_STUDY.call(client.control, client.reference, body={"partial": partial})
+    entry = wait_for_answer(out, client, entry, timeout_s)
+    assert entry.answer is not None
+    rows = entry.answer.rows
+    summary = routes.STUDY.call(client.control, client.reference)
     out.print_result(
-        summary,
-        f"{verb} {summary['name']} with {', '.join(entry['devices'])}"
+        unwrap_response(summary),
+        f"{verb} {summary.name} with {', '.join(entry.devices)}"
         + (f": {rows:,} rows." if rows else "."),
     )
     out.print_info(*format_columns(summary), format_budget(summary))
-    if entry.get("outdated") or entry.get("absent"):
-        out.note(summary["why"] or f"Not included: {', '.join(entry['absent'])}.")
-    out.next(summary["next"])
+    if entry.outdated or entry.absent:
+        out.note(summary.why or f"Not included: {', '.join(entry.absent)}.")
+    out.next(summary.next)
 
 
 def _format_request(
-    out: CommandOutput, study: dict[str, Any], source: str | None, *, is_own: bool = False
+    out: CommandOutput,
+    study: StudyProposal,
+    source: str | None,
+    mapping: dict[str, str],
+    *,
+    is_own: bool = False,
 ) -> list[str]:
     """Return the lines that an owner reads before agreeing to a study. A daemon of release 0.3.0
     sends only the long terms.
     """
-    if "form" not in study:
+    if not study.form:
         return format_terms(out, study)
-    return format_request(out, study, dataset=Path(source).name if source else None, is_own=is_own)
+    form = name_own_columns(study.form, mapping)
+    return format_request(out, form, dataset=Path(source).name if source else None, is_own=is_own)
 
 
 def _print_acceptance(
-    out: CommandOutput, result: dict[str, Any], verb: str, shown: Sequence[str] = ()
+    out: CommandOutput, result: StudySummary, verb: str, n_rows: int, shown: Sequence[str] = ()
 ) -> None:
-    out.print_info("", *(note for note in result.get("notes", ()) if note not in shown))
+    out.print_info("", *(note for note in result.notes or () if note not in shown))
     out.print_result(
-        result,
-        f"{verb} {result['name']} with {plural(result.get('rows', 0), 'row')} from this device.",
+        unwrap_response(result),
+        f"{verb} {result.name} with {plural(n_rows, 'row')} from this device.",
     )
-    out.print_info(*filter(None, [result["why"]]))
-    out.next(result["next"])
+    out.print_info(*filter(None, [result.why]))
+    out.next(result.next)
 
 
 def _resolve_source(out: CommandOutput, source: str | None, sheet: str | None) -> str | None:

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Mapping
 from contextlib import nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response, view_response
 from ...terminal.output import CommandOutput, align_columns
 
 if TYPE_CHECKING:
     from ...analytics.study_api_client import StudyClient
+    from ...web.routes.study_schemas import StudyProposal, StudyQuestion, StudySummary
 
 EXPORT_SUFFIXES: Final = (".csv", ".json", ".svg")
 
@@ -58,50 +60,60 @@ def connect(out: CommandOutput, reference: str | None) -> StudyClient:
     return StudyClient.find(Control.of(out.home), reference)
 
 
+def fetch_study(out: CommandOutput, reference: str | None) -> StudySummary:
+    """Fetch the study with a name or id, or without one the only open study."""
+    client = connect(out, reference)
+    return routes.STUDY.call(client.control, client.reference)
+
+
 def wait_for_answer(
-    out: CommandOutput, client: StudyClient, entry: dict[str, Any], timeout_s: float | None
-) -> dict[str, Any]:
+    out: CommandOutput, client: StudyClient, entry: StudyQuestion, timeout_s: float | None
+) -> StudyQuestion:
     default_s = math.inf if out.is_terminal else 120.0
-    label = f"question {entry['number']}: {entry['text']}"
+    label = f"question {entry.number}: {entry.text}"
     with out.busy(label) if out.is_terminal else nullcontext():
-        return client.wait(entry, default_s if timeout_s is None else timeout_s, out.note)
+        fields = client.wait(
+            unwrap_response(entry), default_s if timeout_s is None else timeout_s, out.note
+        )
+    answered: StudyQuestion = view_response(fields)
+    return answered
 
 
-def format_terms(out: CommandOutput, study: Mapping[str, Any]) -> list[str]:
+def format_terms(out: CommandOutput, study: StudyProposal) -> list[str]:
     """Return the lines that an owner reads before joining a federated analytics study: its title,
     columns and disclosures.
     """
-    *sentences, warning = study["disclosure"]
-    title = out.strong(f"Study {study['name']}") + (f": {study['about']}" if study["about"] else "")
+    *sentences, warning = study.disclosure
+    title = out.strong(f"Study {study.name}") + (f": {study.about}" if study.about else "")
     return [title, *format_columns(study), *sentences, out.strong(warning)]
 
 
-def format_columns(study: Mapping[str, Any]) -> list[str]:
+def format_columns(study: StudyProposal) -> list[str]:
     rows = []
-    for column in study["columns"]:
-        levels, kind = column["levels"], "number" if column["is_numeric"] else "category"
+    for column in study.columns:
+        levels, kind = column.levels, "number" if column.is_numeric else "category"
         values = ", ".join(levels[:MAX_LISTED_LEVELS])
         if len(levels) > MAX_LISTED_LEVELS:
-            if column["is_numeric"]:
+            if column.is_numeric:
                 values = ""
             else:
                 values = f"{values} and {len(levels) - MAX_LISTED_LEVELS} more"
-        if not values and column["low"] is not None:
-            values = f"{column['low']:g} to {column['high']:g}"
-        if unit := column["unit"]:
+        if not values and column.low is not None:
+            values = f"{column.low:g} to {column.high:g}"
+        if unit := column.unit:
             kind = "date" if unit == "date" else f"{kind} in {unit}"
-        rows.append([f"  {column['name']}", kind, values])
+        rows.append([f"  {column.name}", kind, values])
     return align_columns(rows)
 
 
-def format_budget(study: Mapping[str, Any]) -> str:
-    questions = f"{study['asked']} of {study['questions']} questions asked"
-    if study["epsilon"] is None:
+def format_budget(study: StudySummary) -> str:
+    questions = f"{study.asked} of {study.questions} questions asked"
+    if study.epsilon is None:
         return f"{questions}."
-    return f"{questions}; epsilon {study['epsilon_spent']:.2f} of {study['epsilon']:g} spent, {study['budget_left']:.0%} of the budget left."
+    return f"{questions}; epsilon {study.epsilon_spent:.2f} of {study.epsilon:g} spent, {study.budget_left:.0%} of the budget left."
 
 
-def print_answer(out: CommandOutput, entry: dict[str, Any], outputs: tuple[Path, ...] = ()) -> None:
+def print_answer(out: CommandOutput, entry: StudyQuestion, outputs: tuple[Path, ...] = ()) -> None:
     """Print the result table and plot of a statistical query, and save the result to each path in
     `outputs` as CSV, SVG or JSON.
     """
@@ -112,27 +124,30 @@ def print_answer(out: CommandOutput, entry: dict[str, Any], outputs: tuple[Path,
     from ...analytics.queries.query_results import Answer
     from ...reports.plots import render_svg, render_text
 
-    answer, display = msgspec.convert(entry["answer"], Answer), entry["display"]
-    plot = label_plot(answer, Labels()) if display["has_plot"] else None
-    header, *rows = align_columns(display["table"])
+    fields = unwrap_response(entry)
+    answer = msgspec.convert(fields["answer"], Answer)
+    display = entry.display
+    assert display is not None
+    plot = label_plot(answer, Labels()) if display.has_plot else None
+    header, *rows = align_columns(display.table)
     lines = [out.faint(header), *rows]
-    if display["statistics"]:
-        lines += ["", display["statistics"]]
+    if display.statistics:
+        lines += ["", display.statistics]
     # The daemon of release 0.3.0 sends neither sections nor a title.
-    for section in display.get("sections", ()):
-        header, *rows = align_columns(section["table"])
-        lines += ["", section["title"], out.faint(header), *rows]
-    out.print_info(out.strong(entry.get("title", "")), out.faint(entry["text"]), "")
+    for section in display.sections or ():
+        header, *rows = align_columns(section.table)
+        lines += ["", section.title, out.faint(header), *rows]
+    out.print_info(out.strong(entry.title or ""), out.faint(entry.text), "")
     for warning in answer.warnings:
         out.note(f"Warning: {warning}")
-    out.print_result(entry, *lines)
-    out.print_info(*(["", *render_text(plot)] if plot else []), "", *display["footnotes"])
+    out.print_result(fields, *lines)
+    out.print_info(*(["", *render_text(plot)] if plot else []), "", *display.footnotes)
     for path in outputs:
         if path.suffix.lower() != ".svg":
             if path.suffix.lower() == ".csv":
                 path.write_bytes(format_csv(answer).encode("utf-8-sig"))
             else:
-                path.write_bytes(json.dumps(entry).encode())
+                path.write_bytes(json.dumps(fields).encode())
         elif plot is not None:
             path.write_bytes(render_svg(plot).encode())
         else:

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
+from ...client import routes
+from ...client.responses import unwrap_response, view_response
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ..root_command import Command
@@ -104,7 +106,11 @@ def run(
         else:
             client = connect(out, study or plan.terms.get("name"))
             target = RunningStudy(
-                client, lambda entry: wait_for_answer(out, client, entry, timeout_s), partial
+                client,
+                lambda entry: unwrap_response(
+                    wait_for_answer(out, client, view_response(entry), timeout_s)
+                ),
+                partial,
             )
         if dry_run:
             check_plan(plan, target)
@@ -183,9 +189,11 @@ def show_plan(name: str | None, from_log: bool, output: Path | None) -> None:
 
     out = get_output()
     client = connect(out, name)
-    text = client.get("/plan")["from_log" if from_log else "attached"]
+    plans = routes.STUDY_PLANS.call(client.control, client.reference)
+    text = plans.from_log if from_log else plans.attached
     if text is None:
-        command = shlex.join(["chinwag", "study", "plan", client.get()["name"], "--from-log"])
+        study = routes.STUDY.call(client.control, client.reference)
+        command = shlex.join(["chinwag", "study", "plan", study.name, "--from-log"])
         raise ControlError("The analyst attached no plan to this study.", command, Exit.USAGE)
     if output is None:
         out.print_result({"plan": text}, *text.splitlines())

@@ -8,6 +8,8 @@ from typing import Any
 
 import click
 
+from ...client import routes
+from ...client.responses import view_response
 from ...terminal.output import get_output
 from ..root_command import Group
 from .display import (
@@ -166,14 +168,9 @@ def submit_question(
     out = get_output()
     client = connect(out, study)
     fields |= {"kind": kind, "columns": columns, "asks_for_event": out.is_terminal}
-    print_answer(
-        out,
-        wait_for_answer(
-            out, client, client.submit(QuestionRequest(**fields), dry_run=dry_run), timeout_s
-        ),
-        outputs,
-    )
-    out.print_info(format_budget(client.get()))
+    entry = view_response(client.submit(QuestionRequest(**fields), dry_run=dry_run))
+    print_answer(out, wait_for_answer(out, client, entry, timeout_s), outputs)
+    out.print_info(format_budget(routes.STUDY.call(client.control, client.reference)))
 
 
 @add_question

@@ -4,48 +4,49 @@ asks what they mean.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
 from ...terminal.output import CommandOutput
 from ...text.formatting import plural
 
-Unmatched = Sequence[Mapping[str, Any]]
+if TYPE_CHECKING:
+    from ...web.routes.datasets import UnmatchedValue
 
 
-def format_unmatched(unmatched: Unmatched) -> list[str]:
+def format_unmatched(unmatched: Sequence[UnmatchedValue]) -> list[str]:
     """Return one line per column that compares this file's differing values with the study's."""
     lines = []
-    for column in dict.fromkeys(entry["column"] for entry in unmatched):
-        entries = [entry for entry in unmatched if entry["column"] == column]
-        own = ", ".join(f"{entry['value']} ({plural(entry['rows'], 'row')})" for entry in entries)
+    for column in dict.fromkeys(entry.column for entry in unmatched):
+        entries = [entry for entry in unmatched if entry.column == column]
+        own = ", ".join(f"{entry.value} ({plural(entry.rows, 'row')})" for entry in entries)
         lines.append(
-            f"{column}: this file has {own}, but the study has {', '.join(entries[0]['choices'])}."
+            f"{column}: this file has {own}, but the study has {', '.join(entries[0].choices)}."
         )
     return lines
 
 
-def ask_for_meanings(out: CommandOutput, unmatched: Unmatched) -> dict[str, str]:
+def ask_for_meanings(out: CommandOutput, unmatched: Sequence[UnmatchedValue]) -> dict[str, str]:
     """Ask which of the study's values each differing one stands for, and return the answers as
     mapping entries.
     """
     mapping = {}
     for entry in unmatched:
-        choices = entry["choices"]
+        choices = entry.choices
         numbered = "   ".join(
             f"{number}) {choice}" for number, choice in enumerate(choices, start=1)
         )
         out.note(
-            f"What does {entry['value']!r} mean in {entry['column']}?   {numbered}   0) a category of its own"
+            f"What does {entry.value!r} mean in {entry.column}?   {numbered}   0) a category of its own"
         )
         meaning = click.prompt(
             "Choose", default="0", value_proc=partial(_parse_choice, choices), err=True
         )
         if meaning:
-            mapping[f"{entry['column']}:{entry['value']}"] = meaning
+            mapping[f"{entry.column}:{entry.value}"] = meaning
     return mapping
 
 
@@ -67,7 +68,7 @@ def _parse_choice(choices: Sequence[str], answer: str) -> str:
     )
 
 
-def suggest_mapping(out: CommandOutput, unmatched: Unmatched) -> str:
+def suggest_mapping(out: CommandOutput, unmatched: Sequence[UnmatchedValue]) -> str:
     """Return the current command with a --map option for the first differing value."""
     first = unmatched[0]
-    return out.settings.extend_command("--map", f"{first['column']}:{first['value']}=VALUE")
+    return out.settings.extend_command("--map", f"{first.column}:{first.value}=VALUE")

@@ -4,37 +4,41 @@ states.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from decimal import Decimal, InvalidOperation
+from typing import TYPE_CHECKING
 
 import click
 
 from ...tabular.mapping.column_names import UNIT_KEY_SUFFIX
 from ...terminal.output import CommandOutput
 
+if TYPE_CHECKING:
+    from ...web.routes.studies import UnconfirmedUnit
+
 
 def ask_for_units(
-    out: CommandOutput, unconfirmed: Sequence[Mapping[str, str]], analyst: str
+    out: CommandOutput, unconfirmed: Sequence[UnconfirmedUnit], analyst: str
 ) -> dict[str, str]:
     """Ask for the missing side of each unit, and return the answers as mapping entries."""
     mapping = {}
     for unit in unconfirmed:
-        column = unit["column"]
-        if unit["given"]:
+        column = unit.column
+        if unit.given:
             out.note(
-                f"This file has {column} in {unit['given']}, but the study states no unit. Ask {analyst} which one it uses."
+                f"This file has {column} in {unit.given}, but the study states no unit. Ask {analyst} which one it uses."
             )
             factor = click.prompt(
                 "Multiply the values by (1 if the units are the same)",
                 value_proc=_parse_factor,
                 err=True,
             )
-            declaration = f"{unit['given']}*{factor}"
+            declaration = f"{unit.given}*{factor}"
         else:
-            out.note(f"The study has {column} in {unit['wanted']}, but this file states no unit.")
+            out.note(f"The study has {column} in {unit.wanted}, but this file states no unit.")
             declaration = click.prompt(
                 "Unit in this file (Enter if it is the same)",
-                default=unit["wanted"],
+                default=unit.wanted,
                 show_default=False,
                 err=True,
             )

@@ -11,6 +11,8 @@ from typing import Any
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response
 from ...doctor.check_result import WARNING, Check
 from ...terminal.output import CommandOutput, get_output
 from ..membership.membership_diagnostics import (
@@ -100,13 +102,14 @@ def _collect_settings(out: CommandOutput) -> tuple[dict[str, Any], list[Check]]:
         failures.append(Check("identity", False, error.sentence, error.next))
     try:
         control = Control.of(home.path)
-        status = control.get("/status", timeout_s=3.0)
-        arguments |= {"daemon": status["pid"], "port": status["port"]}
+        status = routes.STATUS.call(control, timeout_s=3.0)
+        arguments |= {"daemon": status.pid, "port": status.port}
         # The regular checks report the problems whose suggested fix is to run this command.
         problems = [
             t for t in find_membership_problems(status, time.time()) if t.next != DOCTOR_COMMAND
         ]
-        arguments["members"] = msgspec.convert(control.get("/peers", timeout_s=3.0), MemberTable)
+        peers = routes.PEERS.call(control, timeout_s=3.0)
+        arguments["members"] = msgspec.convert(unwrap_response(peers), MemberTable)
     except ControlError:
         pass  # Without the daemon, only the certificate's expiry is known.
     for problem in problems:

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 import click
 
+from ...client import routes
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
 
@@ -28,7 +29,7 @@ def open_page(no_browser: bool) -> None:
     """
     out = get_output()
     control = _ensure_daemon(out)
-    link = str(control.post("/links")["url"])
+    link = routes.NEW_PAGE_LINK.call(control).url
     is_shown = not no_browser and not out.is_json and has_display() and open_browser(link)
     tunnel = format_tunnel_command(link)
     out.print_result(

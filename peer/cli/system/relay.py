@@ -4,10 +4,12 @@ broker.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response, view_response
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ...text.user_messages import get_cause
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from ...home.mqtt_settings import BrokerSettings
+    from ...web.responses import Relay
 
 
 @click.group(
@@ -39,11 +42,12 @@ def relay(context: click.Context) -> None:
 
     out = get_output()
     try:
-        relays = Control.of(out.home).get("/status").get("relays", [])
+        relays = routes.STATUS.call(Control.of(out.home)).relays or []
     except ControlError:
-        relays = [{"url": broker.url, "is_connected": None} for broker in load_brokers(out.home)]
+        brokers = load_brokers(out.home)
+        relays = view_response([{"url": broker.url, "is_connected": None} for broker in brokers])
     out.print_result(
-        {"relays": relays},
+        {"relays": [unwrap_response(entry) for entry in relays]},
         *([format_broker_status(out, entry) for entry in relays] or ["No broker is used."]),
     )
     if not relays:
@@ -185,7 +189,7 @@ def serve(port: int) -> None:
     try:
         hosts = [
             address.rpartition(":")[0]
-            for address in Control.of(out.home).get("/status")["addresses"]
+            for address in routes.STATUS.call(Control.of(out.home)).addresses
         ]
     except ControlError:
         hosts = []
@@ -219,15 +223,15 @@ def leave(url: str | None) -> None:
     _reload_daemon(out.home)
 
 
-def format_broker_status(out: CommandOutput, status: dict[str, Any]) -> str:
+def format_broker_status(out: CommandOutput, status: Relay) -> str:
     """Format the connection status of a broker as one line."""
-    if status["is_connected"] is None:
-        return f"{status['url']}  (the daemon is not running)"
-    if not status["is_connected"]:
-        return f"{status['url']}  {out.bad('not reached')}: {status['trouble'] or 'still trying'}"
-    members, links = plural(status["members"], "device"), plural(status["links"], "link")
-    trouble = f", but {status['trouble']}" if status["trouble"] else ""
-    return f"{status['url']}  {out.good('connected')}, {members} there, {links} through it{trouble}"
+    if status.is_connected is None:
+        return f"{status.url}  (the daemon is not running)"
+    if not status.is_connected:
+        return f"{status.url}  {out.bad('not reached')}: {status.trouble or 'still trying'}"
+    members, links = plural(status.members, "device"), plural(status.links, "link")
+    trouble = f", but {status.trouble}" if status.trouble else ""
+    return f"{status.url}  {out.good('connected')}, {members} there, {links} through it{trouble}"
 
 
 def _prompt_credentials(broker: BrokerSettings) -> BrokerSettings:
@@ -246,7 +250,7 @@ def _reload_daemon(home: Path) -> None:
     from ...local_api.api_client import Control, ControlError, Exit
 
     try:
-        Control.of(home).post("/reload")
+        routes.RELOAD.call(Control.of(home))
     except ControlError as error:
         if error.exit != Exit.NOT_RUNNING:
             raise

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
+from ...client import routes
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Group
 from .start import START_TIMEOUT_S, stop_daemon
@@ -18,6 +19,7 @@ from .start import START_TIMEOUT_S, stop_daemon
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
     from ...service.service_definition import ServicePlan
+    from ...web.responses import Status
 
 system_option = click.option(
     "--system",
@@ -92,15 +94,15 @@ def install_service(out: CommandOutput, *, is_system: bool) -> Installation:
             stop_daemon(running)
         installer.enable_service(plan)
         status = _wait_for_start(out, plan)
-    where = ", ".join(status["addresses"]) or "no address"
+    where = ", ".join(status.addresses) or "no address"
     warnings: list[str] = []
     if sys.platform in ("darwin", "win32"):
         with out.busy("checking that the service reaches its peers and data …"):
             warnings = check_access(Control.of(out.home))
         result["warnings"] = warnings
-    result |= {key: status[key] for key in ("pid", "name", "addresses")}
+    result |= {"pid": status.pid, "name": status.name, "addresses": status.addresses}
     lines = [
-        f"{out.strong(status['name'])} runs at {where}, and starts with the computer from now on."
+        f"{out.strong(status.name)} runs at {where}, and starts with the computer from now on."
     ]
     lines += [f"{out.bad('warning')}: {warning}" for warning in warnings]
     return Installation(
@@ -245,7 +247,7 @@ def _find_daemon(out: CommandOutput) -> Control | None:
     return control if control.is_answering() else None
 
 
-def _wait_for_start(out: CommandOutput, plan: ServicePlan) -> dict[str, Any]:
+def _wait_for_start(out: CommandOutput, plan: ServicePlan) -> Status:
     """Wait for the newly started service to respond and return its status. Raise ControlError on
     timeout.
     """
@@ -260,4 +262,4 @@ def _wait_for_start(out: CommandOutput, plan: ServicePlan) -> dict[str, Any]:
                 Exit.TIMEOUT,
             )
         time.sleep(0.1)
-    return running.get("/status")
+    return routes.STATUS.call(running)

@@ -6,12 +6,12 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
+from ...client import routes
 from ...local_api.api_client import Control, ControlError, Exit
 from ...software_updates.installation import (
     Installation,
@@ -22,6 +22,10 @@ from ...software_updates.installation import (
 )
 from ...terminal.output import CommandOutput, format_time, get_output
 from ..root_command import Group
+
+if TYPE_CHECKING:
+    from ...web.responses import Status
+
 
 CONSENT: Final = "The holder of this key can publish code that runs under your account and can read this device's data."
 
@@ -91,7 +95,7 @@ def trust(fingerprint: str, auto: bool, all_platforms: bool, metered: bool, yes:
     installation.delete("request")
     installation.write("trust", Trust(root, auto, all_platforms, metered))
     _print_status(out)
-    if is_externally_managed() or ((running := _fetch_status(out)) and running.get("is_launched")):
+    if is_externally_managed() or ((running := _fetch_status(out)) and _is_launched(running)):
         return
     services = [
         is_system
@@ -139,7 +143,7 @@ def apply(drop_extras: bool, yes: bool) -> None:
     if describe_updates(installation)["state"] == "current":
         return _print_status(out)
     version = check_installable(installation, drops_extras=drop_extras)
-    if (running := _fetch_status(out)) is not None and not running.get("is_launched"):
+    if (running := _fetch_status(out)) is not None and not _is_launched(running):
         problem = "The daemon was started before the key was pinned, so it cannot switch versions."
         raise ControlError(
             problem, "stop or restart the daemon, then run the command again", Exit.REFUSED
@@ -190,16 +194,14 @@ def reset_clock() -> None:
     _print_status(out)
 
 
-def format_update_notice(response: Mapping[str, Any]) -> list[str]:
+def format_update_notice(response: Status) -> list[str]:
     """Return a line for `chinwag status` if a software update is available or needs the owner's
     attention.
     """
-    updates = response.get("updates")
-    if not updates or updates["state"] in ("off", "waiting", "current"):
+    updates = response.updates
+    if not updates or updates.state in ("off", "waiting", "current"):
         return []
-    return [
-        f"  update: {updates['message']}" + (f" Next: {updates['next']}" if updates["next"] else "")
-    ]
+    return [f"  update: {updates.message}" + (f" Next: {updates.next}" if updates.next else "")]
 
 
 def _print_status(out: CommandOutput) -> None:
@@ -233,12 +235,17 @@ def _confirm(out: CommandOutput, consequence: str, question: str, yes: bool) -> 
         click.confirm(f"{consequence}\n{question}", abort=True, err=True)
 
 
-def _fetch_status(out: CommandOutput) -> dict[str, Any] | None:
-    """Return the daemon's software update status, or None if the daemon does not respond."""
+def _fetch_status(out: CommandOutput) -> Status | None:
+    """Return the daemon's status, or None if the daemon does not respond."""
     try:
-        return dict(Control.of(out.home).get("/status").get("updates", {}))
+        return routes.STATUS.call(Control.of(out.home))
     except ControlError:
         return None
+
+
+def _is_launched(status: Status) -> bool:
+    """Return True if the daemon can restart itself into another version."""
+    return bool(status.updates and status.updates.is_launched)
 
 
 def _wait_for_switch(out: CommandOutput, installation: Installation) -> None:

@@ -11,12 +11,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
 
 if TYPE_CHECKING:
     from ...home.config import Config, Home
     from ...local_api.api_client import Control
+    from ...web.responses import Status
 
 START_TIMEOUT_S: Final = 30.0
 """Timeout for the daemon to start. It takes half a second on an idle computer, but longer on a
@@ -92,18 +95,18 @@ def reload() -> None:
     from ...local_api.api_client import Control
 
     out = get_output()
-    answer = Control.of(out.home).post("/reload")
-    if answer["changed"]:
-        out.print_result(answer, "The daemon applied the new settings.")
-    else:
-        out.print_result(answer, "Nothing under [peer] in config.toml has changed.")
+    answer = routes.RELOAD.call(Control.of(out.home))
+    message = "Nothing under [peer] in config.toml has changed."
+    if answer.changed:
+        message = "The daemon applied the new settings."
+    out.print_result(unwrap_response(answer), message)
 
 
 def stop_daemon(control: Control) -> None:
     """Stop the daemon and wait for its process to exit. Raise ControlError on timeout."""
     from ...local_api.api_client import ControlError, Exit
 
-    control.post("/stop")
+    routes.STOP.call(control)
     deadline = time.monotonic() + STOP_TIMEOUT_S
     while not has_exited(control.pid):
         if time.monotonic() > deadline:
@@ -203,15 +206,15 @@ def _describe_interface_problems(config: Config) -> list[str]:
 def _run_in_background(out: CommandOutput, home: Home, config: Config) -> None:
     status = launch(out, home)
     result = {
-        "pid": status["pid"],
+        "pid": status.pid,
         "log": str(home.log),
-        "name": status["name"],
-        "addresses": status["addresses"],
+        "name": status.name,
+        "addresses": status.addresses,
     }
-    where = ", ".join(status["addresses"]) or "no address"
+    where = ", ".join(status.addresses) or "no address"
     out.print_result(
         result,
-        f"{out.strong(status['name'])} runs in the background at {where} (process {status['pid']}).",
+        f"{out.strong(status.name)} runs in the background at {where} (process {status.pid}).",
     )
     out.print_info(*_describe_interface_problems(config), f"Its log: {home.log}")
     out.next("chinwag status", "chinwag stop stops it")
@@ -230,11 +233,11 @@ def ensure_daemon(out: CommandOutput, home: Home) -> Control:
     except ControlError:
         pass
     status = launch(out, home)
-    out.print_info(f"Started the daemon in the background (process {status['pid']}).")
+    out.print_info(f"Started the daemon in the background (process {status.pid}).")
     return Control.of(home.path)
 
 
-def launch(out: CommandOutput, home: Home) -> dict[str, Any]:
+def launch(out: CommandOutput, home: Home) -> Status:
     """Start the daemon in the background and return its status. Raise ControlError if it exits or
     does not respond.
     """
@@ -270,9 +273,7 @@ def launch(out: CommandOutput, home: Home) -> dict[str, Any]:
         return _wait_for_start(process, launch_id, home, log, log_offset)
 
 
-def _wait_for_start(
-    process: Any, launch_id: str, home: Home, log: Path, log_offset: int
-) -> dict[str, Any]:
+def _wait_for_start(process: Any, launch_id: str, home: Home, log: Path, log_offset: int) -> Status:
     """Wait for a newly spawned daemon to respond, and return its status. Raise ControlError if it
     exits or times out.
 
@@ -289,7 +290,7 @@ def _wait_for_start(
         try:
             control = Control.of(home.path)
             if control.mark == launch_id:
-                return control.get("/status", timeout_s=5.0)
+                return routes.STATUS.call(control, timeout_s=5.0)
         except ControlError:
             pass
         if time.monotonic() > deadline:

@@ -4,15 +4,14 @@ categories.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
 from ...client.proposals import find_proposal, send_proposal
-from ...client.responses import view_response
+from ...client.responses import unwrap_response
 from ...client.sources import resolve_storable_source
 from ...terminal.output import CommandOutput
-from ..consent.own_columns import fetch_task_mapping, name_own_columns
+from ..consent.own_columns import fetch_task_mapping
 from ..consent.standing_consent import offer_standing_consent
 from ..datasets.options import accept_task, build_dataset_fields, parse_mapping, select_sheet
 from ..datasets.profile_cache import is_large
@@ -22,11 +21,12 @@ from .local_choices import add_local_choices
 
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
+    from ...web.responses import Task
     from ...web.responses.tasks import ProposedValues
 
 
 def accept_built_in(
-    out: CommandOutput, control: Control, card: dict[str, Any], chosen: dict[str, Any]
+    out: CommandOutput, control: Control, card: Task, chosen: dict[str, Any]
 ) -> None:
     """Show the terms of a task with a built-in model, ask the owner for consent, and join the task
     with local data.
@@ -35,73 +35,70 @@ def accept_built_in(
     from ...local_api.api_client import ControlError, Exit
 
     media = None
-    if parse_embedding([column["name"] for column in card["columns"]]) is not None:
+    if parse_embedding([column.name for column in card.columns]) is not None:
         from .media import prepare_acceptance
 
         given = select_sheet(out, chosen["source"], chosen["sheet"])
-        media = prepare_acceptance(out, card, given or _find_saved_source(out, card), chosen)
+        media = prepare_acceptance(
+            out, unwrap_response(card), given or _find_saved_source(out, card), chosen
+        )
         chosen = media.options
     mapping = parse_mapping(chosen["texts"], card)
     source = select_sheet(out, chosen["source"], chosen["sheet"])
     fields = build_dataset_fields(source, chosen["test"], chosen["holdout"])
     fields |= {"at_once": True} if chosen["at_once"] else {}
     dataset = source or _find_saved_source(out, card)
-    if dataset is None and card["decision"] == "offered" and not card.get("former_ids"):
-        message = f"This device has no rows for the task {card['name']!r} yet."
+    if dataset is None and card.decision == "offered" and not card.former_ids:
+        message = f"This device has no rows for the task {card.name!r} yet."
         raise ControlError(message, out.settings.extend_command("--data", "FILE"), Exit.SCHEMA)
-    proposal = find_proposal(
-        control, view_response(card), fields.get("source"), mapping, chosen["propose"]
-    )
-    own_mapping = fetch_task_mapping(control, card["id"], fields.get("source"), mapping)
+    proposal = find_proposal(control, card, fields.get("source"), mapping, chosen["propose"])
+    own_mapping = fetch_task_mapping(control, card.id, fields.get("source"), mapping)
     if not chosen["is_sure"] and media is None:
         out.print_info(*_preview_rows(out, card, proposal, dataset, own_mapping))
     out.print_info(
         *format_proposal(card, proposal), *([describe_at_once(card)] if chosen["at_once"] else [])
     )
     add_local_choices(out, card, fields, chosen)
-    out.print_info(*format_consent_request(out, name_own_columns(card, own_mapping), dataset), "")
+    out.print_info(*format_consent_request(out, card, dataset, own_mapping), "")
     require_consent(out, chosen["is_sure"], "Take part in this task?")
     if media is not None:
         media.register(out, control)
-    proposed = send_proposal(control, view_response(card), proposal)
-    answer = (
-        accept_task(out, control, card["id"], card["name"], fields, mapping or None, mapping)
-        | proposed
-    )
+    proposed = send_proposal(control, card, proposal)
+    answer = accept_task(out, control, card.id, card.name, fields, mapping or None, mapping)
     out.print_result(
-        answer,
-        f"This device takes part in {out.strong(card['name'])}.",
-        *format_acceptance(answer.get("report") or {}),
+        unwrap_response(answer) | proposed,
+        f"This device takes part in {out.strong(card.name)}.",
+        *format_acceptance(answer),
     )
-    if "forecast" in card:
-        print_first_answer(out, control, answer["id"])
-    offer_standing_consent(out, answer["id"], is_sure=chosen["is_sure"])
+    if card.forecast:
+        print_first_answer(out, control, answer.id)
+    offer_standing_consent(out, answer.id, is_sure=chosen["is_sure"])
     out.next("chinwag watch")
 
 
-def _find_saved_source(out: CommandOutput, card: Mapping[str, Any]) -> str | None:
+def _find_saved_source(out: CommandOutput, card: Task) -> str | None:
     """Return the data file that config.toml names for a task, or else the device's default file."""
     from ...home.config import Home, load_config
 
     config = load_config(Home(out.home))
     for key in (
-        card["id"][:16],
-        *(former[:16] for former in card.get("former_ids", ())),
-        card["name"],
+        card.id[:16],
+        *(former[:16] for former in card.former_ids or ()),
+        card.name,
     ):
         if key in config.tasks and config.tasks[key].source:
             return config.tasks[key].source
     return config.rows.source
 
 
-def format_proposal(card: Mapping[str, Any], proposal: ProposedValues) -> list[str]:
+def format_proposal(card: Task, proposal: ProposedValues) -> list[str]:
     """Return lines that tell the owner which local classes and categories will be added to a task's
     shared definition.
 
     If some local labels may be other names for the task's existing classes, return only a warning
     that lists those labels.
     """
-    added = ({card["target"]: proposal.classes} if proposal.classes else {}) | proposal.categories
+    added = ({card.target: proposal.classes} if proposal.classes else {}) | proposal.categories
     if doubtful := ", ".join(proposal.doubtful):
         return [
             f"These labels may be other names for the card's classes: {doubtful}. If they are new classes, accept with --propose."
@@ -132,7 +129,7 @@ def format_proposal(card: Mapping[str, Any], proposal: ProposedValues) -> list[s
 
 def _preview_rows(
     out: CommandOutput,
-    card: dict[str, Any],
+    card: Task,
     proposal: ProposedValues,
     source: str | None,
     mapping: dict[str, str],
@@ -155,7 +152,7 @@ def _preview_rows(
         with out.progress(label) if is_large(source) else nullcontext() as on_progress:
             return [
                 *format_row_preview(
-                    task, source, load_mapping(out.home, card) | mapping, on_progress
+                    task, source, load_mapping(out.home, card.id, card.name) | mapping, on_progress
                 ),
                 "",
             ]

@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 import msgspec
@@ -20,6 +20,8 @@ from protocol.membership.identity import PeerId, format_short_id
 from protocol.model_registry import KINDS
 from protocol.versions import parse_version
 
+from ...client import routes
+from ...client.responses import unwrap_response, view_response
 from ...core.tasks.summary import describe
 from ...drafting.builder import Draft, build_task
 from ...drafting.network_view import NetworkView
@@ -49,6 +51,9 @@ from .schema import (
 )
 from .tree_options import check_own_tree_limits, recommend_trees
 
+if TYPE_CHECKING:
+    from ...web.responses import Task as TaskSummary
+
 PRIVACY_OF_PROTOCOL: Final = {"gossip": "open", "synchronous": "sums"}
 """The values of --protocol that are older spellings of --privacy."""
 
@@ -68,7 +73,7 @@ class CardDraft:
     """
 
     request: dict[str, Any]
-    summary: dict[str, Any]
+    summary: TaskSummary
     mapping: dict[str, str]
     notes: list[str]
     warnings: list[str]
@@ -136,7 +141,7 @@ def draft_card(
 
         out.print_info(*describe_expected_error(draft.task, table.profile.rows))
     out.print_info(*_describe_unused_columns(draft.task, table))
-    summary = describe(bytes(32), draft.task) | {"author": "", "created": None}
+    summary = view_response(describe(bytes(32), draft.task) | {"author": "", "created": None})
     return CardDraft(
         request,
         summary,
@@ -277,13 +282,13 @@ def _read_settings(chosen: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _fetch_network(out: CommandOutput, control: Control) -> NetworkView:
-    status = control.get("/status")
+    status = routes.STATUS.call(control)
     cards = []
-    if any(task.get("is_included") for task in status["tasks"]):
-        cards = control.get("/tasks")["tasks"]
+    if any(task.is_included for task in status.tasks):
+        cards = [unwrap_response(card) for card in routes.TASKS.call(control).tasks]
     home = Home(out.home)
     return NetworkView.from_status(
-        status,
+        unwrap_response(status),
         cards,
         default_privacy=load_default_privacy(home),
         default_updates=load_default_updates(home),

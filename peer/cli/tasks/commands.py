@@ -8,7 +8,8 @@ from typing import Any, Final
 
 import click
 
-from ...client.responses import view_response
+from ...client import routes
+from ...client.responses import unwrap_response
 from ...core.tasks.activity import Activity, describe_activity, is_paused
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...terminal.status_blocks import format_block
@@ -74,13 +75,13 @@ def list_tasks() -> None:
 
     out = get_output()
     control = Control.of(out.home)
-    status = control.get("/status")
+    status = routes.STATUS.call(control)
     activities = fetch_activities(control, status)
     response: dict[str, Any] = {
         "tasks": [activity.description for activity in activities if activity.collection == "tasks"]
     }
-    if "vertical" in status:
-        response["vertical"] = status["vertical"]
+    if status.vertical:
+        response["vertical"] = unwrap_response(status.vertical)
     response["activities"] = [describe_activity(activity) for activity in activities]
     lines = []
     if activities:
@@ -90,11 +91,7 @@ def list_tasks() -> None:
                 *(_format_row(out, activity) for activity in activities),
             ]
         )
-    lines += [
-        line
-        for block in build_offer_blocks(view_response(status))
-        for line in format_block(out, block)
-    ]
+    lines += [line for block in build_offer_blocks(status) for line in format_block(out, block)]
     if not lines:
         out.print_result(response, "There is no task yet.")
         out.next("chinwag task new NAME --model lda")

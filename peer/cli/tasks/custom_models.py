@@ -10,14 +10,19 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, sparkline
 from ...terminal.short_form import format_request
 from ...text.formatting import format_bytes, plural
-from .display import format_custom_card, require_consent
+from .display import format_custom_card, name_author, require_consent
 
 if TYPE_CHECKING:
     from protocol.custom_models.task_definition import CustomTask
+
+    from ...web.responses import Task, TaskStatus
+    from ...web.responses.task_status import DeviceShare
 
 WRAPPER_NAMES: Final = re.compile(r"^(_orig_mod\.|_module\.)+|(?<=\.)_orig_mod\.")
 """The prefixes that Opacus adds to a tensor's name, and that torch.compile adds to the name of any
@@ -25,34 +30,31 @@ compiled submodule.
 """
 
 
-def format_custom_status(task: Mapping[str, Any]) -> list[str]:
+def format_custom_status(task: TaskStatus) -> list[str]:
     """Format the training progress of a user-defined model as lines of text, with a sparkline for
     each metric.
     """
-    run = task["custom"]
-    cluster = f"   cluster {run['cluster']}" if run["cluster"] else ""
-    total = "" if run.get("is_endless") else f" of {run['rounds']:,}"
-    lines = [
-        f"  task {task['name']} (custom)   {task['state']}   round {run['round']:,}{total}{cluster}"
-    ]
-    lines += [f"    {text}" for text in (task["why"], task["notice"]) if text]
-    if run.get("epsilon") is not None:
-        lines.append(f"    epsilon {run['epsilon']:.3g} spent, for this device's data as a whole")
-    for latest in run["history"][-1:]:
+    run = task.custom
+    assert run
+    cluster = f"   cluster {run.cluster}" if run.cluster else ""
+    total = "" if run.is_endless else f" of {run.rounds:,}"
+    lines = [f"  task {task.name} (custom)   {task.state}   round {run.round:,}{total}{cluster}"]
+    lines += [f"    {text}" for text in (task.why, task.notice) if text]
+    if run.epsilon is not None:
+        lines.append(f"    epsilon {run.epsilon:.3g} spent, for this device's data as a whole")
+    for latest in run.history[-1:]:
         lines.append(
-            f"    {plural(latest['devices'], 'device')}, {plural(latest['examples'], 'example')}, {format_bytes(task['bytes_sent'])} sent"
+            f"    {plural(latest.devices, 'device')}, {plural(latest.examples, 'example')}, {format_bytes(task.bytes_sent)} sent"
         )
-        for name, value in latest["metrics"].items():
-            values = [
-                entry["metrics"][name] for entry in run["history"] if name in entry["metrics"]
-            ]
+        for name, value in latest.metrics.items():
+            values = [entry.metrics[name] for entry in run.history if name in entry.metrics]
             lines.append(
-                f"    {name:{max(map(len, latest['metrics']))}}  {value:<9.4g} {sparkline(values, 24, None)}"
+                f"    {name:{max(map(len, latest.metrics))}}  {value:<9.4g} {sparkline(values, 24, None)}"
             )
-    return lines + _format_devices(run.get("devices", ()))
+    return lines + _format_devices(run.devices or ())
 
 
-def _format_devices(devices: Sequence[Mapping[str, Any]]) -> list[str]:
+def _format_devices(devices: Sequence[DeviceShare]) -> list[str]:
     """Format each device's pace and share of the model as a table without its empty columns."""
     if len(devices) < 2:
         return []
@@ -66,7 +68,7 @@ def _format_devices(devices: Sequence[Mapping[str, Any]]) -> list[str]:
     )
     columns = []
     for title, key, template in formats:
-        values = [device[key] for device in devices]
+        values = [getattr(device, key) for device in devices]
         if all(value is None for value in values):
             continue
         cells = [title, *("–" if value is None else template.format(value) for value in values)]
@@ -77,23 +79,24 @@ def _format_devices(devices: Sequence[Mapping[str, Any]]) -> list[str]:
 
 
 def accept_custom(
-    out: CommandOutput, control: Control, card: Mapping[str, Any], chosen: Mapping[str, Any]
+    out: CommandOutput, control: Control, card: Task, chosen: Mapping[str, Any]
 ) -> None:
     """Show the terms of a task that trains a user-defined model, ask the owner for consent, and
     join the task.
     """
     if chosen["source"] or chosen["test"] or chosen["texts"]:
         raise click.UsageError(
-            f"{card['name']} reads no table. Your training script loads its own data."
+            f"{card.name} reads no table. Your training script loads its own data."
         )
-    out.print_info(
-        *(format_request(out, card) if "form" in card else format_custom_card(out, card)), ""
-    )
+    if card.form:
+        out.print_info(*format_request(out, card.form, author=name_author(card)), "")
+    else:
+        out.print_info(*format_custom_card(out, card), "")
     require_consent(out, chosen["is_sure"], "Take part in this task?")
-    answer = control.post(f"/tasks/{card['id']}/accept", {"cluster": chosen["cluster"]})
+    answer = routes.ACCEPT_TASK.call(control, card.id, body={"cluster": chosen["cluster"]})
     out.print_result(
-        answer,
-        f"This device takes part in {out.strong(card['name'])} while your training script runs.",
+        unwrap_response(answer),
+        f"This device takes part in {out.strong(card.name)} while your training script runs.",
     )
     out.next("chinwag watch", "after starting the script")
 

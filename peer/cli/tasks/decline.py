@@ -8,6 +8,8 @@ import shlex
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response
 from ...terminal.output import get_output
 from ...text.formatting import format_duration
 from ..root_command import Command
@@ -33,7 +35,7 @@ def decline(task: str | None, forever: bool, undo: bool) -> None:
     """
     import time
 
-    from ...local_api.api_client import Control, quote_segment
+    from ...local_api.api_client import Control
 
     out = get_output()
     control = Control.of(out.home)
@@ -42,31 +44,33 @@ def decline(task: str | None, forever: bool, undo: bool) -> None:
     if task is None:
         if forever or undo:
             raise click.UsageError("Name a task.")
-        declined, now = control.get("/declined"), time.time()
+        declined, now = routes.DECLINED.call(control), time.time()
         lines = [
-            f"{entry['name']} by {entry['author_name']}: declined {format_duration(now - entry['at'])} ago"
-            for entry in declined["tasks"]
+            f"{entry.name} by {entry.author_name}: declined {format_duration(now - entry.at)} ago"
+            for entry in declined.tasks
         ]
         lines += [
-            f"{entry['name']}: all requests blocked {format_duration(now - entry['at'])} ago"
-            for entry in declined["devices"]
+            f"{entry.name}: all requests blocked {format_duration(now - entry.at)} ago"
+            for entry in declined.devices
         ]
-        out.print_result(declined, *(lines or ["Nothing was declined."]))
+        out.print_result(unwrap_response(declined), *(lines or ["Nothing was declined."]))
         if lines:
             out.next("chinwag task decline --undo NAME", "to be asked again")
     elif (vertical := find_vertical_task(out, task)) is not None:
         reject_horizontal_options()
-        answer = control.post(f"/vertical/tasks/{vertical.id}/leave")
-        out.print_result(answer, f"Declined {vertical.name}. The other side is notified.")
+        answer = routes.LEAVE_VERTICAL_TASK.call(control, vertical.id)
+        out.print_result(
+            unwrap_response(answer), f"Declined {vertical.name}. The other side is notified."
+        )
     elif undo:
         out.print_result(
-            control.post(f"/declined/{quote_segment(task)}/undo"), f"{task} may ask again."
+            unwrap_response(routes.UNDO_DECLINE.call(control, task)), f"{task} may ask again."
         )
     else:
-        answer = control.post(f"/tasks/{quote_segment(task)}/decline", {"forever": forever})
+        decision = routes.DECLINE_TASK.call(control, task, body={"forever": forever})
         if forever:
             message = f"All requests from the author of {task} are now hidden."
         else:
             message = f"Declined {task} for now."
-        out.print_result(answer, message)
+        out.print_result(unwrap_response(decision), message)
         out.next(f"chinwag task decline --undo {shlex.quote(task)}", "to be asked again")

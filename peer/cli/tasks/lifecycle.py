@@ -9,7 +9,8 @@ from typing import Any, Final
 
 import click
 
-from ...client.responses import unwrap_response
+from ...client import routes
+from ...client.responses import unwrap_response, view_response
 from ...client.task_lookup import fetch_task
 from ...terminal.output import get_output
 from ..activity_handlers import create_handler
@@ -43,18 +44,18 @@ def start(name: str, is_sure: bool) -> None:
             "A device that joins later must wait until others have new rows, or approve exposing its own statistics."
         )
         require_consent(out, is_sure, "Start now?")
-    answer = control.post(f"/tasks/{card.id}/start")
+    answer = routes.START_TASK.call(control, card.id)
     out.print_result(
-        answer,
+        unwrap_response(answer),
         f"{card.name} no longer waits for absent devices. It needs {card.thresholds.min_peers} to take part.",
     )
     if card.updates == "batched":
         # Another task on the same file may have used the rows that this update was waiting with.
         blockers = [
-            task.get("blocked") for task in control.get("/status")["tasks"] if task["id"] == card.id
+            task.blocked for task in routes.STATUS.call(control).tasks if task.id == card.id
         ]
         if any(
-            blocked and blocked["cause"] in ("absent", "offline", "new-rows") and blocked["tasks"]
+            blocked and blocked.cause in ("absent", "offline", "new-rows") and blocked.tasks
             for blocked in blockers
         ):
             out.print_info(
@@ -77,11 +78,14 @@ def close(name: str, is_sure: bool) -> None:
     require_consent(
         out, is_sure, f"Close {card.name} on all devices? Its model will no longer change."
     )
-    answer = control.post(f"/tasks/{card.id}/close")
+    answer = routes.CLOSE_TASK.call(control, card.id)
     out.print_result(
-        answer | {"closed": True}, f"Closed {card.name}. Devices that have its model keep it."
+        unwrap_response(answer) | {"closed": True},
+        f"Closed {card.name}. Devices that have its model keep it.",
     )
-    out.print_info(*warn_of_older_members(control.get("/status"), unwrap_response(card)))
+    out.print_info(
+        *warn_of_older_members(unwrap_response(routes.STATUS.call(control)), unwrap_response(card))
+    )
 
 
 @click.command("take-over", cls=Command, short_help="Take over the task of a revoked author.")
@@ -102,9 +106,10 @@ def take_over(names: tuple[str, ...]) -> None:
     for activity in activities:
         create_handler(out, control, activity).require_transferable()
     for activity in activities:
-        answer = control.post(f"/tasks/{activity.id}/take-over")
+        answer = routes.TAKE_OVER_TASK.call(control, activity.id)
         out.print_result(
-            answer, f"This device has taken over {activity.name} from {activity.author}."
+            unwrap_response(answer),
+            f"This device has taken over {activity.name} from {activity.author}.",
         )
 
 
@@ -154,27 +159,30 @@ def revise(name: str, is_sure: bool, **changes: Any) -> None:
         "classes": split_values(changes["classes"]),
         "categories": group_values(changes["categories"]),
     }
-    preview = control.post(f"/tasks/{card.id}/revise", changes | {"is_preview": True})
+    preview = routes.REVISE_TASK.call(control, card.id, body=changes | {"is_preview": True})
     consent = "The other owners must accept it again: " + shlex.join(
         ["chinwag", "task", "accept", card.name]
     )
-    if preview["keeps_consent"]:
+    if preview.keeps_consent:
         consent = "It discloses nothing more, so the other owners' consent carries over."
     out.print_info(
-        *format_task_card(out, preview["task"] | {"author": ""}), "", consent, *preview["warnings"]
+        *format_task_card(out, view_response(preview.task | {"author": ""})),
+        "",
+        consent,
+        *preview.warnings,
     )
     require_consent(out, is_sure, "Replace the task by this revision?")
-    revised = control.post(f"/tasks/{card.id}/revise", changes)
+    revised = routes.REVISE_TASK.call(control, card.id, body=changes)
     if card.decision == "accepted":
-        answer = accept_task(out, control, revised["id"], card.name, {}, None, {})
+        answer = unwrap_response(accept_task(out, control, revised.id, card.name, {}, None, {}))
     else:
         answer = {}
     result = answer | {
-        "id": revised["id"],
+        "id": revised.id,
         "supersedes": card.id,
-        "keeps_consent": revised["keeps_consent"],
+        "keeps_consent": revised.keeps_consent,
     }
-    out.print_result(result, f"Revised {out.strong(card.name)} ({revised['id'][:8]}).")
+    out.print_result(result, f"Revised {out.strong(card.name)} ({revised.id[:8]}).")
     out.next("chinwag status")
 
 
@@ -188,12 +196,12 @@ def delete_copy(name: str, is_sure: bool) -> None:
     a new task can start from them while later changes wait. Without the copy, such a task may need
     your approval. The next contribution makes a new copy.
     """
-    from ...local_api.api_client import Control, quote_segment
+    from ...local_api.api_client import Control
 
     out = get_output()
     require_consent(out, is_sure, "Delete the copy? Your own file is not affected.")
-    answer = Control.of(out.home).post(f"/tasks/{quote_segment(name)}/delete-copy")
+    answer = routes.DELETE_COPY.call(Control.of(out.home), name)
     out.print_result(
-        answer,
+        unwrap_response(answer),
         f"The copy of the rows of {name} is being deleted. Hashes of the contributed rows stay on this device.",
     )

@@ -5,34 +5,28 @@ the model that it serves.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ...terminal.output import CommandOutput
 from .time_split import offer_time_split
 
+if TYPE_CHECKING:
+    from ...web.responses import Task
+
 
 def add_local_choices(
-    out: CommandOutput, card: Mapping[str, Any], fields: dict[str, Any], chosen: Mapping[str, Any]
+    out: CommandOutput, card: Task, fields: dict[str, Any], chosen: Mapping[str, Any]
 ) -> None:
     """Add the command's local options to `fields`, the body of the request that accepts a task, and
     explain their effects.
     """
     is_prompted = out.is_terminal and not chosen["is_sure"]
-    if (
-        is_prompted
-        and card["target"]
-        and card.get("decision") != "accepted"
-        and "use" not in fields
-    ):
+    if is_prompted and card.target and card.decision != "accepted" and "use" not in fields:
         fields["use"] = "best"
         out.print_info(
             "This device will predict with the best of the shared, personalized and local models (change this with --use)."
         )
-    if (
-        is_prompted
-        and card.get("decision", "offered") == "offered"
-        and not chosen.get("is_dry_run")
-    ):
+    if is_prompted and card.decision in (None, "offered") and not chosen.get("is_dry_run"):
         offer_time_split(out, card, fields)
     if chosen["cluster"] is not None:
         fields["cluster"] = chosen["cluster"]
@@ -41,7 +35,7 @@ def add_local_choices(
         fields["share_rare_columns"] = chosen["share_rare_columns"]
 
 
-def describe_cluster_choice(card: Mapping[str, Any], cluster: str) -> list[str]:
+def describe_cluster_choice(card: Task, cluster: str) -> list[str]:
     """Return sentences on the consequences of declaring `cluster` for a task. An empty name removes
     the declaration.
     """
@@ -50,9 +44,9 @@ def describe_cluster_choice(card: Mapping[str, Any], cluster: str) -> list[str]:
         sentences.append(
             f"This device will train only with cluster {cluster}. Every member sees that name, and any member may join it."
         )
-    has_taken_part = card.get("decision", "offered") != "offered"
-    if card.get("epsilon") and has_taken_part and cluster != card.get("cluster", ""):
+    has_taken_part = card.decision not in (None, "offered")
+    if card.epsilon and has_taken_part and cluster != (card.cluster or ""):
         sentences.append(
-            f"Training in another cluster spends epsilon {card['epsilon']:g} again from this dataset's privacy budget."
+            f"Training in another cluster spends epsilon {card.epsilon:g} again from this dataset's privacy budget."
         )
     return sentences

@@ -10,6 +10,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...client import routes
+from ...client.responses import unwrap_response
+from ...client.task_lookup import match_entries
 from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_request
 from ...text.formatting import format_list
@@ -117,7 +120,7 @@ def _create_task(out: CommandOutput, name: str, chosen: dict[str, Any]) -> None:
     draft = draft_card(out, control, name, source, chosen)
     summary = draft.summary
     ranges = get_secagg_ranges(summary)
-    is_agreed = not chosen["is_dry_run"] and is_agreed_already(out, summary)
+    is_agreed = not chosen["is_dry_run"] and is_agreed_already(out, unwrap_response(summary))
     if chosen["is_dry_run"]:
         out.print_info(*format_task_card(out, summary), "")
     else:
@@ -130,7 +133,7 @@ def _create_task(out: CommandOutput, name: str, chosen: dict[str, Any]) -> None:
     out.print_info(*(f"{out.bad('warning')}: {warning}" for warning in draft.warnings))
     if chosen["is_dry_run"]:
         out.print_result(
-            {"card": summary, "notes": draft.notes, "warnings": draft.warnings},
+            {"card": unwrap_response(summary), "notes": draft.notes, "warnings": draft.warnings},
             "Dry run: nothing was created or sent.",
         )
         return
@@ -138,31 +141,38 @@ def _create_task(out: CommandOutput, name: str, chosen: dict[str, Any]) -> None:
     if is_agreed:
         form = format_reminder(control, summary, dataset)
     else:
-        form = format_request(out, summary, dataset=dataset, is_own=True, details="add --dry-run")
+        assert summary.form
+        form = format_request(
+            out, summary.form, dataset=dataset, is_own=True, details="add --dry-run"
+        )
     out.print_info("", *form, "")
     require_consent(out, chosen["is_sure"], "Create this task and take part in it?")
     media.register(out, control)
-    created = control.post("/tasks", draft.request)
+    created = routes.NEW_TASK.call(control, body=draft.request)
     answer = accept_task(
-        out, control, created["id"], name, fields, draft.mapping or None, draft.mapping
+        out, control, created.id, name, fields, draft.mapping or None, draft.mapping
     )
-    details = {"privacy": summary["privacy"], "min_peers": summary["thresholds"]["min_peers"]}
-    details |= (
-        {"ranges": ranges, "updates": summary["updates"]} if summary["privacy"] == "sums" else {}
-    )
-    details |= {"warnings": draft.warnings} if draft.warnings else {}
-    report = answer.get("report") or {}
-    lines = [f"Created {out.strong(name)} ({created['id'][:8]})."]
-    if "forecast" in summary:
-        out.print_result(created | answer | details, *lines, *report.get("notes", ()))
-        print_first_answer(out, control, created["id"])
+    result = unwrap_response(created) | unwrap_response(answer)
+    result["privacy"] = summary.privacy
+    result["min_peers"] = summary.thresholds.min_peers
+    if summary.privacy == "sums":
+        result["ranges"] = ranges
+        result["updates"] = summary.updates
+    if draft.warnings:
+        result["warnings"] = draft.warnings
+    lines = [f"Created {out.strong(name)} ({created.id[:8]})."]
+    if summary.forecast:
+        if answer.report:
+            lines += answer.report.notes or ()
+        out.print_result(result, *lines)
+        print_first_answer(out, control, created.id)
         command = shlex.join(["chinwag", "forecast", name])
     else:
-        out.print_result(created | answer | details, *lines, *format_acceptance(report))
+        out.print_result(result, *lines, *format_acceptance(answer))
         command = "chinwag watch"
     hint = ""
     if not (is_agreed and is_first_device(out)):
-        accept_command = _format_accept_command(control, name, created["id"])
+        accept_command = _format_accept_command(control, name, created.id)
         hint = (
             f"devices that have not allowed your tasks in advance take part with: {accept_command}"
         )
@@ -173,12 +183,10 @@ def _format_accept_command(control: Control, name: str, task_id: str) -> str:
     """Return the `chinwag task accept` command for other members to run. It uses the task's id if
     the name could be ambiguous.
     """
-    from ...local_api.api_client import match_tasks
-
-    namesakes = match_tasks(control.get("/tasks")["tasks"], name)
-    is_replacement = any(task.get("former_ids") for task in namesakes)
+    namesakes = match_entries(routes.TASKS.call(control).tasks, name)
+    is_replacement = any(task.former_ids for task in namesakes)
     is_ambiguous = len(namesakes) > 1 or (
-        is_replacement and not all(m["is_current"] for m in control.get("/status")["members"])
+        is_replacement and not all(m.is_current for m in routes.STATUS.call(control).members)
     )
     return shlex.join(["chinwag", "task", "accept", task_id[:8] if is_ambiguous else name])
 

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
 
+from ...client import routes
 from ...status.waits import WaitCause
 
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
+    from ...web.responses import BlockedCause, Task, TaskStatus
 
 REMOVAL_WAIT_S: Final = 5.0
 """Seconds to wait for the others' next aggregate, so that the command can report the outcome rather
@@ -26,109 +28,121 @@ STILL_INCLUDED: Final = "The rows that this device contributed are still in the 
 CLOSED: Final = "The task is closed, so its model no longer changes."
 
 
-def describe_removal(
-    control: Control, card: Mapping[str, Any], *, at_once: bool
-) -> tuple[dict[str, Any], list[str]]:
-    """Report whether the federated model still includes this device's data after it left the task.
-    Return JSON fields and text lines.
+@dataclass(frozen=True, slots=True)
+class Removal:
+    """The report on a departure, as `lines` of text and as fields for --json.
+
+    `is_removed` is None if the model never held this device's rows, as far as is known. `why` is
+    None if the question does not arise.
     """
-    if card.get("obstacle"):
-        return {}, []  # This release cannot run the task, so the device has shared nothing.
-    if card.get("privacy") != "sums":
+
+    lines: list[str]
+    is_removed: bool | None = None
+    why: str | None = None
+    next: str | None = None
+
+
+def describe_removal(control: Control, card: Task, *, at_once: bool) -> Removal:
+    """Report whether the federated model still includes this device's data after it has left."""
+    if card.obstacle:
+        return Removal([])  # This release cannot run the task, so the device has shared nothing.
+    if card.privacy != "sums":
         return _describe_open_removal(control, card)
-    is_prompt = at_once or card.get("updates") in PROMPT_POLICIES
+    is_prompt = at_once or card.updates in PROMPT_POLICIES
     status = _wait_for_removal(control, card, is_expected=is_prompt)
-    if card.get("former_ids") and card["updates"] and not status.get("contributors"):
+    if card.former_ids and card.updates and not (status and status.contributors):
         reason = "This revision has no joint model yet. Rows that this device contributed to an earlier one stay in that model."
-        return {"is_removed": None, "why": reason}, [reason]
+        return Removal([reason], None, reason)
     if _is_removed(card, status):
-        return {"is_removed": True, "why": REMOVED, "next": "chinwag status"}, [REMOVED]
-    if _is_unheard(status) and not card.get("is_closed"):
+        return Removal([REMOVED], True, REMOVED, "chinwag status")
+    if _is_unheard(status) and not card.is_closed:
         return _describe_unheard(card)
-    blocked = status.get("blocked") or {}
-    reason = card.get("removal", "")
+    blocked = status.blocked if status else None
+    reason = card.removal or ""
     if blocked and not _is_brief(card, blocked):
-        reason = f"The update is blocked: {blocked['why']}."
-    if card.get("is_closed"):
+        reason = f"The update is blocked: {blocked.why}."
+    if card.is_closed:
         reason = CLOSED
-    result = {"is_removed": False, "why": reason, "next": status.get("next") or "chinwag status"}
     lines = [STILL_INCLUDED, reason]
-    if summary := (status.get("coverage") or {}).get("summary"):
-        lines.append(f"Note: {summary}.")
-    return result, lines
+    if status and status.coverage and status.coverage.summary:
+        lines.append(f"Note: {status.coverage.summary}.")
+    next_step = status.next if status else None
+    return Removal(lines, False, reason, next_step or "chinwag status")
 
 
-def _describe_open_removal(
-    control: Control, card: Mapping[str, Any]
-) -> tuple[dict[str, Any], list[str]]:
-    if card.get("is_closed"):
-        return {"is_removed": False, "why": CLOSED}, [STILL_INCLUDED, CLOSED]
+def _describe_open_removal(control: Control, card: Task) -> Removal:
+    if card.is_closed:
+        return Removal([STILL_INCLUDED, CLOSED], False, CLOSED)
     if _is_alone(control, card):
         reason = "No other device is known to take part in this task."
-        return {"is_removed": None, "why": reason}, [reason]
-    is_exact = bool(card.get("leaving", {}).get("is_exact"))
+        return Removal([reason], None, reason)
+    is_exact = bool(card.leaving and card.leaving.is_exact)
     status = _wait_for_removal(control, card, is_expected=is_exact)
     if _is_removed(card, status):
-        return {"is_removed": True, "why": REMOVED, "next": "chinwag status"}, [
-            REMOVED,
-            "A device that is switched off drops them when it is back.",
-        ]
+        lines = [REMOVED, "A device that is switched off drops them when it is back."]
+        return Removal(lines, True, REMOVED, "chinwag status")
     if _is_unheard(status):
         return _describe_unheard(card)
     heard = "Another participant has heard, so this device need not stay on."
-    return {"is_removed": False, "why": card.get("removal", "")}, [heard, card.get("removal", "")]
+    reason = card.removal or ""
+    return Removal([heard, reason], False, reason)
 
 
-def _is_brief(card: Mapping[str, Any], blocked: Mapping[str, Any]) -> bool:
+def _is_brief(card: Task, blocked: BlockedCause) -> bool:
     """Return True for a wait that the task's own removal text describes better.
 
     Only batched updates depend on a particular device. The others await one that has just
     disconnected for a few seconds, or lack the quorum that the text names.
     """
-    return blocked["cause"] == "offline" and card.get("updates") in PROMPT_POLICIES
+    return blocked.cause == "offline" and card.updates in PROMPT_POLICIES
 
 
-def _is_alone(control: Control, card: Mapping[str, Any]) -> bool:
+def _is_alone(control: Control, card: Task) -> bool:
     """Return True if the task has been left, and no other device is known to take part in it."""
-    if _fetch_status(control, card).get("state") != "left":
+    if not _has_left(_fetch_status(control, card)):
         return False
-    return all(card["name"] not in peer["tasks"] for peer in control.get("/peers")["peers"])
+    return all(card.name not in peer.tasks for peer in routes.PEERS.call(control).peers)
 
 
-def _describe_unheard(card: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
+def _describe_unheard(card: Task) -> Removal:
     reason = (
         "No other participant has heard of this yet. Keep this device on until `chinwag status` no longer asks for that, or "
         "have it revoked."
     )
-    result = {"is_removed": False, "why": reason, "next": "chinwag status"}
-    return result, [STILL_INCLUDED, reason, card.get("removal", "")]
+    return Removal([STILL_INCLUDED, reason, card.removal or ""], False, reason, "chinwag status")
 
 
-def _wait_for_removal(
-    control: Control, card: Mapping[str, Any], *, is_expected: bool
-) -> dict[str, Any]:
+def _wait_for_removal(control: Control, card: Task, *, is_expected: bool) -> TaskStatus | None:
     """Poll for a few seconds until a participant has heard of the departure and, if that
     `is_expected`, the rows have been removed. Return the task's status.
     """
     deadline = time.monotonic() + REMOVAL_WAIT_S
     while True:
         status = _fetch_status(control, card)
-        may_change = _is_unheard(status) or (is_expected and status.get("state") == "left")
+        may_change = _is_unheard(status) or (is_expected and _has_left(status))
         if _is_removed(card, status) or not may_change or time.monotonic() >= deadline:
             return status
         time.sleep(POLL_INTERVAL_S)
 
 
-def _fetch_status(control: Control, card: Mapping[str, Any]) -> dict[str, Any]:
-    return next((task for task in control.get("/status")["tasks"] if task["id"] == card["id"]), {})
+def _fetch_status(control: Control, card: Task) -> TaskStatus | None:
+    tasks = routes.STATUS.call(control).tasks
+    return next((task for task in tasks if task.id == card.id), None)
 
 
-def _is_unheard(status: Mapping[str, Any]) -> bool:
-    wait = status.get("wait")
-    return wait is not None and wait["cause"] == WaitCause.UNHEARD.value
+def _has_left(status: TaskStatus | None) -> bool:
+    return status is not None and status.state == "left"
 
 
-def _is_removed(card: Mapping[str, Any], status: dict[str, Any]) -> bool:
-    if card.get("updates"):
-        return bool(status) and not status.get("is_included")
-    return bool(status.get("is_forgotten"))
+def _is_unheard(status: TaskStatus | None) -> bool:
+    if status is None or status.wait is None:
+        return False
+    return status.wait.cause == WaitCause.UNHEARD.value
+
+
+def _is_removed(card: Task, status: TaskStatus | None) -> bool:
+    if status is None:
+        return False
+    if card.updates:
+        return not status.is_included
+    return bool(status.is_forgotten)

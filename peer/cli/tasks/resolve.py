@@ -2,32 +2,50 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-from ...client.responses import unwrap_response
-from ...client.task_lookup import fetch_list, find_task
-from ...core.tasks.activity_kinds import StudyActivity, VerticalActivity, list_activities
-from ...local_api.api_client import match_tasks
+from ...client import routes
+from ...client.responses import unwrap_response, view_response
+from ...client.task_lookup import find_task, match_entries
+from ...core.tasks.activity_kinds import (
+    StudyActivity,
+    VerticalActivity,
+    decode_task,
+    list_activities,
+)
 from ...terminal.output import CommandOutput
 from ..vertical.selection import find_vertical_task
 
 if TYPE_CHECKING:
     from ...core.tasks.activity import Activity
     from ...local_api.api_client import Control
+    from ...web.responses import Status, Task, TaskStatus
+    from ...web.routes.study_schemas import StudySummary
 
 
-def fetch_activities(control: Control, status: dict[str, Any] | None = None) -> list[Activity]:
+def fetch_activities(control: Control, status: Status | None = None) -> list[Activity]:
     """Fetch the tasks and studies of every kind. `status` is the response to `GET /status`, if the
     caller has it already.
     """
     if status is None:
-        status = control.get("/status")
-    return list_activities(status, control.get("/tasks")["tasks"], fetch_studies(control))
+        status = routes.STATUS.call(control)
+    return decode_activities(status, routes.TASKS.call(control).tasks, fetch_studies(control))
 
 
-def fetch_studies(control: Control) -> list[dict[str, Any]]:
+def decode_activities(
+    status: Status, tasks: Sequence[Task | TaskStatus], studies: Sequence[StudySummary]
+) -> list[Activity]:
+    """Return the activities that the daemon's responses describe (see `list_activities`)."""
+    return list_activities(
+        unwrap_response(status), map(unwrap_response, tasks), map(unwrap_response, studies)
+    )
+
+
+def fetch_studies(control: Control) -> list[StudySummary]:
     """Fetch the descriptions of all studies."""
-    return fetch_list(control, "studies")
+    response = routes.STUDIES.call_if_served(control)
+    return response.studies if response else []
 
 
 def resolve_activity(out: CommandOutput, control: Control, reference: str) -> Activity:
@@ -39,12 +57,13 @@ def resolve_activity(out: CommandOutput, control: Control, reference: str) -> Ac
     vertical = find_vertical_task(out, reference)
     if vertical is not None:
         return VerticalActivity(unwrap_response(vertical))
-    cards = control.get("/tasks")["tasks"]
-    if not match_tasks(cards, reference):
-        studies = [
-            study | {"is_closed": study["state"] == "closed"} for study in fetch_studies(control)
-        ]
-        if match_tasks(studies, reference):
-            return StudyActivity(find_task(studies, reference))
-    [activity] = list_activities({}, [find_task(cards, reference)], [])
-    return activity
+    cards = routes.TASKS.call(control).tasks
+    if not match_entries(cards, reference):
+        studies: list[StudySummary] = []
+        for study in fetch_studies(control):
+            # Matching prefers the entries that are not marked as closed.
+            fields = unwrap_response(study) | {"is_closed": study.state == "closed"}
+            studies.append(view_response(fields))
+        if match_entries(studies, reference):
+            return StudyActivity(unwrap_response(find_task(studies, reference)))
+    return decode_task(unwrap_response(find_task(cards, reference)))

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import Control, ControlError
 from ...reports.metric_display import METRIC_NAMES, format_number
@@ -32,14 +33,13 @@ def fetch_served_scores(control: Control, task: TaskStatus) -> ModelReport | Non
     """
     if not task.assessment:
         return None
-    fields = unwrap_response(task.assessment) | {"served": "shared"}
-    if not serves_shared_model(task):
-        try:
-            fields = control.get(f"/models/{task.id}/report", timeout_s=REPORT_TIMEOUT_S)
-        except ControlError:
-            return None
-    report: ModelReport = view_response(fields)
-    return report
+    if serves_shared_model(task):
+        report: ModelReport = view_response(unwrap_response(task.assessment) | {"served": "shared"})
+        return report
+    try:
+        return routes.MODEL_REPORT.call(control, task.id, timeout_s=REPORT_TIMEOUT_S)
+    except ControlError:
+        return None
 
 
 def serves_shared_model(task: TaskStatus) -> bool:

@@ -33,7 +33,7 @@ def build_task_block(
         details += task.submodels.summary
     if task.forecast:
         result, score_details = _describe_forecast(out, task.name, task.forecast)
-        score_details += offer_mixture(task.name, unwrap_response(task.forecast))
+        score_details += offer_mixture(task.name, task.forecast)
     else:
         result, score_details = _describe_scores(task, served)
     if task.forecast_problem:
@@ -55,8 +55,8 @@ def _describe_forecast(
     out: CommandOutput, name: str, summary: ForecastSummary
 ) -> tuple[str, list[str]]:
     """Return a forecast's answer as the headline, and the lines that qualify it."""
-    if not has_answer(unwrap_response(summary)):
-        return format_errors(unwrap_response(summary)), []
+    if not has_answer(summary):
+        return format_errors(summary), []
     lines = format_answers(summary, MAX_STATUS_SERIES) + format_warnings(out, name, summary)
     if summary.series:
         return f"{len(summary.series):,} series", lines
@@ -83,7 +83,7 @@ def _describe_scores(task: TaskStatus, served: ModelReport | None) -> tuple[str,
 def format_task_scores(task: TaskStatus) -> str:
     """Format the federated model's score next to the local baseline."""
     if task.model == "forecast":
-        return format_errors(unwrap_response(task.forecast)) if task.forecast else "no score yet"
+        return format_errors(task.forecast) if task.forecast else "no score yet"
     metric = task.metric
     if task.now is None and task.alone is None:
         is_unscored = metric is None and task.rows is not None

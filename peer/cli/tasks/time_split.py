@@ -6,31 +6,34 @@ later rows never reach.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from ...terminal.output import CommandOutput
 
+if TYPE_CHECKING:
+    from ...web.responses import Task
+
+
 SPLIT_FIELDS: Final = frozenset({"test", "holdout", "split_by", "split_time"})
 
 
-def offer_time_split(out: CommandOutput, card: Mapping[str, Any], fields: dict[str, Any]) -> None:
+def offer_time_split(out: CommandOutput, card: Task, fields: dict[str, Any]) -> None:
     """Ask whether to split by time, and add the answer to the request `fields` that accepts a task.
 
     Only the first task on a file asks, because a later one must keep that file's test rows.
     """
     from ...home.config import Home, load_config
 
-    if not card["target"] or card.get("epsilon") or card.get("is_validated"):
+    if not card.target or card.epsilon:
         return
     config = load_config(Home(out.home))
     source = fields.get("source") or config.rows.source
     used_sources = [table.source or config.rows.source for table in config.tasks.values()]
     if source is None or source in used_sources or not SPLIT_FIELDS.isdisjoint(fields):
         return
-    column = _find_time_axis(source, card["target"])
+    column = _find_time_axis(source, card.target)
     if column is None:
         return
     out.print_info(f"The rows form a time series in {column}, so random test rows flatter a model.")

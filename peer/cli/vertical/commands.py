@@ -143,7 +143,7 @@ def answer(name: str, decline: bool, is_sure: bool) -> None:
         )
         return
     if task.request_form:
-        out.print_info(*format_request(out, {"form": task.request_form}), "")
+        out.print_info(*format_request(out, task.request_form), "")
     else:  # The daemon is that of an earlier release.
         out.print_info(describe_request(task, request))
     require_consent(out, is_sure, "Disclose a rounded score for each of these rows?")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ...client.responses import unwrap_response, view_response
+from ...client.responses import has_field, unwrap_response, view_response
 from ...client.sources import resolve_source
 from ...client.vertical import check_policy, read_predictions
 from ...status.references import format_reference
@@ -153,18 +153,18 @@ def accept_vertical_task(
 def _format_consent_request(
     out: CommandOutput, task: VerticalTaskStatus, source: str, reuses_identifiers: bool
 ) -> list[str]:
-    fields = unwrap_response(task)
-    if "form" not in fields:  # The daemon is that of an earlier release.
+    if not task.form:  # The daemon is that of an earlier release.
+        fields = unwrap_response(task)
         return format_vertical_card(
             out, view_response(fields | {"source": source}), reuses_identifiers=reuses_identifiers
         )
     lines = [*(task.notes or ()), f"Training takes {describe_cost(task)}."]
     if reuses_identifiers:
         lines.append(f"{out.bad('warning')}: {task.reuse_warning}")
-    is_new = "notes" in fields  # Only the response to a creation has notes.
+    is_new = has_field(task, "notes")  # Only the response to a creation has notes.
     details = "add --dry-run" if is_new else None
     return lines + format_request(
-        out, fields, dataset=Path(source).name, is_own=is_new, details=details
+        out, task.form, dataset=Path(source).name, is_own=is_new, details=details
     )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from ...client import routes
 from ...client.vertical import select_vertical_task
 from ...terminal.output import CommandOutput
 
@@ -26,11 +27,11 @@ def find_vertical_task(
     """
     if not _is_feature_used(out):
         return None
-    from ...client.task_lookup import fetch_status, load_saved_task
+    from ...client.task_lookup import load_saved_task
     from ...local_api.api_client import Control, ControlError
 
     try:
-        status = fetch_status(Control.of(out.home))
+        status = routes.STATUS.call(Control.of(out.home))
     except ControlError as not_running:
         try:
             load_saved_task(out.home, name)

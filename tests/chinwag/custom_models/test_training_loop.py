@@ -19,6 +19,7 @@ from sklearn.neural_network import MLPClassifier
 import chinwag
 from chinwag.custom_models.local_test_network import start_local_peers
 from peer.cli.training_dashboard import render_dashboard
+from peer.client import routes
 from peer.local_api.api_client import Control, ControlError
 from peer.local_api.script_buffer import open_buffer
 from peer.local_api.training_script_client import ScriptClient
@@ -98,7 +99,9 @@ def test_restarted_script_gets_its_shared_local_and_best_weights(peers, trained)
 
 def test_commands_show_export_and_erase_the_model(peers, trained, command, tmp_path):
     assert "round 3 of 3" in command("status")
-    dashboard = render_dashboard(Control.of(peers[1].home).get("/status"), [], [], time.time(), 80)
+    dashboard = render_dashboard(
+        routes.STATUS.call(Control.of(peers[1].home)), [], [], time.time(), 80
+    )
     assert any(line.plain.split() == ["loss", "1", "█▁█"] for line in dashboard.renderables)
     assert "10 values (limit: 250,000,000)" in command("task", "show", "arrays")
     assert all("arrays" in command(*words) for words in (["task", "list"], ["grants"], ["sent"]))

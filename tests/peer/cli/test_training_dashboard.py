@@ -10,6 +10,7 @@ import pytest
 from rich.console import Console
 
 from peer.cli.training_dashboard import render_dashboard
+from peer.client.responses import view_response
 from peer.local_api.api_client import ServerEvent
 
 Run = Callable[..., Any]
@@ -31,7 +32,9 @@ def render_lines(
         for i in range(events)
     ]
     console = Console(file=io.StringIO(), width=columns, no_color=True, highlight=False)
-    console.print(render_dashboard(status, peers, happened, now, columns))
+    console.print(
+        render_dashboard(view_response(status), view_response(peers), happened, now, columns)
+    )
     assert isinstance(console.file, io.StringIO)
     return console.file.getvalue().splitlines()
 

@@ -17,8 +17,9 @@ import pytest
 from rich.console import Console
 
 from peer.client import subprocesses
+from peer.client.responses import view_response
 from peer.demo import peer_processes as demo_peers
-from peer.demo.peer_processes import DemoPeer
+from peer.demo.peer_processes import DemoPeer, TaskProgress
 from peer.demo.terminal import format_dashboard, render_dashboard
 
 
@@ -112,12 +113,14 @@ def make_network(**more: Any) -> Any:
             "now": now,
             "history": [[0, i, 0.4 + i / 40] for i in range(20)],
             "peers": 3,
+            "exchanges": 12,
+            "bytes_sent": 345_678,
         }
         peer = DemoPeer(
             name,
             knows,
             Path(name),
-            seen={"tasks": [task | {"exchanges": 12, "bytes_sent": 345_678}]},
+            task=TaskProgress.from_status(view_response({"tasks": [task]})),
         )
         peer.process = SimpleNamespace(poll=lambda: None)  # type: ignore[assignment]
         peers.append(peer)
@@ -142,7 +145,7 @@ def test_dashboard_shows_digits_and_scores() -> None:
 def test_dashboard_renders_before_first_status() -> None:
     network = make_network(pooled=None)
     for peer in network.peers:
-        peer.seen = {}
+        peer.task = TaskProgress()
     assert "–" in render_text(network)
     assert len(format_dashboard(network)) == 4
 

@@ -11,6 +11,7 @@ import pytest
 from peer.analytics.queries.query_execution import PRIVATE
 from peer.analytics.queries.request_schemas import QuestionRequest, StudyOptions
 from peer.cli.datasets.row_preview import draft_from_card, format_row_preview
+from peer.client.responses import view_response
 from peer.core.tasks.summary import describe
 from peer.drafting.builder import build_task
 from peer.drafting.network_view import Member, NetworkView
@@ -302,4 +303,4 @@ def test_owner_is_told_of_an_unusable_cell(tmp_path, others, model, name, cell):
 def test_preview_tells_the_owner_of_an_empty_selection(tmp_path, others, model):
     card = msgspec.to_builtins(describe(bytes(32), draft(others, model, where=ONLY_PATIENT)))
     source = write_table(tmp_path / "site.csv", make_rows(16, 95))
-    assert "only noise" in format_row_preview(draft_from_card(card), source, {})[-1]
+    assert "only noise" in format_row_preview(draft_from_card(view_response(card)), source, {})[-1]

@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from peer.cli.datasets.row_preview import draft_from_card
+from peer.client.responses import view_response
 from peer.core.tasks.summary import describe
 from peer.local_api.api_client import ControlError, Exit
 from peer.web.requests import Acceptance, Departure, NewTask, parse_body
@@ -72,7 +73,7 @@ def test_secagg_card_includes_ranges_and_thresholds() -> None:
     assert found.target_range == (0.0, 5.0)
     assert found.thresholds == Thresholds(min_rows=20, min_peers=4, max_rows=2**17, colluders=2)
     assert json.loads(msgspec.json.encode(found)) == summary
-    assert draft_from_card(summary).target == card.target, (
+    assert draft_from_card(view_response(summary)).target == card.target, (
         "so that its rows can be read as the task wants them"
     )
     assert "target_range" not in describe(

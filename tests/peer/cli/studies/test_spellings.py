@@ -3,6 +3,7 @@
 import io
 
 from peer.cli.studies.spellings import ask_for_meanings
+from peer.client.responses import view_response
 from peer.terminal.output import CommandOutput, GlobalOptions
 
 
@@ -12,7 +13,7 @@ def test_meaning_is_given_by_number_or_by_name(monkeypatch):
         for value in ("man", "kvinna", "annat")
     ]
     monkeypatch.setattr("sys.stdin", io.StringIO("3\nMale\n1\n\n"))
-    assert ask_for_meanings(CommandOutput(GlobalOptions()), unmatched) == {
+    assert ask_for_meanings(CommandOutput(GlobalOptions()), view_response(unmatched)) == {
         "sex:man": "male",
         "sex:kvinna": "female",
     }

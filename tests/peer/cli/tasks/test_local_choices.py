@@ -3,11 +3,11 @@
 import pytest
 
 from peer.cli.tasks.local_choices import describe_cluster_choice
+from peer.client.responses import view_response
 
 
 @pytest.mark.parametrize("cluster", ["north", "south", ""])
 def test_changing_cluster_warns_that_epsilon_is_spent_again(cluster):
-    lines = describe_cluster_choice(
-        {"epsilon": 2.0, "decision": "accepted", "cluster": "north"}, cluster
-    )
+    card = view_response({"epsilon": 2.0, "decision": "accepted", "cluster": "north"})
+    lines = describe_cluster_choice(card, cluster)
     assert any("epsilon 2 again" in line for line in lines) == (cluster != "north")

@@ -9,6 +9,7 @@ from peer.cli.membership.init import ensure_peer
 from peer.cli.tasks.forecast_options import infer_forecast_schema
 from peer.cli.tasks.series_kinds import KindChoice
 from peer.cli.tasks.time_split import offer_time_split
+from peer.client.responses import view_response
 from peer.home.config import Home
 from peer.terminal.output import CommandOutput, GlobalOptions
 
@@ -59,5 +60,5 @@ def test_kind_of_an_unknown_series_is_refused(out, source):
 def test_time_series_is_offered_a_split_by_time(out, source, monkeypatch, given, card, column):
     monkeypatch.setattr("click.confirm", lambda *_, default, **__: default)
     fields = {"source": source} | given
-    offer_time_split(out, {"target": "fault"} | card, fields)
+    offer_time_split(out, view_response({"target": "fault"} | card), fields)
     assert fields.get("split_time") == column

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from peer.cli.tasks import removal
+from peer.client.responses import view_response
 
 CARD = {
     "id": "ab",
@@ -29,9 +30,9 @@ def test_report_follows_the_status(monkeypatch, partner_tasks, cause, is_removed
     status = {"id": "ab", "state": "left", "wait": {"cause": cause}}
     status["is_forgotten"] = cause == "forgotten"
     responses = {"/status": {"tasks": [status]}, "/peers": {"peers": [{"tasks": partner_tasks}]}}
-    fields, lines = removal.describe_removal(
-        SimpleNamespace(get=responses.get), CARD, at_once=False
+    report = removal.describe_removal(
+        SimpleNamespace(get=responses.get), view_response(CARD), at_once=False
     )
-    assert fields["is_removed"] is is_removed
-    assert any("Keep this device on" in line for line in lines) == must_stay_on
-    assert (CARD["removal"] in lines) == (is_removed is False)
+    assert report.is_removed is is_removed
+    assert any("Keep this device on" in line for line in report.lines) == must_stay_on
+    assert (CARD["removal"] in report.lines) == (is_removed is False)

@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 
 from peer.cli.datasets.options import parse_mapping
+from peer.client.responses import view_response
 from peer.core.tasks.summary import describe
 from peer.learning.errors import DataError
 from peer.tabular.io.number_formats import parse_formatted_number
@@ -200,7 +201,8 @@ def test_sentinel_error_offers_working_override(make_task, make_file):
         read_rows(task, source, {})
     words = shlex.split(str(refused.value.next))
     assert words[:4] == ["chinwag", "data", "map", "pumps"]
-    assert read_rows(task, source, parse_mapping(words[4:5], describe(b"", task))).X[2, 0] == -999
+    mapping = parse_mapping(words[4:5], view_response(describe(b"", task)))
+    assert read_rows(task, source, mapping).X[2, 0] == -999
 
 
 def test_possible_serial_dates_are_reported(make_file):
