@@ -112,12 +112,11 @@ def allow(
         grant = allow_device(Control.of(folder), device, limits, is_dry_run=dry_run)
     except ControlError as error:
         raise ValueError(error.sentence) from None
-    fields = unwrap_response(grant)
     lines = format_request(
-        CommandOutput(GlobalOptions(is_plain=True)), fields, dataset=grant.terms.dataset_name
+        CommandOutput(GlobalOptions(is_plain=True)), grant.form, dataset=grant.terms.dataset_name
     )
     print(escape_unprintable("\n".join(lines)), file=sys.stderr)
-    return fields
+    return unwrap_response(grant)
 
 
 def disallow(

@@ -14,6 +14,7 @@ from click.core import ParameterSource
 
 from peer.cli.root_command import Command
 from peer.cli.tasks.custom_models import format_custom_status
+from peer.client.responses import view_response
 from peer.local_api.api_client import Control, ControlError, Exit
 from peer.terminal.output import get_output
 from peer.text.install_advice import format_install_command
@@ -386,7 +387,7 @@ def rehearse(arguments: tuple[str, ...], count: int, app: str | None, **options:
         )
     out.print_result(
         {"peers": count, "tasks": tasks},
-        *(line for task in tasks for line in format_custom_status(task)),
+        *(line for task in tasks for line in format_custom_status(view_response(task))),
     )
 
 

@@ -7,12 +7,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from ...client import routes
 from ...terminal.output import CommandOutput
 from ...terminal.short_form import format_columns
 from ...text.formatting import join_names
 
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
+    from ...web.responses import Task
 
 
 def is_agreed_already(out: CommandOutput, card: Mapping[str, Any]) -> bool:
@@ -38,11 +40,12 @@ def is_first_device(out: CommandOutput) -> bool:
     return load_identity(Home(out.home)).may_make_inviters
 
 
-def format_reminder(control: Control, card: Mapping[str, Any], dataset: str) -> list[str]:
+def format_reminder(control: Control, card: Task, dataset: str) -> list[str]:
     """Say what a task reads, and name the devices that can work it out."""
-    form = card["form"]
-    columns = ", and ".join(filter(None, [format_columns(form), form["also_reads"]]))
-    names = [member["name"] for member in control.get("/status")["members"]]
+    form = card.form
+    assert form
+    columns = ", and ".join(filter(None, [format_columns(form), form.also_reads]))
+    names = [member.name for member in routes.STATUS.call(control).members]
     audience = "Any device that you add later"
     if names:
         audience = f"Your other devices ({join_names(names)}), and any that you add later,"

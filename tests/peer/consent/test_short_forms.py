@@ -6,6 +6,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 
+from peer.client.responses import view_response
 from peer.consent import approval_forms, short_forms
 from peer.consent.custom_disclosures import derive_custom_record
 from peer.consent.disclosures import TRUST_WARNING
@@ -284,10 +285,10 @@ def render(description):
     form = description["form"]
     if form["who"] == short_forms.describe_participants():
         members = ["east", "hill", "north", "south", "west"]
-        description = description | {
-            "form": form | {"who": short_forms.describe_participants(members)}
-        }
-    return format_request(CommandOutput(GlobalOptions()), description, dataset="patients")
+        form = form | {"who": short_forms.describe_participants(members)}
+    author = description.get("author_name") or description.get("author", "")[:8]
+    out = CommandOutput(GlobalOptions())
+    return format_request(out, view_response(form), author=author, dataset="patients")
 
 
 @pytest.fixture(autouse=True)
@@ -297,7 +298,7 @@ def small_terminal(monkeypatch):
 
 def count_words(description):
     text = " ".join(" ".join(render(description)).split())
-    return len(text.replace(format_columns(description["form"]), "").split())
+    return len(text.replace(format_columns(view_response(description["form"])), "").split())
 
 
 @pytest.mark.parametrize("kind", REQUESTS)

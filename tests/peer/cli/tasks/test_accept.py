@@ -3,6 +3,7 @@
 import pytest
 
 from peer.cli.tasks.accept import format_proposal
+from peer.client.responses import view_response
 from peer.web.responses.tasks import ProposedValues
 
 
@@ -10,7 +11,7 @@ def test_missing_values_are_not_listed_as_new_categories():
     proposal = ProposedValues(
         classes=[], categories={"sex": [""], "ward": ["east", ""]}, doubtful=[]
     )
-    _, *listed, _, missing = format_proposal({"target": "outcome"}, proposal)
+    _, *listed, _, missing = format_proposal(view_response({"target": "outcome"}), proposal)
     assert listed == ["  ward: east"]
     assert missing.startswith("This device has missing values in sex, ward.")
 

@@ -7,6 +7,7 @@ import shlex
 import pytest
 
 from peer.cli.datasets.options import parse_mapping
+from peer.client.responses import view_response
 from peer.core.tasks.summary import describe
 from peer.learning.errors import DataError
 from peer.tabular.loader import read_rows
@@ -24,7 +25,7 @@ def parse_map_command(task, command: str) -> dict[str, str]:
     assert words[:4] == ["chinwag", "data", "map", task.name]
     return {
         theirs: ours
-        for theirs, ours in parse_mapping(words[4:], describe(b"", task)).items()
+        for theirs, ours in parse_mapping(words[4:], view_response(describe(b"", task))).items()
         if ours
     }
 
@@ -119,4 +120,4 @@ def test_unknown_numeric_label_suggests_regression(make_task, make_file):
 )
 def test_mapping_parser_handles_equals_sign_in_names(make_task, text, pair):
     task = make_task(columns=("city=London", "rpm"), classes=("<=50K", ">50K"))
-    assert parse_mapping([text], describe(b"", task)) == dict([pair])
+    assert parse_mapping([text], view_response(describe(b"", task))) == dict([pair])
