@@ -48,6 +48,7 @@ def view_response(value: object) -> Any:
     mypy checks every field.
 
     A field that the daemon did not send reads as None, not as UNSET, so test it by its truth value.
+    A field named `keys` is hidden by the method of `dict`, and must be read from `unwrap_response`.
     """
     if isinstance(value, dict):
         return _ResponseView({key: view_response(item) for key, item in value.items()})

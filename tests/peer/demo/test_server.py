@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from peer.demo.digits import COLUMNS
-from peer.demo.peer_processes import DemoPeer
+from peer.demo.peer_processes import DemoPeer, TaskProgress
 from peer.demo.server import DemoPage
 from peer.local_api.api_client import Control, ControlError, Exit
 
@@ -76,9 +76,9 @@ def network(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
         return SimpleNamespace(post=post)
 
     monkeypatch.setattr(Control, "of", of)
-    task = {"name": "digits", "alone": 0.4, "now": 0.96}
+    task = TaskProgress(alone=0.4, now=0.96)
     peers = [
-        Peer("ada", [0, 1, 2, 3], tmp_path / "ada", seen={"tasks": [task]}),
+        Peer("ada", [0, 1, 2, 3], tmp_path / "ada", task=task),
         Peer("bob", [3, 4, 5, 6], tmp_path / "bob"),
     ]
     return SimpleNamespace(folder=tmp_path, peers=peers, pooled=None, is_ready=True, asked=asked)
