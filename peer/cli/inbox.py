@@ -126,7 +126,8 @@ def list_waiting(
                 )
     updates = status.updates
     if updates and updates.state in INSTALLABLE_STATES and not updates.install_at:
-        assert updates.release is not None and updates.next is not None
+        assert updates.release is not None
+        assert updates.next is not None
         items.append(InboxItem("software", updates.release, updates.message, updates.next))
     return items
 
