@@ -2,7 +2,8 @@
 
 A model that is fitted from sums loses a row when the sums change. One that gossip trains step by
 step keeps its influence, so it has to be trained afresh. Appending or reordering rows must not
-cause that, because a fresh start loses what absent devices have taught.
+cause that, because a fresh start loses what absent devices have taught. Nor does a changed label in
+a gradient-trained task: the row is still there, and further training learns its new label.
 """
 
 from __future__ import annotations
@@ -14,7 +15,13 @@ import numpy as np
 from protocol.exchange import Epoch
 from protocol.tensors import Arrays
 
-from ...learning.secagg.row_fingerprints import HELD_OUT_ROWS, TRAINING_ROWS, count_missing_rows
+from ...learning.secagg.row_fingerprints import (
+    HELD_OUT_ROWS,
+    TRAINING_ROWS,
+    UNLABELLED_ROWS,
+    count_missing_rows,
+    has_same_counts,
+)
 from ..model_state import TaskContext
 from ..persisted_records import HoldState
 
@@ -30,34 +37,42 @@ class RemovedRowDetector:
     def __init__(self, context: TaskContext) -> None:
         self._task_id = context.task_id
         self._epoch = Epoch(0, context.me)
+        self._follows_labels = "weights" in context.task.parts
         saved = context.states.get(STORAGE_NAME)
-        self._known = saved.arrays[TRAINING_ROWS] if saved else None
+        self._known: Arrays = saved.arrays if saved else {}
 
     def has_lost_rows(self, loaded: Arrays) -> bool:
         """Return True if an earlier training row is no longer in the table that was `loaded`."""
-        if self._known is None or TRAINING_ROWS not in loaded:
+        if not self._known or TRAINING_ROWS not in loaded:
             return False
+        # The counts must be equal, because a new row with the same features could otherwise hide a
+        # deletion.
+        unlabelled = self._known.get(UNLABELLED_ROWS)
+        if unlabelled is not None and has_same_counts(unlabelled, loaded[UNLABELLED_ROWS]):
+            return False
+        training = self._known[TRAINING_ROWS]
         # A row that a new split holds out has not been deleted.
-        return count_missing_rows(self._known, loaded[TRAINING_ROWS], loaded[HELD_OUT_ROWS]) > 0
+        return count_missing_rows(training, loaded[TRAINING_ROWS], loaded[HELD_OUT_ROWS]) > 0
 
     def remember(self, loaded: Arrays) -> list[HoldState]:
         """Keep the fingerprints of the table that was `loaded`, and return the records to
         persist.
         """
-        fingerprints = loaded.get(TRAINING_ROWS)
-        if fingerprints is None:
+        if TRAINING_ROWS not in loaded:
             return []
-        if self._known is not None and np.array_equal(self._known, fingerprints):
+        arrays = {TRAINING_ROWS: loaded[TRAINING_ROWS]}
+        if self._follows_labels:
+            arrays[UNLABELLED_ROWS] = loaded[UNLABELLED_ROWS]
+        if all(np.array_equal(self._known.get(name, ()), arrays[name]) for name in arrays):
             return []
-        self._known = fingerprints
-        arrays = {TRAINING_ROWS: fingerprints}
+        self._known = arrays
         return [HoldState(self._task_id, STORAGE_NAME, self._epoch, arrays, {})]
 
     def erase(self) -> None:
-        self._known = None
+        self._known = {}
 
 
 def drop_row_fingerprints(loaded: Arrays) -> Arrays:
     """Return the arrays of a loaded table without the fingerprints, which must never be shared."""
-    private = (TRAINING_ROWS, HELD_OUT_ROWS)
+    private = (TRAINING_ROWS, HELD_OUT_ROWS, UNLABELLED_ROWS)
     return {name: array for name, array in loaded.items() if name not in private}

@@ -4,6 +4,7 @@ the device.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from hashlib import sha256
 from typing import Any, Final
 
@@ -20,6 +21,7 @@ BITS: Final = 52
 
 TRAINING_ROWS: Final = "fingerprints/training"
 HELD_OUT_ROWS: Final = "fingerprints/held-out"
+UNLABELLED_ROWS: Final = "fingerprints/unlabelled"
 """The names of the arrays that `fingerprint_split` returns."""
 
 
@@ -40,11 +42,23 @@ def fingerprint_rows(rows: Rows) -> Floats:
 
 
 def fingerprint_split(train: Rows, test: Rows) -> dict[str, Floats]:
-    """Return the fingerprints of the training and test rows. `test` is `train` if no rows are held
-    out.
+    """Return the fingerprints of the training rows, of the test rows, and of all rows without
+    their labels. `test` is `train` if no rows are held out.
     """
-    held_out = np.empty(0) if test is train else fingerprint_rows(test)
-    return {TRAINING_ROWS: fingerprint_rows(train), HELD_OUT_ROWS: held_out}
+    held_out = np.empty(0)
+    unlabelled = _fingerprint_features(train)
+    if test is not train:
+        held_out = fingerprint_rows(test)
+        unlabelled = np.sort(np.concatenate([unlabelled, _fingerprint_features(test)]))
+    return {
+        TRAINING_ROWS: fingerprint_rows(train),
+        HELD_OUT_ROWS: held_out,
+        UNLABELLED_ROWS: unlabelled,
+    }
+
+
+def _fingerprint_features(rows: Rows) -> Floats:
+    return fingerprint_rows(replace(rows, y=np.zeros(len(rows))))
 
 
 def digest_fingerprints(fingerprints: Floats) -> Floats:
@@ -90,3 +104,10 @@ def count_missing_rows(before: Floats, *tables: Floats) -> int:
     for table in tables:
         n_missing -= np.searchsorted(table, values, "right") - np.searchsorted(table, values)
     return int(n_missing[n_missing > 0].sum())
+
+
+def has_same_counts(before: Floats, after: Floats) -> bool:
+    """Return True if every fingerprint of `before` occurs equally often in `after`. Both are
+    sorted.
+    """
+    return np.array_equal(before, after[np.isin(after, before)])
