@@ -63,6 +63,8 @@ def describe_withdrawal(task: Task) -> str:
     if task.has_private_sums and task.carries_totals:
         effect = "no new data leaves this device. If others are offline, it sends one more masked sum, which subtracts its earlier sums."
     deletion = "So has deleting rows from the file."
+    if _has_training_runs(task):
+        deletion += " If you only change a row's label, training goes on and the old label fades."
     if task.has_private_sums and task.epsilon is None:
         deletion = "Rows that you delete from the file are removed with the next update that the update policy allows."
     return (
@@ -74,13 +76,20 @@ def describe_withdrawal(task: Task) -> str:
 def describe_absence(task: Task) -> str:
     """Return user-facing text on what happens to a device's rows while it is only away."""
     away = "Outside your sharing hours, or while a battery or metered term forbids sharing, this device counts as switched off"
+    if _has_training_runs(task):
+        return (
+            f"{away}: it sends nothing, and its rows stay in the model. Until it is back, the model can fit them worse if the others "
+            "add rows, and lacks them if it is trained afresh because another device has left or deleted rows."
+        )
     if task.epsilon is not None or task.carries_totals or uses_stored_statistics(task):
         return f"{away}: it sends nothing, and its rows stay in the model."
     if task.uses_ledger or task.is_stepwise:
         return f"{away}: it sends nothing, and the others keep the model with its rows for a limited time."
-    if "weights" in task.parts and task.protocol == "gossip" and not task.has_private_sums:
-        return f"{away}: it sends nothing, and its rows stay in the model."
     return f"{away}: it sends nothing, and the others' model may lack its rows until it is back."
+
+
+def _has_training_runs(task: Task) -> bool:
+    return "weights" in task.parts and task.protocol == "gossip" and not task.has_private_sums
 
 
 def describe_removal(task: Task) -> str:
