@@ -320,6 +320,13 @@ class TrainingRunSync(Extension):
             tracker.participation.task_id
         )
 
+    def _is_unreachable(self, peer: PeerId) -> bool:
+        """Return True if a device has been connected, but the last attempt to reconnect failed."""
+        neighbour = self.context.view.neighbours.get(peer)
+        if neighbour is None or neighbour.last_heard is None or neighbour.links:
+            return False
+        return neighbour.dialling.failures > 0
+
     # Runs and revisions
 
     def _review(self, tracker: RunTracker, now: Seconds) -> list[Action]:
@@ -329,6 +336,7 @@ class TrainingRunSync(Extension):
             return self._save_contributors(tracker)
         if run.follows_epochs or run.revision == 0:
             return []
+        tracker.weights.n_unreachable = sum(map(self._is_unreachable, run.contributors))
         tracker.weights.has_departures = any(
             self._has_departed(tracker, entry) for entry in run.contributors.values()
         )

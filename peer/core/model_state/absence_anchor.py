@@ -4,7 +4,11 @@ switched off (SPEC 7.9.6).
 The control variates stand in for an absent device with its last gradient. That approximates its
 loss by a linear function, which has no minimum, and over hundreds of exchanges a network follows it
 to a useless model. A pull towards the weights from the start of the absence supplies the missing
-curvature. Linear models do not need it.
+curvature. Linear models stay near their optimum without it.
+
+The pull does not make up for rows that the others add meanwhile. That would take the absent
+device's curvature in each direction, and a uniform pull of that strength would keep the new rows
+from being learned.
 
 The anchor is not persisted. After a restart, the current model takes its place.
 """

@@ -33,8 +33,8 @@ class TrainingRun:
     runs requires.
     """
     is_damaged: bool = False
-    """True if this peer has lost its control variate, so that the run's variates no longer sum to
-    zero.
+    """True if the run must be replaced because this peer has deleted rows, or has lost its control
+    variate so that the run's variates no longer sum to zero.
     """
     contributors: dict[PeerId, Contributor] = field(default_factory=dict)
 

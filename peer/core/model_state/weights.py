@@ -16,7 +16,7 @@ caught up.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from random import Random
 from typing import Any, ClassVar, Final
@@ -59,9 +59,9 @@ HANDOVER_EXCHANGES: Final = 80
 have flattened by then.
 """
 
-SHORT_HANDOVER_EXCHANGES: Final = 10
-"""The handover for a device whose rows were edited or restored. Its previous model may have learned
-labels that no longer hold.
+MIN_ANCHORED_EXCHANGES: Final = 80
+"""Exchanges before which a network is not held in place for absent devices, because it has not
+learned enough from those that are present.
 """
 
 EARLY_EXCHANGES: Final = 40
@@ -140,6 +140,9 @@ class WeightsPart(Part):
         empty.
         """
         self._handover_age = 0
+        self._previous_contributors: tuple[PeerId, ...] = ()
+        self.n_unreachable = 0
+        """The number of contributors to the run that this peer has failed to reconnect to."""
         self._known_statistics = context.results.get("statistics")
         self._reset_training()
         if self.name in context.states:
@@ -186,6 +189,8 @@ class WeightsPart(Part):
         self.is_trained = bool(saved.facts["is_trained"])
         self._control_rows = int(saved.facts.get("rows", 0))
         self._handover_age = int(saved.facts.get("handover_age", 0))
+        previous = saved.facts.get("previous_contributors", ())
+        self._previous_contributors = tuple(PeerId(bytes.fromhex(peer)) for peer in previous)
         self.devices = DeviceSketch.from_facts(saved.facts, self._me)
         served = _select_prefix(saved.arrays, "preparation/")
         training = _select_prefix(saved.arrays, "training/")
@@ -233,6 +238,15 @@ class WeightsPart(Part):
     def is_retraining(self) -> bool:
         """True if the model in use still holds a departed device, and is about to be replaced."""
         return self.has_departures or (bool(self._previous_scaling) and self._handover_age > 0)
+
+    @property
+    def served_contributors(self) -> Collection[PeerId]:
+        """The known contributors to the model in use, which is the previous run's during a
+        handover.
+        """
+        if self._previous_scaling:
+            return self._previous_contributors
+        return self.run.contributors.keys()
 
     # Data and scaling
 
@@ -305,9 +319,10 @@ class WeightsPart(Part):
         """
         if self.result is not None and self.preparation is not None and not self._previous_scaling:
             self._previous_scaling = self.preparation.arrays
+            # One entry more than status lists shows that there are too many.
+            contributors = tuple(self.run.contributors)
+            self._previous_contributors = contributors[: MAX_LISTED_CONTRIBUTORS + 1]
             self._handover_age = min(self.age, HANDOVER_EXCHANGES)
-        if self.run.is_damaged:
-            self._handover_age = min(self._handover_age, SHORT_HANDOVER_EXCHANGES)
         if number != self.run.number:
             self.run = TrainingRun(number, first_round=self.round)
         self._reset_training()
@@ -435,17 +450,26 @@ class WeightsPart(Part):
         if self.scale is not None and not self.run.follows_epochs:
             settings["rate_factor"] = self.rows / self._averaging_weight
             if self._learner.run_steps is not None:
-                settings["steps"] = self._learner.run_steps
+                settings["steps"] = self._choose_steps(self._learner.run_steps)
         return Train(self._task_id, self.job, arrays, settings)
 
+    def _choose_steps(self, initial_steps: int) -> int:
+        """Return the number of SGD steps in the next local update of a training run."""
+        if self.n_unreachable > 0 or self._anchor.weights is not None:
+            # More steps would carry the network further along an absent device's last gradient.
+            return initial_steps
+        return gossip_sgd.compensate_decay(initial_steps, self.age)
+
     def _update_anchor(self) -> None:
-        """Compare the run's contributors with the devices in the running average of the statistics,
-        which are those that are present.
+        """Compare the run's contributors with the devices that are present.
+
+        The running average of the statistics counts those in the whole network, but takes a minute
+        to drop a device that is switched off. Its neighbours know sooner.
         """
         if (
             self.scale is None
             or self.run.follows_epochs
-            or self.age < FULL_RATE_EXCHANGES
+            or self.age < MIN_ANCHORED_EXCHANGES
             or not self._learner.has_hidden
         ):
             self._anchor = AbsenceAnchor()
@@ -455,9 +479,15 @@ class WeightsPart(Part):
         if statistics.mixed is None or not statistics.rounds.is_settled:
             return
         present = estimate_peer_count(statistics.mixed)
-        if present is not None:
-            contributors = max(len(self.run.contributors), round(self.scale.facts["peers"]))
-            self._anchor.update(self.average, round(present), contributors)
+        if present is None:
+            return
+        n_contributors = len(self.run.contributors)
+        n_devices = round(self.scale.facts["peers"])
+        if n_contributors == 0 or n_devices > MAX_LISTED_CONTRIBUTORS:
+            # The list of contributors is incomplete.
+            n_contributors = max(n_contributors, n_devices)
+        n_present = min(round(present), n_contributors - self.n_unreachable)
+        self._anchor.update(self.average, n_present, n_contributors)
 
     def on_job_done(self, arrays: Arrays | None, now: float) -> list[Any]:
         """Add the change produced by a local update to the current weights.
@@ -726,6 +756,8 @@ class WeightsPart(Part):
             "handover_age": self._handover_age,
             **self.devices.to_facts(),
         }
+        if self._previous_scaling:
+            facts["previous_contributors"] = [peer.hex() for peer in self._previous_contributors]
         return HoldState(self._task_id, self.name, self.preparation.epoch, arrays, facts)
 
 

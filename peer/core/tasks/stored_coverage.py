@@ -71,9 +71,7 @@ def _list_contributors(participation: Participation, me: PeerId) -> dict[PeerId,
         return stored
     # Stored statistics only set the scaling of a trained model. A device is in it once it has
     # exchanged weights.
-    if (
-        not participation.is_in_training_run
-        or len(weights.run.contributors) > MAX_LISTED_CONTRIBUTORS
-    ):
+    contributors = weights.served_contributors
+    if not participation.is_in_training_run or len(contributors) > MAX_LISTED_CONTRIBUTORS:
         return {}
-    return {peer: stored.get(peer) for peer in (me, *weights.run.contributors)}
+    return {peer: stored.get(peer) for peer in (me, *contributors)}

@@ -38,8 +38,8 @@ class Learner:
     """The architecture, loss and hyperparameters of a gradient-trained model family.
 
     `rate` is the initial SGD learning rate of the first layer. `steps` is the number of SGD steps
-    per local update. `run_steps` replaces it in a training run (SPEC 7.9.6). Peers must agree on
-    both, because they determine the gain of the control variate.
+    per local update. `run_steps` replaces it at the start of a training run (SPEC 7.9.6). Peers
+    must agree on both, because they determine the gain of the control variate.
     """
 
     loss: Loss

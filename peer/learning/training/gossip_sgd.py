@@ -55,6 +55,12 @@ DECAY_UPDATES: Final = 20.0
 to 25 % after 300.
 """
 
+MAX_STEP_GROWTH: Final = 2.5
+"""Largest factor by which more steps per local update make up for the decay of the learning rate.
+
+At 4, rings with skewed labels oscillate.
+"""
+
 GAIN: Final = 0.5
 """Fraction of an exchange's displacement that the control variate absorbs. A value of 1
 diverges.
@@ -118,7 +124,7 @@ def train(
     x = standardize(compute_scaling(task, statistics), rows.X)
     target = learner.loss.target(task, statistics, rows.y)
     weights = {name: np.array(value) for name, value in weights.items()}
-    decay = float(np.sqrt(1.0 + round / DECAY_UPDATES))
+    decay = compute_decay(round)
     excess = float(np.vdot(x, x)) / (len(x) * MAX_SQUARED_ROW_NORM)
     solver = learner.solver(task, decay * max(excess, 1.0) / rate_factor)
     for batch, batch_targets in zip(x[indices], target[indices], strict=True):
@@ -129,6 +135,20 @@ def train(
         for name, step in solver.step(gradient).items():
             weights[name] -= step
     return weights
+
+
+def compute_decay(n_updates: int) -> float:
+    """Return the factor by which the learning rates have fallen after `n_updates` local updates."""
+    return math.sqrt(1.0 + n_updates / DECAY_UPDATES)
+
+
+def compensate_decay(steps: int, n_updates: int) -> int:
+    """Return the number of steps that moves the weights about as far as `steps` did at the initial
+    learning rate, within `MAX_STEP_GROWTH`.
+
+    The gain of the control variate is tied to that distance, so it needs no adjustment.
+    """
+    return round(steps * min(compute_decay(n_updates), MAX_STEP_GROWTH))
 
 
 def clip_gradient(gradient: dict[str, Floats]) -> dict[str, Floats]:
@@ -221,6 +241,7 @@ __all__ = [
     "STEPS",
     "apply_exchange",
     "clip_gradient",
+    "compensate_decay",
     "compute_averaging_weight",
     "compute_norm",
     "gains",

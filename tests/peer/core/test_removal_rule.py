@@ -16,6 +16,7 @@ from peer.client.models import find_published_result
 from peer.consent.grants import DAY_MIN, DeviceConditions, Grant
 from peer.core import events as ev
 from peer.core.node import utc_minute
+from peer.core.tasks.consent_text import describe_absence
 from peer.learning.encoded_dataset import Rows
 from peer.learning.forecasting.series import Series
 from peer.learning.models import LEARNERS, fit
@@ -275,8 +276,8 @@ def check_absence(model, mode, go):
     network.run(1.0)
     went_at = absent.now()
     task = network.task
-    # An absent device's last gradient holds only near the weights that it last saw, so twice as
-    # many rows elsewhere would outweigh it.
+    # The consent text of gossip training says that added rows can outweigh an absent device. The
+    # test of its return covers them.
     n_batches = 1 if is_trained_by_gossip(task) else 2
     if n_batches == 2:
         network.add_rows()
@@ -307,6 +308,22 @@ def test_rows_are_removed_from_every_family(model, mode, go):
 @pytest.mark.parametrize(("model", "mode", "go"), list_cases(ABSENCES, is_in_gate=False))
 def test_rows_of_an_absent_device_stay_in_every_family(model, mode, go):
     check_absence(model, mode, go)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("model", [name for name, kind in KINDS.items() if kind.is_trained])
+def test_rows_that_were_outweighed_during_an_absence_count_again_after_it(model):
+    network = start(model, "open")
+    assert "can fit them worse if the others add rows" in describe_absence(network.task)
+    absent = network.devices[3]
+    sleep(network, absent)
+    network.add_rows()
+    network.run(15.0)
+    network.wake(absent)
+    network.run(15.0)
+    held = train_reference(model, "open", "far", 2)
+    assert_models(network, held, train_reference(model, "open", "missing", 2))
+    assert "training.restarted" not in [kind for _, _, kind, _ in network.events]
 
 
 # Restarts and reports

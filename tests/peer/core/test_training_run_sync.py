@@ -64,6 +64,11 @@ class Network(Consortium):
             device.accept(card, self.id)
         self.run(5.0)
 
+    def set_rows(self, device, rows):
+        # A row that remains among the test rows would not count as deleted.
+        device.trainer.test = rows
+        super().set_rows(device, rows)
+
     def get_weights(self, number):
         return self.devices[number].node._tasks[self.id].parts["weights"]
 
@@ -113,10 +118,35 @@ def test_departed_device_is_forgotten_while_the_old_model_is_served(departure, s
     assert network.get_weights(0).run.number == 1
     assert network.predict_centres() == [0, 1, 2]
     assert "departed" in network.get_coverage()["summary"]
+    assert len(network.get_coverage()["devices"]) == 3
     network.run(15.0)
     assert network.get_weights(0).run.number == 1
     assert network.predict_centres() == [0, 1, 1]
     assert network.get_coverage()["summary"] is None
+    assert [device["name"] for device in network.get_coverage()["devices"]] == ["a", "b"]
+
+
+@pytest.mark.slow
+def test_changed_labels_keep_what_a_sleeping_device_taught():
+    network = Network()
+    network.switch_off(2)
+    rows = draw_rows(0)
+    rows.y[:3] = 1
+    network.set_rows(network.devices[0], rows)
+    network.run(8.0)
+    assert network.get_weights(0).run.number == 0
+    assert network.predict_centres() == [0, 1, 2]
+
+
+@pytest.mark.slow
+def test_device_that_deletes_rows_serves_the_old_model_until_the_new_one_is_trained():
+    network = Network()
+    network.set_rows(network.devices[0], draw_rows(0, 25))
+    network.run(9.0)
+    weights = network.get_weights(0)
+    assert weights.run.number == 1
+    assert weights.age > 10
+    assert weights.is_retraining
 
 
 def test_model_counts_a_single_new_row():
@@ -171,7 +201,7 @@ def test_old_task_follows_drift_and_becomes_quiet_again():
         )
     network.run(120.0)
     assert network.predict_centres(2) == [1, 0, 2]
-    network.run(300.0)  # Edited rows begin a new run, which takes longer to slow down.
+    network.run(300.0)  # The exchanges slow down gradually.
     exchanges = network.get_weights(0).round
     network.run(300.0)
     assert network.get_weights(0).round - exchanges <= 20

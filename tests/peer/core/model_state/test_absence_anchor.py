@@ -9,10 +9,11 @@ import pytest
 
 from peer.core.model_state import TaskContext
 from peer.core.model_state.absence_anchor import PULL
-from peer.core.model_state.weights import FULL_RATE_EXCHANGES
+from peer.core.model_state.weights import FULL_RATE_EXCHANGES, MIN_ANCHORED_EXCHANGES
 from peer.core.tasks.state_factory import create_parts
 from protocol.exchange import TERMS_PREFIX
 from protocol.membership.identity import PeerId
+from protocol.training_runs import Contributor
 from scenarios.datasets import card
 
 from .test_weights import TASK, TASK_ID, make_statistics
@@ -53,6 +54,28 @@ def test_network_is_held_until_the_absent_devices_return():
     assert measure_travel(parts, present=4) == pytest.approx(UPDATES)
 
 
+def test_network_is_held_before_the_statistics_drop_an_unreachable_device():
+    parts = make_parts(age=MIN_ANCHORED_EXCHANGES)
+    parts["weights"].n_unreachable = 2
+    assert measure_travel(parts, present=4) < 2 / PULL
+
+
+def test_network_is_not_held_for_a_device_that_is_not_in_the_run():
+    parts = make_parts()
+    contributors = [Contributor(bytes([number]) * 32, 1, False) for number in range(3)]
+    parts["weights"].run.add_contributors(contributors)
+    assert measure_travel(parts, present=3) == pytest.approx(UPDATES)
+
+
+@pytest.mark.parametrize(
+    ("age", "n_unreachable", "steps"), [(0, 0, 10), (60, 0, 20), (320, 0, 25), (60, 1, 10)]
+)
+def test_steps_grow_as_the_rate_decays_unless_a_device_is_absent(age, n_unreachable, steps):
+    weights = make_parts(age=age)["weights"]
+    weights.n_unreachable = n_unreachable
+    assert weights.next_job().settings["steps"] == steps
+
+
 @pytest.mark.parametrize("settings", [{"model": "logistic"}, {"age": 10}])
 def test_linear_and_young_models_move_freely(settings):
     assert measure_travel(make_parts(**settings), present=2) == pytest.approx(UPDATES)
@@ -67,7 +90,7 @@ def test_anchor_is_converted_to_a_new_scaling():
 
 @pytest.mark.parametrize(("follows_epochs", "steps"), [(False, 10), (True, 40)])
 def test_control_gain_matches_the_local_steps(follows_epochs, steps):
-    weights = make_parts()["weights"]
+    weights = make_parts(age=0)["weights"]
     weights.run.follows_epochs = follows_epochs
     job = weights.next_job()
     weights.on_job_done(job.arrays, 0.0)
