@@ -26,11 +26,12 @@ from typing import Final
 
 import numpy as np
 
+from peer.core.release_rule.jobs import CompareRows
 from peer.core.release_rule.ledger import DatasetTable
 from peer.learning.secagg.table_cell_hashes import SOURCE_PREFIX, Cells, SourceRows
 from peer.worker.dataset_snapshots import SnapshotFolder
 from peer.worker.release_rule.history_checkpoints import MAX_REPLAYED_RELEASES, MAX_REPLAYED_ROWS
-from peer.worker.release_rule.jobs import run_ledger_job
+from peer.worker.release_rule.jobs import compare_rows
 from protocol.cards.tasks import DEFAULT_MIN_ROWS
 from protocol.membership.identity import PeerId
 from protocol.release_rule.statements import Version
@@ -77,19 +78,19 @@ class Logger:
         )
         dataset = self._datasets.get(SCOPE)
         start = time.process_time()
-        settings = {
-            "view": view,
-            "scopes": [SCOPE],
-            "min_rows": DEFAULT_MIN_ROWS,
-            "in_use": [],
-            "idle": {},
-            "retired": [],
-        }
-        settings["releases"] = [release.describe(MEMBERS[0]) for release in dataset.releases]
-        settings["is_per_site"] = self._policy == "per-site"
-        report = run_ledger_job(self._store, "ledger.compare", settings)
-        assert report["is_fresh"], "every update brings enough new rows"
-        self._datasets.forget_releases(dataset, report["forgettable"])
+        job = CompareRows(
+            view=view,
+            min_rows=DEFAULT_MIN_ROWS,
+            is_per_site=self._policy == "per-site",
+            scopes=[SCOPE],
+            releases=[release.describe(MEMBERS[0]) for release in dataset.releases],
+            in_use=[],
+            idle={},
+            retired=[],
+        )
+        report = compare_rows(self._store, job)
+        assert report.comparison.is_fresh, "every update brings enough new rows"
+        self._datasets.forget_releases(dataset, report.forgettable)
         if self._policy == "batched":
             version = Version(SCOPE, number + 1, 3, MEMBERS, bytes(range(3)))
         else:

@@ -30,7 +30,7 @@ def test_package_tree_lists_every_package() -> None:
 
 def test_event_table_lists_every_event() -> None:
     sources = "".join(path.read_text("utf-8") for path in (ROOT / "peer").rglob("*.py"))
-    emitted = set(re.findall(r'(?:Notify|notify|publish)\(\s*"([a-z]+\.[a-z_]+)"', sources))
+    emitted = set(re.findall(r'(?:tag=|publish\(\s*)"([a-z]+\.[a-z_]+)"', sources))
     table = (
         read_document("docs/reference/rest.md")
         .partition("| Subject | Events |")[2]

@@ -16,6 +16,7 @@ from pathlib import Path
 from random import SystemRandom
 
 from peer.core.events import Address, Event, FromStreamEnd, LinkId, Received, Train, Trained
+from peer.core.jobs import JobFailed
 from peer.core.node import Node, NodeConfig
 from peer.core.persisted_records import Saved
 from peer.daemon.core_event_loop import Driver, MonotonicWallClock
@@ -48,7 +49,7 @@ class Sender:
             commit=lambda records: None,
             writer=ThreadPoolExecutor(1),
             train=_refuse_job,
-            publish=lambda kind, facts: self._has_news.set(),
+            publish=lambda notice: self._has_news.set(),
             on_persisted=lambda records: None,
             on_prediction=lambda prediction: None,
             clock=MonotonicWallClock(),
@@ -80,7 +81,7 @@ class Sender:
 
 
 async def _refuse_job(job: Train) -> Trained:
-    return Trained(job.task, job.job, error="This member has no trainer.")
+    return job.answer(JobFailed("This member has no trainer."))
 
 
 async def main(hub: str, *homes: str) -> None:

@@ -102,11 +102,13 @@ async def exercise_runtime(home: Home) -> None:
     leave the device.
     """
     from ..core.events import Tick
+    from ..core.jobs import JobFailed
     from ..daemon.data_sources import DataSources
     from ..daemon.default_dataset import NO_OVERRIDES
     from ..daemon.runtime import PeerRuntime
     from ..links.tls import NO_CHECK_TIME, create_client_context
     from ..peer_process import create_daemon
+    from ..worker.requests import ProfileFile
 
     config = load_config(home)
     clock = create_daemon(home, config).clock
@@ -122,12 +124,9 @@ async def exercise_runtime(home: Home) -> None:
         (table := home.path / "probation.csv").write_text(
             "x,y\n" + "".join(f"{k / 7},{k % 2}\n" for k in range(40)), "ascii"
         )
-        if error := (
-            await runtime.read_file(
-                "look", {"source": str(table), "target": "y", "said": NO_OVERRIDES}
-            )
-        ).error:
-            raise RuntimeError(f"the trainer does not work: {error}")
+        result = await runtime.read_file(ProfileFile(str(table), "y", NO_OVERRIDES))
+        if isinstance(result, JobFailed):
+            raise RuntimeError(f"the trainer does not work: {result.error}")
         context = create_client_context(runtime.identity)
         context.verify_flags |= NO_CHECK_TIME  # An expired membership is no fault of the release.
         _, writer = await asyncio.open_connection("127.0.0.1", runtime.port, ssl=context)

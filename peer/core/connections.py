@@ -40,8 +40,9 @@ from protocol.secagg.session import SUMS
 from . import events as ev
 from .audit_witnesses import AuditWitnesses
 from .egress import EgressGate
-from .events import Action, Address, Disconnect, LinkId, Notify, Seconds, Send
+from .events import Action, Address, Disconnect, LinkId, Seconds, Send
 from .exchange_coordinator import ExchangeCoordinator
+from .notifications import FrameRefused, PeerConnected, PeerDisconnected
 from .overlay.connection_table import Link, Links
 from .overlay.membership import INVITER, Membership
 from .overlay.partial_view import View
@@ -311,11 +312,7 @@ class ConnectionManager:
         is_news = not any(k.is_introduced for k in self._links.get_established(link.peer))
         link.is_introduced = True
         if is_news:
-            return [
-                Notify(
-                    "peer.connected", {"peer": link.peer.hex(), "name": self._view.name(link.peer)}
-                )
-            ]
+            return [PeerConnected(link.peer.hex(), self._view.name(link.peer))]
         return []
 
     def close(self, link: Link, code: CloseCode, now: Seconds) -> list[Action]:
@@ -347,12 +344,7 @@ class ConnectionManager:
         if link.certificate is None:
             return []
         peer = link.certificate.peer
-        return [
-            Notify(
-                "frame.refused",
-                {"peer": peer.hex(), "name": self._view.name(peer), "reason": reason},
-            )
-        ]
+        return [FrameRefused(peer.hex(), self._view.name(peer), reason)]
 
     def drop(
         self, link_id: LinkId, reason: str, now: Seconds, *, is_cut: bool = False
@@ -375,12 +367,7 @@ class ConnectionManager:
         if not self._links.get_established() and self.alone_since is None:
             self.alone_since = now
         if link.hello is not None and not self._view.is_linked(peer):
-            actions.append(
-                Notify(
-                    "peer.disconnected",
-                    {"peer": peer.hex(), "name": self._view.name(peer), "reason": reason},
-                )
-            )
+            actions.append(PeerDisconnected(peer.hex(), self._view.name(peer), reason))
         return actions
 
     def _build_hello(self) -> Hello:

@@ -545,11 +545,11 @@ class EgressGate:
         """Note in the dataset's privacy budget that a task discloses its statistics without
         noise.
         """
-        if (
-            participation.task.epsilon is None
-            and (label := participation.facts.get("origin_label")) is not None
-        ):
-            self._exact_datasets[participation.facts["origin"]] = label
+        opened = participation.opened
+        if participation.task.epsilon is not None or opened is None:
+            return
+        if opened.origin is not None and opened.origin_label is not None:
+            self._exact_datasets[opened.origin] = opened.origin_label
 
     def take_audit_entries(self) -> tuple[AuditEntry, ...]:
         """Remove and return the queued audit entries. The caller must persist them."""

@@ -17,6 +17,8 @@ from protocol.membership.identity import MemberCertificate, PeerId
 from protocol.tensors import Arrays
 
 from ..consent.grants import DeviceConditions, Grant
+from .jobs import Job, JobFailed, JobResult
+from .notifications import Notify as Notify
 
 Seconds = NewType("Seconds", float)
 """Unix timestamp supplied by the caller. Certificates, records and tasks expire by wall-clock
@@ -126,15 +128,20 @@ class Tick:
 
 @dataclass(frozen=True, slots=True)
 class Trained:
-    """Event that carries the result of a background job, such as loading data or training. On
-    failure, `error` holds the message.
+    """Event that carries the result of a background job, such as loading data or training.
+
+    `result` is of the job's result type, or a `JobFailed`.
     """
 
     task: TaskId
-    job: str
+    job: Job[JobResult]
+    result: JobResult
     arrays: Arrays = field(default_factory=dict)
-    facts: Mapping[str, Any] = field(default_factory=dict)
-    error: str | None = None
+
+    @property
+    def error(self) -> str | None:
+        """The message of a failed job, or None."""
+        return self.result.error if isinstance(self.result, JobFailed) else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -426,9 +433,12 @@ class Train:
     """
 
     task: TaskId
-    job: str
+    job: Job[JobResult]
     arrays: Arrays = field(default_factory=dict)
-    settings: Mapping[str, Any] = field(default_factory=dict)
+
+    def answer(self, result: JobResult, arrays: Arrays | None = None) -> Trained:
+        """Return the event that reports the result of this job."""
+        return Trained(self.task, self.job, result, arrays or {})
 
 
 @dataclass(frozen=True, slots=True)
@@ -441,16 +451,6 @@ class AllowJoins:
 
     until: Seconds | None
     is_for_others: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Notify:
-    """Report an event to logs, the web page and traces. `kind` is a dotted lowercase name, and
-    `facts` holds JSON values.
-    """
-
-    kind: str
-    facts: Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)

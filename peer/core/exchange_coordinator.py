@@ -36,8 +36,9 @@ from ..consent.audit_log import AuditEntry
 from .allreduce_scheduler import AllReduceScheduler
 from .device_count_sync import DeviceCountSync
 from .egress import EgressGate
-from .events import Action, LinkId, Notify, Persist, Seconds, Send, TaskId, merge_persists
+from .events import Action, LinkId, Persist, Seconds, Send, TaskId, merge_persists
 from .model_state import Part, Snapshot
+from .notifications import ExchangeAbandoned, ExchangeCommitted
 from .overlay.connection_table import Link, Links
 from .overlay.partial_view import STALL_BACKOFF_S, View
 from .overlay.reputation import Reputation
@@ -573,17 +574,17 @@ class ExchangeCoordinator:
         self.last = (now, moved.partner)
         name = self._view.name(moved.partner)
         records += participation.scoring.history.record_peer(moved.partner, name, now)
-        facts = {
-            "task": participation.task.name,
-            "part": part,
-            "peer": moved.partner.hex(),
-            "name": name,
-            "xid": moved.xid.hex(),
-            "began_here": moved.is_initiator,
-            "seconds": round(took, 4),
-            "bytes": self._bytes.pop(moved.subject, 0),
-        }
-        return [Persist((*records, outcome)), Notify("exchange.committed", facts)]
+        notice = ExchangeCommitted(
+            task=participation.task.name,
+            part=part,
+            peer=moved.partner.hex(),
+            name=name,
+            xid=moved.xid.hex(),
+            began_here=moved.is_initiator,
+            seconds=round(took, 4),
+            size_bytes=self._bytes.pop(moved.subject, 0),
+        )
+        return [Persist((*records, outcome)), notice]
 
     def _count_available_partners(self, subject: Subject, now: Seconds) -> int:
         """Count the connected peers that are available for pairwise averaging, excluding those that
@@ -618,13 +619,10 @@ class ExchangeCoordinator:
             actions += self._handle_remote_epoch(
                 participation, dropped.subject.part, dropped.theirs, link, now
             )
-        facts = {
-            "task": participation.task.name,
-            "part": dropped.subject.part,
-            "peer": dropped.partner.hex(),
-            "reason": dropped.reason,
-        }
-        return [*actions, Notify("exchange.dropped", facts)]
+        notice = ExchangeAbandoned(
+            participation.task.name, dropped.subject.part, dropped.partner.hex(), dropped.reason
+        )
+        return [*actions, notice]
 
     def _send(self, link: int, frames: Iterable[bytes], subject: Subject) -> list[Action]:
         if LinkId(link) not in self._links:

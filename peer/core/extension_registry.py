@@ -20,6 +20,7 @@ from .device_count_sync import DeviceCountSync
 from .events import Action, ExtensionCommand, Seconds, Trained
 from .exchange_coordinator import ExchangeCoordinator
 from .forwarding.coordinator import Forwarding
+from .jobs import Job, JobResult
 from .overlay.connection_table import Link
 from .overlay.membership_commands import MembershipCommands
 from .overlay.record_offers import RecordOffers
@@ -78,6 +79,7 @@ class ExtensionRouter:
         self._by_message = {
             kind: extension for extension in self._all for kind in extension.messages
         }
+        self._by_job = {kind: extension for extension in self._all for kind in extension.jobs}
         self._links_version = (0, 0)
 
     @property
@@ -137,8 +139,12 @@ class ExtensionRouter:
     def on_command(self, command: ExtensionCommand, now: Seconds) -> list[Action]:
         return self._by_name[command.extension].on_command(command, now)
 
+    def has_started(self, job: Job[JobResult]) -> bool:
+        """Return True if a job belongs to a protocol extension."""
+        return type(job) in self._by_job
+
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
-        return self._by_name[result.job.partition(".")[0]].on_job_done(result, now)
+        return self._by_job[type(result.job)].on_job_done(result, now)
 
     def advance(self, now: Seconds) -> list[Action]:
         """Notify each protocol extension of opened and closed connections, run its timers and

@@ -62,7 +62,6 @@ from .events import (
     Disconnect,
     Event,
     LinkId,
-    Notify,
     Persist,
     Seconds,
     Send,
@@ -72,6 +71,8 @@ from .events import (
 from .exchange_coordinator import ExchangeCoordinator
 from .extension_registry import ExtensionRouter, create_extensions
 from .forwarding.coordinator import Forwarding
+from .jobs import LoadRows, TrainSecurely
+from .notifications import CardRefused, CommandRejected, DialFailure, JoinRejected, PeerLost
 from .overlay.connection_table import Link, Links
 from .overlay.dissemination import Dissemination
 from .overlay.membership import Membership
@@ -371,9 +372,7 @@ class Node:
                 )
                 if peer is not None and not self._view.is_linked(peer):
                     self._exchanges.on_unreachable(peer, now)
-                return [
-                    Notify("dial.failed", {"address": format_address(address), "reason": reason})
-                ]
+                return [DialFailure(format_address(address), reason)]
             case ev.Received(link, data):
                 return self._on_data(link, data, now)
             case ev.Disconnected(link, reason):
@@ -382,12 +381,12 @@ class Node:
                 return self._tick(now)
             case ev.ExtensionCommand():
                 return self.extensions.on_command(event, now)
-            case Trained() if "." in event.job:
+            case Trained() if self.extensions.has_started(event.job):
                 return self.extensions.on_job_done(event, now)
-            case Trained(job="aggregate"):
+            case Trained(job=TrainSecurely()):
                 return self._exchanges.secagg.on_step_computed(event, now)
             case Trained():
-                if event.job == "open":
+                if isinstance(event.job, LoadRows):
                     self.pacer.on_rows_read(event.task)
                 participation = self._tasks.get(event.task)
                 return participation.on_job_done(event, now) if participation else []
@@ -400,11 +399,8 @@ class Node:
             case ev.AddTask(card):
                 if self._gate.paused_since is not None:
                     return [
-                        Notify(
-                            "command.refused",
-                            {
-                                "reason": "sharing is paused, and a new task would be announced to all devices"
-                            },
+                        CommandRejected(
+                            "sharing is paused, and a new task would be announced to all devices"
                         )
                     ]
                 return self._cards.add_task(card, None, now)
@@ -589,7 +585,7 @@ class Node:
                     return self.extensions.on_message(link, message, now)
         except WireError as error:
             return [
-                Notify("card.refused", {"peer": peer.hex(), "reason": str(error)}),
+                CardRefused(peer.hex(), str(error)),
                 *self._connections.close_for_offense(link, CloseCode.PROTOCOL, now),
             ]
         return []
@@ -601,7 +597,7 @@ class Node:
             joined, actions = self._membership.admit(join, now)
         except (JoinRefused, WireError) as error:
             return [
-                Notify("join.refused", {"reason": str(error)}),
+                JoinRejected(str(error)),
                 *self._connections.close_for_offense(link, CloseCode.INVITE_REFUSED, now),
             ]
         return [
@@ -653,12 +649,7 @@ class Node:
         ]:
             actions += self._connections.close(link, CloseCode.NOT_MEMBER, now)
         for neighbour in self._view.mark_lost(now):
-            actions.append(
-                Notify(
-                    "peer.lost",
-                    {"peer": neighbour.peer.hex(), "name": self._view.name(neighbour.peer)},
-                )
-            )
+            actions.append(PeerLost(neighbour.peer.hex(), self._view.name(neighbour.peer)))
             for participation in self._tasks.values():
                 if neighbour.takes_part_in(participation.task_id):
                     participation.request_epoch(now, neighbour.silent_since)

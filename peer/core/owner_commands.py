@@ -15,8 +15,17 @@ from ..consent.grants import Grant
 from ..status.unsupported_tasks import describe_obstacle
 from .connections import ConnectionManager
 from .egress import EgressGate
-from .events import Action, Notify, Persist, Seconds, TaskId, merge_persists
+from .events import Action, Persist, Seconds, TaskId, merge_persists
 from .exchange_coordinator import ExchangeCoordinator
+from .notifications import (
+    CommandRejected,
+    GrantChanged,
+    PeerNamed,
+    SharingPaused,
+    SharingResumed,
+    TaskAccepted,
+    TaskLeft,
+)
 from .overlay.connection_table import Links
 from .overlay.membership import Membership
 from .overlay.partial_view import View
@@ -62,11 +71,8 @@ class OwnerCommands:
             later = self._table.unsupported.get(task)
             if later:
                 return [
-                    Notify(
-                        "command.refused",
-                        {
-                            "reason": f"the task {later.task.name} was {describe_obstacle(later.task)}"
-                        },
+                    CommandRejected(
+                        f"the task {later.task.name} was {describe_obstacle(later.task)}"
                     )
                 ]
             return []
@@ -74,10 +80,7 @@ class OwnerCommands:
             newest = self._table.supported[self._table.lineage.find_newest(task)]
             if newest.is_closed or newest.task.amends != (participation.task.amends or task):
                 return [
-                    Notify(
-                        "command.refused",
-                        {"reason": f"its author has closed or revised {participation.task.name}"},
-                    )
+                    CommandRejected(f"its author has closed or revised {participation.task.name}")
                 ]
             # A proposal arrived while the rows were checked.
             return self.accept(newest.task_id, now, at_once=at_once, grant=grant)
@@ -88,7 +91,7 @@ class OwnerCommands:
         )
         accepted = [
             Persist(record),
-            Notify("task.accepted", {"task": participation.task.name}),
+            TaskAccepted(participation.task.name),
             *participation.accept(),
         ]
         return [*accepted, *self._exchanges.group_sync.retry_requests(now)]
@@ -114,7 +117,7 @@ class OwnerCommands:
             [
                 *actions,
                 Persist(tuple(records)),
-                Notify("task.left", {"task": known.task.name, "erased": erase}),
+                TaskLeft(known.task.name, erased=erase),
             ]
         )
 
@@ -134,7 +137,7 @@ class OwnerCommands:
             return []
         self._gate.paused_since = now
         return merge_persists(
-            [Persist((KeepPause(now),)), Notify("sharing.paused", {}), *self.enforce_grants(now)]
+            [Persist((KeepPause(now),)), SharingPaused(), *self.enforce_grants(now)]
         )
 
     def resume(self, now: Seconds) -> list[Action]:
@@ -144,7 +147,7 @@ class OwnerCommands:
         if self._gate.paused_since is None:
             return []
         self._gate.paused_since = None
-        actions: list[Action] = [Persist((KeepPause(None),)), Notify("sharing.resumed", {})]
+        actions: list[Action] = [Persist((KeepPause(None),)), SharingResumed()]
         for known in self._table.list_gossiped():
             if known.task.author == self._me:
                 actions += self._links.broadcast_card(TASK, known.card)
@@ -155,15 +158,12 @@ class OwnerCommands:
         participation = self._table.get_runnable(task)
         if participation is None or participation.decision != "accepted":
             return [
-                Notify(
-                    "command.refused",
-                    {
-                        "reason": "this device takes no part in that task, so it shares nothing for it"
-                    },
+                CommandRejected(
+                    "this device takes no part in that task, so it shares nothing for it"
                 )
             ]
         record = self._gate.allow(participation, grant, now)
-        notice = Notify("grant.changed", {"task": participation.task.name})
+        notice = GrantChanged(participation.task.name)
         return merge_persists([Persist((record,)), notice, *self.enforce_grants(now)])
 
     def enforce_grants(self, now: Seconds) -> list[Action]:
@@ -192,7 +192,7 @@ class OwnerCommands:
         try:
             cards = self._membership.sign_revocations(peer, now, self._view.name)
         except MayNotRevoke as error:
-            return [Notify("command.refused", {"reason": str(error)})]
+            return [CommandRejected(str(error))]
         actions: list[Action] = []
         for subject, card in cards.items():
             name = self._view.name(subject)
@@ -219,12 +219,7 @@ class OwnerCommands:
         (`is_same`), or revoke it otherwise.
         """
         if peer not in self._membership.guests:
-            return [
-                Notify(
-                    "command.refused",
-                    {"reason": "this device is no longer waiting for confirmation"},
-                )
-            ]
+            return [CommandRejected("this device is no longer waiting for confirmation")]
         if not is_same:
             return self.revoke(peer, now)
         return [
@@ -244,5 +239,5 @@ class OwnerCommands:
             self._view.display_names[peer] = name
         return [
             Persist((KeepName(peer, name),)),
-            Notify("peer.named", {"peer": peer.hex(), "name": self._view.name(peer)}),
+            PeerNamed(peer.hex(), self._view.name(peer)),
         ]

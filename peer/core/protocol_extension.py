@@ -17,6 +17,7 @@ from protocol.messages import CHUNK_TYPE, Message
 from protocol.tensors import MAX_CHUNK_BYTES
 
 from .events import Action, LinkId, Seconds, Send
+from .jobs import Job, JobResult
 
 if TYPE_CHECKING:
     from .egress import EgressGate
@@ -61,11 +62,11 @@ class Extension:
     """
 
     name: ClassVar[str]
-    """The capability advertised in HELLO. It also addresses owner commands and prefixes the names
-    of worker jobs.
-    """
+    """The capability advertised in HELLO. It also addresses owner commands."""
     messages: ClassVar[tuple[type[Message], ...]] = ()
     """The message types that `on_message` receives."""
+    jobs: ClassVar[tuple[type[Job[JobResult]], ...]] = ()
+    """The job types whose results `on_job_done` receives."""
 
     def __init__(self, context: NodeContext, saved: Saved) -> None:
         self.context = context
@@ -105,9 +106,7 @@ class Extension:
         return []
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
-        """Handle the result of a background job that this protocol extension started. Such jobs are
-        named `<extension name>.<verb>`.
-        """
+        """Handle the result of a background job that this protocol extension started."""
         return []
 
     def advance(self, now: Seconds) -> list[Action]:

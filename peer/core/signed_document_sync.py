@@ -22,7 +22,14 @@ from protocol.wire import WireError
 from ..consent.audit_log import CARD, AuditEntry
 from .connections import ConnectionManager
 from .egress import EgressGate
-from .events import Action, Notify, Persist, Seconds, TaskId
+from .events import Action, Persist, Seconds, TaskId
+from .notifications import (
+    CommandRejected,
+    IdentityCopied,
+    IdentityRestored,
+    IdentityRevoked,
+    TaskOffered,
+)
 from .overlay.clone_detection import CloneVerdict
 from .overlay.connection_table import Link, Links
 from .overlay.dissemination import Dissemination
@@ -133,7 +140,7 @@ class CardSync:
             actions += [
                 a for k in self._links for a in self._connections.close(k, CloseCode.REVOKED, now)
             ]
-            actions.append(Notify("identity.revoked", {}))
+            actions.append(IdentityRevoked())
         return actions
 
     def retry_held_records(self, now: Seconds) -> list[Action]:
@@ -199,11 +206,10 @@ class CardSync:
                 participation.request_own_epoch(now)
         actions = self._membership.close_restored_invites(now)
         if verdict is CloneVerdict.PAST or clone is None:
-            return [*actions, Notify("identity.restored", {})]
+            return [*actions, IdentityRestored()]
         actions += self._connections.announce_record(now)
-        actions.append(
-            Notify("identity.copied", {**clone, "addresses": " ".join(clone["addresses"])})
-        )
+        addresses = " ".join(clone["addresses"])
+        actions.append(IdentityCopied(clone["name"], addresses, clone["is_silent"], clone["at"]))
         if not self._membership.is_silent(now):
             return actions
         closings = [
@@ -243,7 +249,7 @@ class CardSync:
             return []
         if self._membership.is_known_revoked(signer) and not is_taken_over:
             if signer == self._me:
-                return [Notify("command.refused", {"reason": SELF_REVOKED})]
+                return [CommandRejected(SELF_REVOKED)]
             if len(self._orphans) < MAX_ORPHANS:
                 self._orphans[task_id] = card
             return []
@@ -262,8 +268,5 @@ class CardSync:
                     hashlib.sha256(card).digest(),
                 )
             )
-        notice = Notify(
-            "task.offered",
-            {"task": task.name, "id": task_id.hex(), "author": self._view.name(signer)},
-        )
+        notice = TaskOffered(task.name, task_id.hex(), self._view.name(signer))
         return [Persist((record,)), notice, *self._links.broadcast_card(TASK, card, but=source)]

@@ -1,8 +1,7 @@
 """Distribution of signed releases between neighbours (SPEC 18.3).
 
-The daemon describes its cache with the command `configure` and runs the jobs `releases.accept`,
-`releases.read` and `releases.write`. Wheels are pulled one chunk at a time, so a transfer needs no
-flow control and can resume from any neighbour.
+The daemon describes its cache with the command `configure` and runs each `ReleaseJob`. Wheels are
+pulled one chunk at a time, so a transfer needs no flow control and can resume from any neighbour.
 
 Platform and Python version travel in a message, because a new field in the peer record would need a
 second signed record for 0.1.0 peers. A device therefore knows the software only of members that it
@@ -30,6 +29,7 @@ from protocol.software_releases import (
 from protocol.wire import decode
 
 from .events import Action, ExtensionCommand, LinkId, Persist, Seconds, TaskId, Train, Trained
+from .jobs import Job, JobDone, JobResult
 from .overlay.connection_table import Link
 from .persisted_records import Saved, StoreValue
 from .protocol_extension import Extension, NodeContext
@@ -62,12 +62,51 @@ class ReleaseInventory:
     allows_costly_links: bool = False
 
 
+class AcceptRelease(Job[JobDone], frozen=True):
+    """Store the signed metadata of a newer release."""
+
+    link: LinkId
+    cards: ReleaseCards
+
+
+class WheelPartRead(JobResult, frozen=True):
+    """A chunk of a stored wheel."""
+
+    data: bytes
+
+
+class ReadWheelPart(Job[WheelPartRead], frozen=True):
+    """Read the chunk that a neighbour has requested."""
+
+    link: LinkId
+    digest: bytes
+    offset: int
+
+
+class WheelPartWritten(JobResult, frozen=True):
+    """The number of bytes of a wheel that are now stored."""
+
+    stored: int
+
+
+class WriteWheelPart(Job[WheelPartWritten], frozen=True):
+    """Store a chunk that the neighbour `peer` has sent."""
+
+    link: LinkId
+    peer: bytes | None
+    part: WheelPart
+
+
+ReleaseJob = AcceptRelease | ReadWheelPart | WriteWheelPart
+
+
 class Releases(Extension):
     """The subprotocol that distributes signed software updates (Python wheels) between peers and
     tracks each member's version.
     """
 
     name = RELEASES
+    jobs = (AcceptRelease, ReadWheelPart, WriteWheelPart)
     messages = (SoftwareStatus, ReleaseCards, WheelRequest, WheelPart)
 
     def __init__(self, context: NodeContext, saved: Saved) -> None:
@@ -81,7 +120,7 @@ class Releases(Extension):
         self._offsets: dict[bytes, int] = {}
         self._failed_at: dict[tuple[bytes | None, bytes], float] = {}
         self._request: tuple[Link, WheelRequest] | None = None
-        self._jobs: set[tuple[str, LinkId]] = set()
+        self._jobs: set[tuple[type[ReleaseJob], LinkId]] = set()
         self._due: float | None = None
 
     def add_software(self, members: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -128,7 +167,7 @@ class Releases(Extension):
             case WheelRequest(digest, offset) if (
                 digest in self._inventory.held and self._may_transfer(link)
             ):
-                return self._start_job("read", link, digest=digest, offset=offset)
+                return self._start_job(ReadWheelPart(link.id, digest, offset))
             case WheelRequest(digest, offset):
                 return [self.send(link, WheelPart(digest, offset, b""))]
             case WheelPart(digest, offset, data) if self._request == (
@@ -139,21 +178,25 @@ class Releases(Extension):
                 if data and len(data) == min(
                     PART_BYTES, self._inventory.missing.get(digest, 0) - offset
                 ):
-                    return self._start_job("write", link, digest=digest, offset=offset, data=data)
+                    return self._start_job(WriteWheelPart(link.id, link.peer, message))
                 self._failed_at[link.peer, digest] = now
         return []
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
-        verb, facts = result.job.partition(".")[2], result.facts
-        self._jobs.discard((verb, facts["link"]))
-        if verb == "read" and (link := self.links.get(facts["link"])):
-            return [
-                self.send(link, WheelPart(facts["digest"], facts["offset"], facts.get("data", b"")))
-            ]
-        if verb == "write":
-            self._offsets[facts["digest"]] = facts.get("stored", 0)
-            if result.error is not None:
-                self._failed_at[facts["peer"], facts["digest"]] = now
+        job = result.job
+        outcome = result.result
+        assert isinstance(job, ReleaseJob)
+        self._jobs.discard((type(job), job.link))
+        if isinstance(job, ReadWheelPart) and job.link in self.links:
+            data = outcome.data if isinstance(outcome, WheelPartRead) else b""
+            return [self.send(self.links[job.link], WheelPart(job.digest, job.offset, data))]
+        if isinstance(job, WriteWheelPart):
+            digest = job.part.digest
+            if isinstance(outcome, WheelPartWritten):
+                self._offsets[digest] = outcome.stored
+            else:
+                self._offsets[digest] = 0
+                self._failed_at[job.peer, digest] = now
             self._wake(now)
         return []
 
@@ -166,7 +209,9 @@ class Releases(Extension):
                 (self._request[0].peer, digest): now for digest in self._inventory.missing
             }
         self._request = self._due = None
-        return [] if any(verb == "write" for verb, _ in self._jobs) else self._request_part(now)
+        if any(kind is WriteWheelPart for kind, _ in self._jobs):
+            return []
+        return self._request_part(now)
 
     def next_deadline(self) -> float | None:
         return self._due
@@ -219,7 +264,7 @@ class Releases(Extension):
         offered = verify_release(cards, self._roots[link.id] or b"")
         is_newer = known is None or offered.manifest.rank > known.manifest.rank
         if is_newer and now < offered.expires:
-            return self._start_job("accept", link, cards=cards)
+            return self._start_job(AcceptRelease(link.id, cards))
         return []
 
     def _send_cards(self, link: Link) -> list[Action]:
@@ -227,21 +272,13 @@ class Releases(Extension):
             return [self.send(link, self._inventory.release.cards)]
         return []
 
-    def _start_job(self, verb: str, link: Link, **settings: Any) -> list[Action]:
-        """Start the background job `verb` for a software update transfer, or return [] if it is
-        already running for this connection.
-        """
-        if (verb, link.id) in self._jobs:
+    def _start_job(self, job: ReleaseJob) -> list[Action]:
+        """Start a job on the cache, unless one of its type is running for the same connection."""
+        key = (type(job), job.link)
+        if key in self._jobs:
             return []
-        self._jobs.add((verb, link.id))
-        return [
-            Train(
-                TaskId(b""),
-                f"{RELEASES}.{verb}",
-                {},
-                {"link": link.id, "peer": link.peer, **settings},
-            )
-        ]
+        self._jobs.add(key)
+        return [Train(TaskId(b""), job)]
 
     def _wake(self, now: Seconds) -> None:
         if self._request is None and self._inventory.missing:

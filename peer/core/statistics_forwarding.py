@@ -31,8 +31,9 @@ from protocol.stored_statistics import (
 )
 from protocol.tensors import Arrays, BadTensor, decode
 
-from .events import Action, LinkId, Notify, Persist, Seconds, TaskId
+from .events import Action, LinkId, Persist, Seconds, TaskId
 from .model_state.stored_statistics import StoredCard, StoredStatistics
+from .notifications import ResultPublished, TaskForgotten
 from .overlay.connection_table import Link
 from .persisted_records import Saved, StoreValue
 from .protocol_extension import Extension, NodeContext
@@ -201,7 +202,7 @@ class StatisticsForwarding(Extension):
             return []
         if not table.participation.unlearning.confirm_removal():
             return []
-        return [Notify("task.forgotten", {"task": table.participation.task.name})]
+        return [TaskForgotten(table.participation.task.name)]
 
     def _may_share(self, table: CardTable, now: Seconds) -> bool:
         """Return True if the task's thresholds and the protocol's rate limit allow new statistics
@@ -258,13 +259,9 @@ class StatisticsForwarding(Extension):
         self._schedule(now)  # The next event makes the task score its new model.
         if result is None:
             return []
-        facts = {
-            "task": table.participation.task.name,
-            "epoch": result.epoch.number,
-            "peers": result.facts["peers"],
-            "is_settled": True,
-        }
-        return [Persist((result,)), Notify("result.published", facts)]
+        name = table.participation.task.name
+        notice = ResultPublished(name, result.epoch.number, result.facts["peers"], is_settled=True)
+        return [Persist((result,)), notice]
 
     # Sending
 

@@ -95,10 +95,10 @@ class UpdatePacer:
             return []
         waiting = [self._tasks[task] for task in self._unread if self._is_learning(task, now)]
         # The tasks on one dataset read it together, so that they share a snapshot and a version.
-        due_origins = {each.facts.get("origin") for each in waiting if self._is_due(each, now)}
+        due_origins = {each.origin for each in waiting if self._is_due(each, now)}
         actions: list[Action] = []
         for participation in waiting:
-            if participation.facts.get("origin") in due_origins:
+            if participation.origin in due_origins:
                 del self._unread[participation.task_id]
                 self._announce_reading(participation.task_id, is_reading=True)
                 actions += participation.request_data_load()
@@ -152,7 +152,7 @@ class UpdatePacer:
         n_lacking = state.terms.min_rows - state.choice.waiting_rows
         # Some rows of a file are held out or filtered, and a forecast combines several into one
         # step.
-        rows_per_training_row = unread.n_earlier / int(participation.facts["train_rows"])
+        rows_per_training_row = unread.n_earlier / participation.n_train_rows
         return max(math.ceil(n_lacking * rows_per_training_row), 1)
 
     def _is_awaited(self, state: ScopeState) -> bool:
@@ -213,4 +213,4 @@ def _compare_with_average_device(participation: Participation) -> float:
         return 1.0
     n_pooled = pooled_rows(result.arrays) or 0.0
     n_average = n_pooled / max(float(result.facts["peers"]), 1.0)
-    return max(n_average / int(participation.facts["train_rows"]), 1.0)
+    return max(n_average / participation.n_train_rows, 1.0)

@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, Protocol, assert_never
@@ -153,7 +153,7 @@ class Driver:
         commit: Callable[[tuple[Any, ...]], None],
         writer: ThreadPoolExecutor,
         train: Callable[[Train], Awaitable[Trained]],
-        publish: Callable[[str, Mapping[str, Any]], None],
+        publish: Callable[[Notify], None],
         on_persisted: Callable[[tuple[Any, ...]], None],
         on_prediction: Callable[[PublishToBroker], None],
         clock: MonotonicWallClock,
@@ -281,7 +281,7 @@ class Driver:
                 self._transport.disconnect(link)
                 self._inbox.discard_received(link)
             case Train():
-                job = asyncio.create_task(self._run_job(action), name=f"train {action.job}")
+                job = asyncio.create_task(self._run_job(action), name=type(action.job).__name__)
                 self._jobs.add(job)
                 job.add_done_callback(self._jobs.discard)
             case ToStreamEnd(message):
@@ -291,8 +291,8 @@ class Driver:
                 self._transport.set_join_allowed(any(self._admits_joiners.values()))
             case PublishToBroker():
                 self._on_prediction(action)
-            case Notify(kind, facts):
-                self._publish(kind, facts)
+            case Notify():
+                self._publish(action)
             case _:
                 assert_never(action)
 

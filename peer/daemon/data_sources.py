@@ -1,7 +1,7 @@
 """Per-task data source settings.
 
-The core knows no file paths: it requests an "open" job, and the settings from this module are added
-to it.
+The core knows no file paths: it requests `LoadRows`, and the daemon reads them with the settings
+from this module.
 """
 
 from __future__ import annotations
@@ -27,14 +27,13 @@ from ..home.config import (
     load_config,
     save_config,
 )
+from ..learning.trees.privacy_limits import TreeLimits
 from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source
+from ..worker.requests import ReadSettings
 
 ID_PREFIX_LENGTH: Final = 16
 """Length of the task id prefix that can name a table in config.toml. Task names are not unique."""
-
-TREE_LIMITS: Final = ("min_leaf", "max_bins", "max_depth")
-"""The owner's limits on boosted trees. Their keys in config.toml have the prefix `tree_`."""
 
 
 class DataSources:
@@ -227,12 +226,12 @@ class DataSources:
             raise ControlError(f"Invalid device name: {error}.", None, Exit.USAGE) from None
         self._save(config, peer=peer)
 
-    def load_tree_limits(self) -> dict[str, int]:
-        """Return the current limits on boosted trees from config.toml, keyed by the names in
-        TREE_LIMITS.
-        """
+    def load_tree_limits(self) -> TreeLimits:
+        """Return the current limits on boosted trees from config.toml."""
         peer = self._load().peer
-        return {name: getattr(peer, f"tree_{name}") for name in TREE_LIMITS}
+        return TreeLimits(
+            min_leaf=peer.tree_min_leaf, max_bins=peer.tree_max_bins, max_depth=peer.tree_max_depth
+        )
 
     def save_tree_limits(self, limits: Mapping[str, int | None]) -> None:
         """Save the limits on boosted trees, where None removes a limit. Raises ControlError if a
@@ -240,7 +239,7 @@ class DataSources:
         """
         config = self._load()
         fields = msgspec.to_builtins(config.peer) | {
-            f"tree_{name}": limits[name] for name in TREE_LIMITS
+            f"tree_{name}": limits[name] for name in TreeLimits.__struct_fields__
         }
         try:
             peer = msgspec.convert(
@@ -302,7 +301,7 @@ def reads_file(table: TaskTable, source: str) -> bool:
 
 def build_open_settings(
     table: TaskTable, peer: PeerId, task: TaskId, home: Path | None = None
-) -> dict[str, Any]:
+) -> ReadSettings:
     """Build the settings with which the worker process loads a task's data: file paths, column
     mapping and train/test split.
 
@@ -313,12 +312,10 @@ def build_open_settings(
     has_dataset_split = table.split == "dataset" or table.split_by or table.split_time
     return {
         "plans": str(home / "splits.json") if home is not None and has_dataset_split else None,
-        "home": str(home) if home is not None else None,
-        "snapshots": str(home / "snapshots") if home is not None else None,
         "split_by": table.split_by,
         "split_time": table.split_time,
         "share_rare_columns": table.share_rare_columns == task.hex(),
-        "source": table.source,
+        "source": table.source or "",
         "map": build_training_mapping(table),
         "test": table.test,
         "holdout": table.holdout,

@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import field, replace
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Protocol
 
 import msgspec
 
@@ -17,6 +17,7 @@ from protocol.studies.study_definition import StudyCard
 from protocol.vertical import VERTICAL
 
 from ..core.events import Event, ExtensionCommand, MergeBudgets, TaskId
+from ..core.jobs import Job, R_co
 from ..core.node import Node
 from ..core.privacy_budgets import PrivacyBudgets
 from ..core.studies.coordinator import Studies
@@ -43,12 +44,14 @@ from ..learning.measurement_units import find_column_unit, unit_key
 from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source
 from ..tabular.mapping.column_names import match_ignoring_case
+from ..worker.requests import AddDataset, RegisterSources
 from .data_sources import DataSources
 
-RunFileJob = Callable[[str, Mapping[str, Any]], Awaitable[Mapping[str, Any]]]
-"""Callback that runs a task-independent trainer job and returns its result, or raises
-ControlError.
-"""
+
+class RunFileJob(Protocol):
+    """A function that runs a job in the trainer. It raises ControlError if the job fails."""
+
+    async def __call__(self, job: Job[R_co]) -> R_co: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -251,9 +254,7 @@ class DatasetCatalog:
 
     async def register(self, sources: Sequence[str], *, adopt_layout: bool = False) -> None:
         """Register sources in the trainer. Those that cannot be read are skipped."""
-        await self._run_job(
-            "datasets.register", {"sources": list(sources), "adopt_layout": adopt_layout}
-        )
+        await self._run_job(RegisterSources(list(sources), adopt_layout))
 
     async def add(
         self, source: str, name: str | None, *, replace: bool, mapping: Mapping[str, str]
@@ -261,19 +262,18 @@ class DatasetCatalog:
         """Add or repoint a dataset, and return its description, its number of rows and notes."""
         await self.synchronize()
         before = self.describe()
-        settings = {"source": source, "name": name, "replace": replace, "map": dict(mapping)}
-        result = await self._run_job("datasets.add", settings)
+        result = await self._run_job(AddDataset(source, name, replace, dict(mapping)))
         await self.synchronize()
-        described = next(dataset for dataset in self.describe() if dataset["id"] == result["id"])
+        described = next(dataset for dataset in self.describe() if dataset["id"] == result.id)
         earlier_uses = [
-            use for dataset in before if dataset["id"] == result["id"] for use in dataset["used_by"]
+            use for dataset in before if dataset["id"] == result.id for use in dataset["used_by"]
         ]
         notes = [
             f"The task {use['name']} stays with the previous file."
             for use in earlier_uses
             if use not in described["used_by"]
         ]
-        return {"dataset": described, "rows": result["rows"], "notes": result["notes"] + notes}
+        return {"dataset": described, "rows": result.rows, "notes": result.notes + notes}
 
     async def keep(self, source: str | None) -> None:
         """Mark the dataset of a source as wanted, so that its stored upload is not deleted while

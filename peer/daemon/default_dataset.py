@@ -20,6 +20,7 @@ from ..home.datasets import Dataset
 from ..home.uploads import PendingUpload, delete_unused_uploads, is_upload
 from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source, stat_source
+from ..worker.requests import FormatOverrides, MappedTask, ProfileFile
 from .data_sources import DataSources, reads_file
 from .data_watcher import MAX_READ_TIME_FRACTION, FileStamp
 from .dataset_catalog import DatasetCatalog, RunFileJob
@@ -40,10 +41,6 @@ every request is too slow.
 ProfileKey = tuple[str, str | None, FileStamp]
 """Cache key of a profile: the source path, the target column and the file stamp."""
 
-FormatOverrides = Mapping[str, Mapping[str, str]]
-"""The owner's corrections to format inference: column types under `kinds` and value substitutions
-under `map`.
-"""
 
 NO_OVERRIDES: Final[FormatOverrides] = {"kinds": {}, "map": {}}
 
@@ -70,7 +67,7 @@ class DataFile:
         self._home = home
         self._rows = rows
         self._datasets = datasets
-        self._read = read
+        self._run_job = read
         self._cards = cards
         self._on_read = on_read
         self._lock = asyncio.Lock()
@@ -135,9 +132,7 @@ class DataFile:
         self._profiles_by_target = {}
         started_at, self._is_awaited, self._profile_key = time.monotonic(), False, cache_key
         self._profile = asyncio.ensure_future(
-            self._read(
-                "look", {"source": cache_key[0], "target": cache_key[1], "said": self._overrides}
-            )
+            self._read(ProfileFile(cache_key[0], cache_key[1], self._overrides))
         )
         self._profile.add_done_callback(lambda profile: self._on_profiled(profile, started_at))
 
@@ -163,9 +158,7 @@ class DataFile:
         Raises ControlError, and changes nothing, if the file is not a table or cannot be stored.
         """
         async with self._receive(name, chunks) as file:
-            await self._read(
-                "look", {"source": f"{file.path}{selector}", "target": None, "said": NO_OVERRIDES}
-            )
+            await self._read(ProfileFile(f"{file.path}{selector}", None, NO_OVERRIDES))
             destination = await asyncio.to_thread(file.commit, self._list_used_files())
             return await self._datasets.add(
                 f"{destination}{selector}", None, replace=False, mapping={}
@@ -266,10 +259,7 @@ class DataFile:
                 key: {about: meaning for about, meaning in entries.items() if meaning}
                 for key, entries in merged.items()
             }
-            profile = await self._read(
-                "look",
-                {"source": source, "target": target, "said": merged, "is_target_meant": True},
-            )
+            profile = await self._read(ProfileFile(source, target, merged, require_target=True))
             self._rows.set_target(target)
             await self._cache_profile(profile, merged)
             return profile
@@ -297,13 +287,8 @@ class DataFile:
         # A result that arrives after the file has changed must not enter the new cache.
         profiles = self._profiles_by_target
         if target not in profiles:
-            settings = {
-                "source": self._require_source(),
-                "target": target,
-                "said": self._overrides,
-                "is_target_meant": True,
-            }
-            profiles[target] = await self._read("look", settings)
+            job = ProfileFile(self._require_source(), target, self._overrides, require_target=True)
+            profiles[target] = await self._read(job)
         return profiles[target]
 
     async def profile_with_definitions(
@@ -315,18 +300,24 @@ class DataFile:
         Raises ControlError if there is no data file, or if an expression or the target does not fit
         it.
         """
-        settings = {
-            "source": self._require_source(),
-            "target": target,
-            "said": self._overrides,
-            "is_target_meant": target is not None,
-        }
-        return await self._read("look", {**settings, "define": list(define), "where": list(where)})
+        job = ProfileFile(
+            self._require_source(),
+            target,
+            self._overrides,
+            require_target=target is not None,
+            define=list(define),
+            where=list(where),
+        )
+        return await self._read(job)
 
     def _require_source(self) -> str:
         if (source := self._rows.load_defaults().source) is None:
             raise ControlError("This device has no rows yet.", "choose a file", Exit.SCHEMA)
         return source
+
+    async def _read(self, job: ProfileFile) -> Mapping[str, Any]:
+        result = await self._run_job(job)
+        return result.profile
 
     async def _profile_replacement(
         self, source: str, path: Path
@@ -337,17 +328,12 @@ class DataFile:
         """
         cards, followers = self._cards(), self._rows.find_dependent_tasks(path)
         tasks = {
-            key: {"card": cards[key], "map": dict(table.map)}
+            key: MappedTask(cards[key], dict(table.map))
             for key, table in followers.items()
             if key in cards
         }
-        settings = {
-            "source": source,
-            "target": self._rows.load_defaults().target,
-            "said": NO_OVERRIDES,
-            "tasks": tasks,
-        }
-        profile = await self._read("look", settings)
+        target = self._rows.load_defaults().target
+        profile = await self._read(ProfileFile(source, target, NO_OVERRIDES, tasks=tasks))
         return profile, {key: key not in profile["unfit"] for key in tasks}
 
     async def _replace(self, file: PendingUpload, selector: str) -> Mapping[str, Any]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import field
 from functools import partial
 from typing import Any, Final
@@ -22,9 +22,11 @@ from protocol.light_dataclasses import dataclass
 from protocol.tensors import Arrays
 
 from ..core.events import TaskId, Train, Trained
+from ..core.jobs import JobFailed
 from ..learning.forecasting.report import EncodedReport
 from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import stat_source
+from ..worker.requests import ComputeForecast, ForecastComputed
 from .append_tracker import LogState
 from .log_follower import Continuation, LogFollower, hash_model
 
@@ -58,11 +60,11 @@ been locked.
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ForecastInputs:
-    """The settings of the job `forecasts.compute`, and the arrays of the task's model, which are
+    """The forecast job, and the arrays of the task's model, which are
     empty while there is none.
     """
 
-    settings: Mapping[str, Any]
+    job: ComputeForecast
     arrays: Arrays
 
     @property
@@ -70,14 +72,14 @@ class ForecastInputs:
         """The part of the inputs without which a forecast is wrong, and not merely late: the data
         settings, and having a model.
         """
-        return self.settings, bool(self.arrays)
+        return self.job, bool(self.arrays)
 
 
 @dataclass(slots=True)
 class _Entry:
     version: object = None
     basis: object = None
-    settings: Mapping[str, Any] | None = None
+    job: ComputeForecast | None = None
     report: EncodedReport | None = None
     error: ControlError | None = None
     follower: LogFollower | None = None
@@ -131,7 +133,7 @@ class ForecastCache:
         """
         entry = self._entries.setdefault(task, _Entry())
         inputs = self._get_inputs(task)
-        _, size_bytes, _ = stat_source(inputs.settings["source"]) or (0, 0, 0)
+        _, size_bytes, _ = stat_source(inputs.job.source) or (0, 0, 0)
         is_usable = entry.report is not None and entry.basis == inputs.basis
         if entry.error is not None:
             entry.version = None  # A request retries at once.
@@ -183,10 +185,10 @@ class ForecastCache:
         """
         async with entry.lock:
             inputs = self._get_inputs(task)
-            source = inputs.settings["source"]
+            source = inputs.job.source
             stamp = stat_source(source)
             state = await asyncio.to_thread(self._observe, source)
-            version = (inputs.settings, stamp, state.generation, hash_model(inputs.arrays))
+            version = (inputs.job, stamp, state.generation, hash_model(inputs.arrays))
             if version == entry.version and not entry.is_due():
                 return
             if not await self._follow(entry, inputs, state):
@@ -195,12 +197,12 @@ class ForecastCache:
                 await self._read(entry, inputs, state)
             entry.version = version
             entry.basis = inputs.basis
-            entry.settings = inputs.settings
+            entry.job = inputs.job
 
     async def _follow(self, entry: _Entry, inputs: ForecastInputs, state: LogState) -> bool:
         follower = entry.follower
         entry.follower = None
-        if follower is None or entry.settings != inputs.settings:
+        if follower is None or entry.job != inputs.job:
             return False
         report = await follower.renew(state, inputs.arrays)
         if report is None:
@@ -216,32 +218,30 @@ class ForecastCache:
     async def _read(self, entry: _Entry, inputs: ForecastInputs, state: LogState) -> None:
         entry.is_reading = True
         try:
-            result = await self._run_job(
-                Train(NO_TASK, "forecasts.compute", inputs.arrays, inputs.settings)
-            )
+            response = await self._run_job(Train(NO_TASK, inputs.job, inputs.arrays))
         finally:
             entry.is_reading = False
-        if result.error is not None:
+        result = response.result
+        if isinstance(result, JobFailed):
             entry.report = None
-            entry.error = ControlError(
-                result.error, result.facts.get("next"), Exit(result.facts.get("exit", Exit.FAILED))
-            )
+            entry.error = ControlError(result.error, result.next, Exit(result.exit))
             entry.retry_at = time.monotonic() + RETRY_S
             return
-        entry.report = msgspec.json.decode(result.facts["report"], type=EncodedReport)
+        assert isinstance(result, ForecastComputed)
+        entry.report = msgspec.json.decode(result.report, type=EncodedReport)
         entry.error = None
         entry.retry_at = math.inf
-        entry.next_read_at = time.monotonic() + result.facts["duration_s"] / MAX_BUSY_FRACTION
-        if result.arrays:
+        entry.next_read_at = time.monotonic() + result.duration_s / MAX_BUSY_FRACTION
+        if response.arrays:
             entry.follower = LogFollower(
-                partial(_continue_forecast, inputs.settings, result.arrays), state
+                partial(_continue_forecast, inputs.job, response.arrays), state
             )
 
 
-def _continue_forecast(settings: Mapping[str, Any], outputs: Arrays) -> Continuation:
+def _continue_forecast(job: ComputeForecast, outputs: Arrays) -> Continuation:
     from ..worker.forecast_reports import LiveForecast
     from ..worker.series_forecasts import LiveSeriesForecasts
 
     if "series_tail" in outputs:
-        return LiveSeriesForecasts(settings, outputs["series_tail"])
-    return LiveForecast(settings, outputs["tail"])
+        return LiveSeriesForecasts(job, outputs["series_tail"])
+    return LiveForecast(job, outputs["tail"])

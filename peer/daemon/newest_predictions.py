@@ -5,10 +5,8 @@ reading.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import replace
+from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any
 
 import msgspec
 
@@ -16,8 +14,9 @@ from protocol.light_dataclasses import dataclass
 from protocol.tensors import Arrays
 
 from ..core.events import TaskId, Train, Trained
-from ..home.config import TaskTable
+from ..core.model_jobs import Prediction, PredictNewest, RowPredicted, Serving, UseModel
 from ..tabular.io.source_spec import Source
+from ..worker.requests import FollowLog
 from .append_tracker import LogState
 from .data_watcher import MIN_PACED_LINES
 from .forecast_cache import NO_TASK
@@ -31,12 +30,12 @@ class _Entry:
     """
 
     basis: object
-    result: Trained
+    result: RowPredicted
     follower: LogFollower
 
 
 class NewestPredictions:
-    """Answers the job "newest" from the appended lines where it can, and otherwise passes it to
+    """Answers `PredictNewest` from the appended lines where it can, and otherwise passes it to
     `run_job`.
     """
 
@@ -47,51 +46,54 @@ class NewestPredictions:
         self._observe = observe
         self._entries: dict[TaskId, _Entry] = {}
 
-    async def run(self, job: Train) -> Trained:
-        """Return the result of the job."""
-        if not _needs_only_last_line(job.settings):
-            return await self._run_job(job)
-        state = await asyncio.to_thread(self._observe, job.settings["source"])
+    async def run(self, request: Train) -> Trained:
+        """Return the result of a `UseModel` job, whose query is `PredictNewest`."""
+        job = request.job
+        assert isinstance(job, UseModel)
+        query = job.query
+        assert isinstance(query, PredictNewest)
+        if not _needs_only_last_line(query.source, job.serving):
+            return await self._run_job(request)
+        state = await asyncio.to_thread(self._observe, query.source)
         if state.n_lines < MIN_PACED_LINES and len(state.sizes) == 1:
-            return await self._run_job(job)
+            return await self._run_job(request)
 
-        basis = (job.settings["source"], job.settings["map"], hash_model(job.arrays))
-        entry = self._entries.pop(job.task, None)
+        basis = (query.source, query.mapping, hash_model(request.arrays))
+        entry = self._entries.pop(request.task, None)
         if entry is not None and entry.basis == basis:
-            result = await self._follow(entry, job, state)
-            if result is not None:
-                return result
-        result = await self._run_job(job)
-        if result.error is not None or not state.n_lines:
-            return result
-        opened = await self._run_job(Train(NO_TASK, "predictions.open", {}, job.settings))
+            predicted = await self._follow(entry, request, state)
+            if predicted is not None:
+                return request.answer(predicted)
+        response = await self._run_job(request)
+        if not isinstance(response.result, RowPredicted) or not state.n_lines:
+            return response
+        follow = FollowLog(job.card, query.source, query.mapping)
+        opened = await self._run_job(Train(NO_TASK, follow))
         if "tail" in opened.arrays:
-            follower = LogFollower(
-                partial(_continue_prediction, job.settings, opened.arrays), state
-            )
-            self._entries[job.task] = _Entry(basis, result, follower)
-        return result
+            follower = LogFollower(partial(_continue_prediction, follow, opened.arrays), state)
+            self._entries[request.task] = _Entry(basis, response.result, follower)
+        return response
 
-    async def _follow(self, entry: _Entry, job: Train, state: LogState) -> Trained | None:
-        encoded = await entry.follower.renew(state, job.arrays)
+    async def _follow(self, entry: _Entry, request: Train, state: LogState) -> RowPredicted | None:
+        encoded = await entry.follower.renew(state, request.arrays)
         if encoded is None:
             return None
-        self._entries[job.task] = entry
-        prediction = msgspec.json.decode(encoded)
-        prediction["margin"] = entry.result.facts["now"]["margin"]
-        return replace(entry.result, facts={**entry.result.facts, "now": prediction})
+        self._entries[request.task] = entry
+        prediction = msgspec.json.decode(encoded, type=Prediction)
+        prediction = msgspec.structs.replace(prediction, margin=entry.result.now.margin)
+        return msgspec.structs.replace(entry.result, now=prediction)
 
 
-def _needs_only_last_line(settings: Mapping[str, Any]) -> bool:
+def _needs_only_last_line(source: str, serving: Serving) -> bool:
     """Return False if the served model is adapted to the local rows, or if a row of the table takes
     values from earlier lines.
     """
-    if not settings["source"] or settings["serving"] != TaskTable().serving:
+    if not source or serving != Serving():
         return False
-    return Source.parse(settings["source"]).layout.keys().isdisjoint({"pivot", "carry"})
+    return Source.parse(source).layout.keys().isdisjoint({"pivot", "carry"})
 
 
-def _continue_prediction(settings: Mapping[str, Any], outputs: Arrays) -> Continuation:
+def _continue_prediction(job: FollowLog, outputs: Arrays) -> Continuation:
     from ..worker.live_predictions import LivePrediction
 
-    return LivePrediction(settings, outputs["tail"])
+    return LivePrediction(job, outputs["tail"])

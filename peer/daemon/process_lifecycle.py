@@ -25,7 +25,9 @@ from protocol.membership.peer_records import format_address
 from protocol.membership.recovery import refound_network
 
 from .. import __version__
-from ..core.events import Address, AddressSource, Event, Notify, TaskId, Trained
+from ..core.events import Address, AddressSource, Event, Notify, TaskId
+from ..core.jobs import Job, JobFailed, R_co, RowsOpened
+from ..core.model_jobs import ModelQuery
 from ..core.node import Node
 from ..core.overlay.membership_commands import MembershipCommands
 from ..core.persisted_records import KeepGuest
@@ -43,6 +45,7 @@ from ..local_api.api_client import ControlError, Exit
 from ..relay.inviter_connection import connect_to_inviter
 from ..status.waits import Wait, WaitCause
 from ..status.wording import Subject, describe_wait
+from ..worker.requests import PreviewRows
 from .core_event_loop import MonotonicWallClock
 from .data_sources import DataSources, short_id
 from .dataset_catalog import DatasetCatalog
@@ -278,7 +281,7 @@ class Daemon:
         """The reader and writer of the data settings in config.toml."""
         return self._sources
 
-    async def try_rows(self, task: TaskId, table: TaskTable) -> Mapping[str, Any]:
+    async def try_rows(self, task: TaskId, table: TaskTable) -> RowsOpened:
         """Test whether a task can load the data file and column mapping configured in `table`, and
         return a summary of the loaded data.
 
@@ -290,40 +293,32 @@ class Daemon:
         """Start reading all appended rows that wait for more, and return their tasks."""
         return await self._active_runtime.read_appended_rows()
 
-    async def ask_model(self, task: TaskId, job: str, **settings: Any) -> Mapping[str, Any] | None:
-        """Query a task's current model for its input fields (`job="form"`) or for a prediction
-        (`job="ask"`).
-
-        Return None if there is no model yet. Raises ControlError on failure.
+    async def ask_model(self, task: TaskId, query: ModelQuery[R_co]) -> R_co | None:
+        """Answer a query with a task's current model, or return None if there is no model yet.
+        Raises ControlError on failure.
         """
-        result = await self._active_runtime.ask_model(task, job, settings)
-        return _unwrap_result(result) if result is not None else None
+        result = await self._active_runtime.ask_model(task, query)
+        return None if result is None else _unwrap_result(result)
 
     @property
     def forecasts(self) -> ForecastCache:
         """The current forecasts of this device's forecast tasks."""
         return self._active_runtime.forecasts
 
-    async def read_file(self, job: str, settings: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Inspect a local data file in the worker process and return the result. `job` names the
-        operation, such as "preview".
+    async def read_file(self, job: Job[R_co]) -> R_co:
+        """Run a job that belongs to no task, such as inspecting a file, and return its result.
 
         Raises ControlError if the file is unusable.
         """
-        return _unwrap_result(
-            await self._active_runtime.read_file(job, {**settings, "home": str(self.home.path)})
-        )
+        return _unwrap_result(await self._active_runtime.read_file(job))
 
     async def preview(self, task: TaskId, table: TaskTable) -> Mapping[str, Any]:
         """Return a preview of how a task would parse the data file configured in `table`. Raises
         ControlError if it is not tabular.
         """
-        settings = {
-            "card": self._active_runtime.node.card(task),
-            "source": table.source,
-            "map": dict(table.map),
-        }
-        return await self.read_file("preview", settings)
+        card = self._active_runtime.node.card(task)
+        result = await self.read_file(PreviewRows(card, table.source or "", dict(table.map)))
+        return result.preview
 
     def cards(self) -> dict[str, bytes]:
         """Return the signed definitions of the runnable tasks with built-in models. Each appears
@@ -644,13 +639,11 @@ class Daemon:
             self._running.result()
 
 
-def _unwrap_result(result: Trained) -> Mapping[str, Any]:
+def _unwrap_result(result: R_co | JobFailed) -> R_co:
     """Return the result of a trainer job, or raise its error as a ControlError."""
-    if result.error is not None:
-        raise ControlError(
-            result.error, result.facts.get("next"), result.facts.get("exit", Exit.FAILED)
-        )
-    return result.facts
+    if isinstance(result, JobFailed):
+        raise ControlError(result.error, result.next, Exit(result.exit))
+    return result
 
 
 def _make_busy_error() -> ControlError:

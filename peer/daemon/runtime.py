@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from protocol.cards.task_notices import NOTICES
 from protocol.custom_models.messages import CUSTOM
@@ -44,9 +44,14 @@ from ..core.events import (
     Train,
     Trained,
 )
+from ..core.jobs import Job, JobFailed, LoadRows, R_co, RowsOpened
+from ..core.model_jobs import ModelQuery, PredictNewest, Serving, UseModel
 from ..core.node import Node, NodeConfig
+from ..core.notifications import MemberJoined
 from ..core.persisted_records import KeepAuthority, KeepLeaf, Saved
-from ..core.software_distribution import Releases
+from ..core.release_rule.jobs import DeleteCopies, LoadLegacyRows
+from ..core.software_distribution import ReleaseJob, Releases
+from ..core.studies.jobs import ReadStudyRows, StudyFileRegistered
 from ..discovery.interfaces import (
     InterfaceChoice,
     list_advertised_addresses,
@@ -58,12 +63,14 @@ from ..home.config import Config, Home, TaskTable, load_identity
 from ..home.datasets import DatasetRegistry
 from ..home.mqtt_settings import RETAINED_FILE, BrokerSettings, load_brokers
 from ..home.store import Store, StoreError
+from ..home.uploads import is_upload
 from ..links.forwarded_streams import ForwardedCarrier
 from ..links.transport import Transport
 from ..links.transport_backends import read_address
 from ..links.verification_words import derive_verification_words
 from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import stat_source
+from ..worker.requests import ComputeForecast, OpenRows
 from .core_event_loop import Driver, MonotonicWallClock
 from .data_sources import DataSources, build_open_settings
 from .data_watcher import POLL_S, DataFileWatcher
@@ -78,7 +85,7 @@ from .trainer import Trainer
 
 if TYPE_CHECKING:
     from ..relay.member_discovery import RelayCarrier
-    from ..relay.prediction_publisher import PredictionPublishers
+    from ..relay.prediction_publisher import LocalRows, PredictionPublishers
 
 log = logging.getLogger(__name__)
 
@@ -251,7 +258,7 @@ class PeerRuntime:
         """
         self._driver.enqueue(Candidate(address, source, fallbacks))
 
-    async def try_rows(self, task: TaskId, table: TaskTable) -> Trained:
+    async def try_rows(self, task: TaskId, table: TaskTable) -> RowsOpened | JobFailed:
         """Test-load a task's data in the trainer process and return the job's result, without
         starting the task.
 
@@ -263,45 +270,34 @@ class PeerRuntime:
             self._tried[task] = (table, result)
             # The release rule expects the tasks on one file to hold the same rows.
             await self.read_appended_rows()
-        return result
+        return cast("RowsOpened | JobFailed", result.result)
 
-    async def ask_model(
-        self, task: TaskId, job: str, settings: Mapping[str, Any]
-    ) -> Trained | None:
-        """Query a task's current model for its input fields (`job="form"`) or for a prediction
-        (`job="ask"`).
-
-        Return the trainer's result, or None if there is no model yet.
-        """
+    async def ask_model(self, task: TaskId, query: ModelQuery[R_co]) -> R_co | JobFailed | None:
+        """Answer a query with a task's current model, or return None if there is no model yet."""
         arrays = self.node.get_model_arrays(task)
         if arrays is None:
             return None
-        serving = self._sources.table(task, self._name(task)).serving
-        request = Train(
-            task, job, arrays, {"card": self.node.card(task), "serving": serving, **settings}
-        )
-        if job == "newest":
-            return await self._newest_predictions.run(request)
-        return await self._trainer.run(request)
+        serving = Serving(**self._sources.table(task, self._name(task)).serving)
+        request = Train(task, UseModel(self.node.card(task), serving, query), arrays)
+        if isinstance(query, PredictNewest):
+            response = await self._newest_predictions.run(request)
+        else:
+            response = await self._trainer.run(request)
+        return cast("R_co | JobFailed", response.result)
 
-    async def read_file(self, job: str, settings: Mapping[str, Any]) -> Trained:
-        """Inspect a local data file in the worker process and return the result. `job` names the
-        operation, such as "preview".
-        """
-        return await self._run_job(Train(NO_TASK, job, {}, settings))
+    async def read_file(self, job: Job[R_co]) -> R_co | JobFailed:
+        """Run a job that belongs to no task, such as inspecting a file, and return its result."""
+        response = await self._run_job(Train(NO_TASK, job))
+        return cast("R_co | JobFailed", response.result)
 
     def _get_forecast_inputs(self, task: TaskId) -> ForecastInputs:
         table = self._sources.table(task, self._name(task))
-        settings = {
-            "card": self.node.card(task),
-            "source": table.source or "",
-            "map": dict(table.map),
-            "home": str(self._home.path),
-        }
-        return ForecastInputs(
-            settings | {"serves_mixture": table.serves_mixture},
-            self.node.get_model_arrays(task) or {},
+        source = table.source or ""
+        is_copy = is_upload(self._home.path, source)
+        job = ComputeForecast(
+            self.node.card(task), source, dict(table.map), table.serves_mixture, is_copy
         )
+        return ForecastInputs(job, self.node.get_model_arrays(task) or {})
 
     # Startup
 
@@ -332,6 +328,7 @@ class PeerRuntime:
         limits = self._sources.config.peer
         self._trainer = Trainer(
             on_progress=self._publish_read_progress,
+            home=self._home.path,
             memory_mb=limits.trainer_memory_mb,
             threads=limits.trainer_threads,
         )
@@ -524,64 +521,59 @@ class PeerRuntime:
             None,
         )
 
-    def _source(self, task: TaskId) -> tuple[dict[str, Any], object]:
-        """Return a task's data settings (file and column mapping), and a token for detecting
-        changes to the file or prediction settings.
-        """
+    def _source(self, task: TaskId) -> LocalRows:
+        """Return the file whose newest row is predicted for a task."""
+        from ..relay.prediction_publisher import LocalRows
+
         table = self._sources.table(task, self._name(task))
-        settings = {"source": table.source, "map": dict(table.map), "home": str(self._home.path)}
-        return settings, (stat_source(table.source or ""), table.serving)
+        source = table.source or ""
+        return LocalRows(source, dict(table.map), (stat_source(source), table.serving))
 
     # Driver callbacks
 
-    def _on_notification(self, kind: str, facts: Mapping[str, Any]) -> None:
+    def _on_notification(self, notice: Notify) -> None:
         """Forward a notification from the peer's state machine to the log and the event streams."""
-        if kind != "member.joined":
-            return self._publish(kind, facts)
-        self._join_announcement = asyncio.create_task(self._publish_joined(facts), name="words")
+        if isinstance(notice, MemberJoined):
+            self._join_announcement = asyncio.create_task(
+                self._publish_joined(notice), name="words"
+            )
+        else:
+            self._publish(notice.kind, notice.to_json())
 
-    async def _publish_joined(self, facts: Mapping[str, Any]) -> None:
-        joiner = bytes.fromhex(facts["peer"])
+    async def _publish_joined(self, notice: MemberJoined) -> None:
+        joiner = bytes.fromhex(notice.peer)
         words = await asyncio.to_thread(
             derive_verification_words, self.identity.network, self.identity.peer, joiner
         )
-        self._publish("member.joined", {**facts, "words": words})
+        self._publish(notice.kind, {**notice.to_json(), "words": words})
 
-    async def _train(self, job: Train) -> Trained:
-        if job.job.startswith(f"{Releases.name}."):
-            return await self.updates.run_job(job)
-        if job.job == "ledger.open":
-            # The ledger reads the rows of an older task once, to migrate its history.
-            return replace(await self._run_open_job(job), job=job.job)
-        if job.job == "studies.read":
+    async def _train(self, request: Train) -> Trained:
+        job = request.job
+        if isinstance(job, ReleaseJob):
+            return request.answer(await self.updates.run_job(job))
+        if isinstance(job, LoadLegacyRows):
+            return await self._run_open_job(request)
+        if isinstance(job, ReadStudyRows):
             await self.read_appended_rows()
-        if job.job == "ledger.delete":
-            for scope in job.settings["scopes"]:
-                self._watch.skip_pacing(scope)
-        if "." in job.job:
-            # The jobs of extensions may keep files in the home folder, which the core does not
-            # know.
-            job = replace(job, settings={**job.settings, "home": str(self._home.path)})
-        result = await (
-            self._run_job(job) if job.job != "open" else self._open_unless_superseded(job)
-        )
-        has_open_failed = job.job == "open" and result.error is not None
-        if (
-            has_open_failed
-            or result.facts.get("file_problem")
-            or result.facts.get("is_memory_short")
-        ):
-            self._watch.schedule_retry(job.task)
-        elif job.job == "open":
-            self._watch.cancel_retry(job.task)
-        return result
+        if isinstance(job, DeleteCopies):
+            for scope in job.scopes:
+                self._watch.skip_pacing(TaskId(scope))
+        if isinstance(job, LoadRows):
+            response = await self._open_unless_superseded(request)
+        else:
+            response = await self._run_job(request)
+        if _needs_another_read(response):
+            self._watch.schedule_retry(request.task)
+        elif isinstance(job, LoadRows):
+            self._watch.cancel_retry(request.task)
+        return response
 
     async def _run_job(self, job: Train) -> Trained:
         """Run a job in the trainer. If it has found that several datasets repeat each other's rows,
         merge their privacy budgets.
         """
         result = await self._trainer.run(job)
-        if "origin" not in result.facts:
+        if not isinstance(result.result, RowsOpened | StudyFileRegistered):
             return result
         # The core must know the merged spending before it receives the rows, because it may charge
         # their budget at once.
@@ -592,7 +584,7 @@ class PeerRuntime:
             if aliases:
                 await self._driver.submit(MergeBudgets(aliases))
         except ControlError as error:
-            return Trained(job.task, job.job, error=error.sentence)
+            return job.answer(JobFailed(error.sentence))
         return result
 
     async def _open_unless_superseded(self, job: Train) -> Trained:
@@ -601,9 +593,7 @@ class PeerRuntime:
         """
         async with self._open_lock:
             if self.node.lineage.is_superseded(job.task):  # The core would discard the result.
-                return Trained(
-                    job.task, job.job, error="The task was revised before its data was read."
-                )
+                return job.answer(JobFailed("The task was revised before its data was read."))
             return await self._run_open_job(job)
 
     async def _run_open_job(self, job: Train) -> Trained:
@@ -615,27 +605,24 @@ class PeerRuntime:
             else:
                 result = await self._open_rows(job.task, table)
             if table == self._sources.table(job.task, self._name(job.task)):
-                return result
+                return job.answer(result.result, result.arrays)
 
     async def _open_rows(
         self, task: TaskId, table: TaskTable, *, is_trial: bool = False
     ) -> Trained:
         is_growing = await asyncio.to_thread(self._watch.begin_read, task, table)
-        settings = {
-            "card": self.node.card(task),
-            "is_growing": is_growing,
-            "is_trial": is_trial,
-            **build_open_settings(
-                table,
-                self.identity.peer,
-                [task, *self.node.lineage.list_former(task)][-1],
-                self._home.path,
-            ),
-        }
-        settings["tree_limits"] = list(self._sources.load_tree_limits().values())
+        first_revision = [task, *self.node.lineage.list_former(task)][-1]
+        settings = build_open_settings(table, self.identity.peer, first_revision, self._home.path)
+        settings["is_growing"] = is_growing
+        job = OpenRows(
+            card=self.node.card(task),
+            settings=settings,
+            tree_limits=self._sources.load_tree_limits(),
+            is_trial=is_trial,
+        )
         self._reading.add(task)
         try:
-            return await self._run_job(Train(task, "open", {}, settings))
+            return await self._run_job(Train(task, job))
         finally:
             self._reading.discard(task)
             self._watch.end_read(task)
@@ -742,6 +729,16 @@ class PeerRuntime:
             self._has_sent = False
             with suppress(StoreError):  # The next write reports the error.
                 self._driver.enqueue(LogGrew(*await self._log_head()))
+
+
+def _needs_another_read(response: Trained) -> bool:
+    """Return True if a job has shown that its task's file must be read again later."""
+    result = response.result
+    if isinstance(result, JobFailed):
+        return (
+            isinstance(response.job, LoadRows) or result.is_file_unusable or result.is_memory_short
+        )
+    return isinstance(result, RowsOpened) and bool(result.file_problem)
 
 
 def _open_store(home: Home) -> tuple[Store, Saved]:

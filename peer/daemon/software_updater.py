@@ -21,8 +21,17 @@ from typing import Any, Final
 
 from protocol.software_releases import RELEASES, SoftwareStatus
 
-from ..core.events import Event, ExtensionCommand, Train, Trained
-from ..core.software_distribution import ReleaseInventory, Releases
+from ..core.events import Event, ExtensionCommand
+from ..core.jobs import JobDone, JobFailed, JobResult
+from ..core.software_distribution import (
+    AcceptRelease,
+    ReadWheelPart,
+    ReleaseInventory,
+    ReleaseJob,
+    Releases,
+    WheelPartRead,
+    WheelPartWritten,
+)
 from ..local_api.api_client import ControlError
 from ..software_updates.cache import ReleaseCache, select_wheels
 from ..software_updates.installation import (
@@ -208,33 +217,29 @@ class UpdateAgent:
         )
         self._changed.set()
 
-    async def run_job(self, job: Train) -> Trained:
+    async def run_job(self, job: ReleaseJob) -> JobResult:
         """Store a software release's signed metadata, or read or write a chunk of one of its
-        wheels, in the on-disk cache.
-
-        Return the outcome together with the parameters of `job`. A failure is reported in the
-        result's `error` field.
+        wheels, in the on-disk cache. A failure is returned rather than raised.
         """
         try:
-            facts = await asyncio.to_thread(
-                self._access_cache, job.job.partition(".")[2], job.settings
-            )
+            result, is_complete = await asyncio.to_thread(self._access_cache, job)
         except CACHE_ERRORS as error:
             log.warning("update: %s", error)
-            return Trained(job.task, job.job, facts=job.settings, error=str(error))
-        if facts.get("is_complete"):
+            return JobFailed(str(error))
+        if is_complete:
             self._changed.set()
-        return Trained(job.task, job.job, facts={**job.settings, **facts})
+        return result
 
-    def _access_cache(self, verb: str, settings: Mapping[str, Any]) -> dict[str, Any]:
-        cache, release = ReleaseCache(self._installation), self._inventory.release
-        if verb == "accept":
-            cache.accept_cards(settings["cards"].encode())
-            return {"is_complete": True}
-        if verb == "read":
-            return {"data": cache.read_part(settings["digest"], settings["offset"])}
-        wheel = {wheel.digest: wheel for wheel in (release.manifest.wheels if release else ())}[
-            settings["digest"]
-        ]
-        stored = cache.write_part(wheel, settings["offset"], settings["data"])
-        return {"stored": stored, "is_complete": stored == wheel.size}
+    def _access_cache(self, job: ReleaseJob) -> tuple[JobResult, bool]:
+        """Return a job's result, and whether the cache has gained a release or a whole wheel."""
+        cache = ReleaseCache(self._installation)
+        release = self._inventory.release
+        if isinstance(job, AcceptRelease):
+            cache.accept_cards(job.cards.encode())
+            return JobDone(), True
+        if isinstance(job, ReadWheelPart):
+            return WheelPartRead(cache.read_part(job.digest, job.offset)), False
+        wheels = {wheel.digest: wheel for wheel in (release.manifest.wheels if release else ())}
+        wheel = wheels[job.part.digest]
+        stored = cache.write_part(wheel, job.part.offset, job.part.data)
+        return WheelPartWritten(stored), stored == wheel.size

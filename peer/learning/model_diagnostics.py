@@ -6,7 +6,7 @@ They are computed on the local held-out rows and never leave the device.
 from __future__ import annotations
 
 import time
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 import numpy as np
 
@@ -32,7 +32,14 @@ LIMIT_S: Final = 1.0
 """CPU time budget for permutation importance, in seconds."""
 
 
-def compute_error_metrics(model: Model, rows: Rows) -> dict[str, Any]:
+class ErrorMetrics(TypedDict):
+    """The median absolute error of a regressor, or the recall of each class of a classifier."""
+
+    error: float | None
+    recall: dict[str, float | None] | None
+
+
+def compute_error_metrics(model: Model, rows: Rows) -> ErrorMetrics:
     """Return the median absolute `error` of a regressor or the per-class `recall` of a classifier.
 
     A metric that does not apply is None, as is the recall of a class without rows.

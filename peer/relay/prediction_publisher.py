@@ -21,12 +21,14 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from ..consent.grants import PublishTarget
-from ..core.events import Publish, PublishToBroker, TaskId, Trained
+from ..core.events import Publish, PublishToBroker, TaskId
+from ..core.jobs import JobFailed
+from ..core.model_jobs import ModelQuery, Prediction, PredictNewest, PredictRow, RowPredicted
 from ..home.mqtt_settings import BrokerSettings
 from ..learning.forecasting.report import EncodedReport, EncodedSeries
 from .forecast_messages import format_forecast
@@ -55,6 +57,14 @@ INVALID_ROW_ERROR: Final = (
 )
 
 
+class LocalRows(NamedTuple):
+    """A task's file and column mapping. `version` changes with the file and the served model."""
+
+    source: str
+    mapping: Mapping[str, str]
+    version: object
+
+
 class PredictionPublishers:
     """A service that publishes predictions over MQTT for each task for which the device owner has
     allowed it.
@@ -72,8 +82,7 @@ class PredictionPublishers:
     state
         Returns a task's status.
     rows
-        Returns the settings for reading a task's data, and a token that changes whenever the data
-        does.
+        Returns the file whose newest row is predicted for a task.
     get_forecast
         Returns the current forecast of a forecast task, if there is one.
     """
@@ -84,9 +93,11 @@ class PredictionPublishers:
         device: str,
         device_name: str,
         submit: Callable[[Publish], Awaitable[object]],
-        run_job: Callable[[TaskId, str, Mapping[str, Any]], Awaitable[Trained | None]],
+        run_job: Callable[
+            [TaskId, ModelQuery[RowPredicted]], Awaitable[RowPredicted | JobFailed | None]
+        ],
         state: Callable[[TaskId], Mapping[str, Any] | None],
-        rows: Callable[[TaskId], tuple[Mapping[str, Any], object]],
+        rows: Callable[[TaskId], LocalRows],
         get_forecast: Callable[[TaskId], EncodedReport | None] = lambda task: None,
     ) -> None:
         self.get_forecast = get_forecast
@@ -358,24 +369,22 @@ class _TaskPublisher:
 
     async def _publish_latest_prediction(self) -> None:
         """Publish a prediction for the newest local row if the data or the model has changed."""
-        settings, rows = self._owner.rows(self._task)
+        source, mapping, rows = self._owner.rows(self._task)
         is_growing, self._rows = rows != self._rows, rows
         if (
             wanted := (rows, is_growing, self._model)
         ) == self._newest or time.monotonic() < self._read_again:
             return
         began = time.monotonic()
-        result = await self._owner.run_job(
-            self._task, "newest", {**settings, "is_growing": is_growing}
-        )
+        result = await self._owner.run_job(self._task, PredictNewest(source, mapping, is_growing))
         ended = time.monotonic()
         self._read_again = ended + max(
             (ended - began) / MAX_READ_TIME_FRACTION, self.card["grant"]["every_s"]
         )
-        self._error = result.error if result is not None else None
+        self._error = result.error if isinstance(result, JobFailed) else None
         if (
             result is None
-            or result.error is not None
+            or isinstance(result, JobFailed)
             or await self._submit(
                 "prediction", {self._topic("prediction"): _format_prediction(result)}
             )
@@ -440,7 +449,7 @@ class _TaskPublisher:
         except (msgspec.MsgspecError, UnicodeDecodeError):
             payload: dict[str, Any] = {"answer": None, "error": INVALID_ROW_ERROR}
         else:
-            result = await self._owner.run_job(self._task, "ask", {"values": values})
+            result = await self._owner.run_job(self._task, PredictRow(values))
             if result is not None:
                 payload = _format_prediction(result)
             else:
@@ -448,20 +457,18 @@ class _TaskPublisher:
         await self._submit("prediction", {self._topic("prediction"): payload})
 
 
-def _format_prediction(result: Trained) -> dict[str, Any]:
+def _format_prediction(result: RowPredicted | JobFailed) -> dict[str, Any]:
     """Convert the result of a prediction job to an MQTT JSON payload that holds the predicted
     values or an error.
     """
-    if result.error is not None:
+    if isinstance(result, JobFailed):
         return {"answer": None, "error": result.error}
-    targets = {
-        each["name"]: _omit_empty_fields(each["now"]) for each in result.facts.get("targets", ())
-    }
-    return _omit_empty_fields(result.facts["now"]) | ({"targets": targets} if targets else {})
+    payload = _omit_empty_fields(result.now)
+    if result.targets:
+        payload["targets"] = {each.name: _omit_empty_fields(each.now) for each in result.targets}
+    return payload
 
 
-def _omit_empty_fields(prediction: Mapping[str, Any]) -> dict[str, Any]:
-    return {
-        "answer": prediction["answer"],
-        **{name: value for name, value in prediction.items() if value is not None},
-    }
+def _omit_empty_fields(prediction: Prediction) -> dict[str, Any]:
+    fields = prediction.to_json()
+    return {name: value for name, value in fields.items() if value is not None or name == "answer"}

@@ -7,9 +7,8 @@ training or prediction.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Final, assert_never
 
 import msgspec
 
@@ -17,21 +16,37 @@ from protocol.tensors import Arrays
 from protocol.vertical import VERTICAL, JoinRule, VerticalRequest
 from protocol.wire import WireError, decode
 
+from ..core.jobs import JobResult
+from ..core.vertical.jobs import (
+    AdvanceRun,
+    CheckTable,
+    CloseParty,
+    InspectTable,
+    PartnerCalled,
+    PredictionsWritten,
+    ResumeRun,
+    RunEnded,
+    RunProgressed,
+    RunStart,
+    StartAnswer,
+    StartPrediction,
+    TableChecked,
+    TableInspected,
+    VerticalJob,
+    WritePredictions,
+)
 from ..core.vertical.stored_state import TableSettings, VerticalTask
 from ..home.atomic_files import make_private_folder
 from ..home.datasets import DatasetRegistry
 from ..learning.errors import DataError, describe_os_error
 from ..tabular.io.file_validation import source_id, source_label
 from ..tabular.io.output_format import write_table
-from ..text.user_messages import UserMessage
 from .bfv import import_seal
 from .feature_party import Partner
 from .label_party import Lead
 from .prediction_table import append_predictions
 from .protocol_generators import Call, StepError, Steps
 from .table_loader import inspect_table, load_table
-
-JobOutput = tuple[dict[str, Any], dict[str, Any]]
 
 
 class VerticalWorker:
@@ -43,126 +58,106 @@ class VerticalWorker:
 
     def __init__(self) -> None:
         self._parties: dict[bytes, Lead | Partner] = {}
-        self._runs: dict[str, Steps[JobOutput]] = {}
+        self._runs: dict[str, Steps[tuple[Arrays, RunEnded]]] = {}
 
-    def run_job(
-        self, job: str, task_id: bytes, settings: Mapping[str, Any], arrays: Arrays
-    ) -> JobOutput:
-        """Start or resume a vertical federated learning job, and return its output as (arrays,
-        metadata).
+    def run_job(self, job: VerticalJob, task_id: bytes, home: str) -> tuple[Arrays, JobResult]:
+        """Run a job of vertical federated learning, and return its arrays and its result."""
+        match job:
+            case AdvanceRun():
+                return self._advance(job, task_id, home)
+            case InspectTable():
+                table, join = _identify_table(job, home)
+                inspection = inspect_table(table, join, job.model, job.drop, job.kinds)
+                make_private_folder(Path(home, VERTICAL))
+                return {}, TableInspected(inspection)
+            case CheckTable():
+                table, join = _identify_table(job, home)
+                load_table(table, join)
+                return {}, TableChecked(table)
+            case WritePredictions():
+                return {}, _write_predictions(job)
+            case _:
+                assert_never(job)
 
-        A job that is not finished returns a progress report or a request for another party in the
-        metadata.
-        """
-        if job == "vertical.write":
-            return {}, {
-                "rows": _write_predictions(
-                    settings["source"], settings["join_on"], settings["result"], settings["out"]
-                )
-            }
-        if "table" in settings:
-            return {}, msgspec.to_builtins(_read_table(job, settings), builtin_types=[UserMessage])
-        task = msgspec.msgpack.decode(settings["task"], type=VerticalTask)
+    def _advance(self, job: AdvanceRun, task_id: bytes, home: str) -> tuple[Arrays, JobResult]:
+        """Start or resume a run, until it calls another party, reports progress or ends."""
+        task = msgspec.msgpack.decode(job.task, type=VerticalTask)
         if task_id not in self._parties:
-            self._parties[task_id] = (Lead if task.is_lead else Partner)(
-                Path(settings["home"], VERTICAL), task
-            )
+            kind = Lead if task.is_lead else Partner
+            self._parties[task_id] = kind(Path(home, VERTICAL), task)
         party = self._parties[task_id]
-        party.task, party.names, party.now = task, settings["names"], settings["now"]
+        party.task = task
+        party.names = job.names
+        party.now = job.now
+        command = job.command
         try:
-            if "verb" in settings:
-                step = next(run := self._run(party, settings))
-            elif job in self._runs:
-                run, status = self._runs.pop(job), settings["status"]
-                if status == "ok":
-                    step = run.send(settings.get("payload", b""))
-                else:
-                    step = run.throw(StepError(status))
+            if not isinstance(command, ResumeRun):
+                run = self._run(party, command)
+                step = next(run)
+            elif job.run not in self._runs:
+                return {}, RunEnded("interrupted", "The trainer was restarted.", "try again")
+            elif command.status == "ok":
+                run = self._runs.pop(job.run)
+                step = run.send(command.payload)
             else:
-                return {}, {
-                    "status": "interrupted",
-                    "error": "The trainer was restarted.",
-                    "next": "try again",
-                }
+                run = self._runs.pop(job.run)
+                step = run.throw(StepError(command.status))
         except StopIteration as end:
-            output: JobOutput = end.value
+            output: tuple[Arrays, RunEnded] = end.value
             return output
-        self._runs[job] = run
-        return {}, {"call": step._asdict()} if isinstance(step, Call) else {"progress": list(step)}
+        self._runs[job.run] = run
+        if isinstance(step, Call):
+            return {}, PartnerCalled(step.party, step.step, step.batch, step.number, step.payload)
+        return {}, RunProgressed(step.stage, step.fraction)
 
-    def _run(self, party: Lead | Partner, settings: Mapping[str, Any]) -> Steps[JobOutput]:
-        """Run the vertical learning operation that `settings` requests, as a generator that returns
-        (arrays, metadata).
-
-        Expected errors are reported as a status and a message in the metadata rather than raised.
-        """
-        facts: dict[str, Any] = {"status": "ok"}
+    def _run(self, party: Lead | Partner, command: RunStart) -> Steps[tuple[Arrays, RunEnded]]:
+        """Run an operation as a generator. Expected errors are reported in its result."""
+        ended = RunEnded()
         try:
-            if settings["verb"] == "close":
+            if isinstance(command, CloseParty):
                 del self._parties[party.task.id]
-                shutil.rmtree(
-                    party.files.path if settings["erase"] else party.files.path / "spool",
-                    ignore_errors=True,
-                )
+                folder = party.files.path if command.erase else party.files.path / "spool"
+                shutil.rmtree(folder, ignore_errors=True)
             elif isinstance(party, Partner):
-                facts["payload"] = yield from party.answer(
-                    decode(VerticalRequest, settings["request"]), settings["payload"]
-                )
-            elif settings["verb"] == "predict":
-                return (yield from party.predict(msgspec.convert(settings["rows"], TableSettings)))
+                assert isinstance(command, StartAnswer)
+                request = decode(VerticalRequest, command.request)
+                payload = yield from party.answer(request, command.payload)
+                ended = RunEnded(payload=payload)
+            elif isinstance(command, StartPrediction):
+                return (yield from party.predict(command.rows))
             else:
                 yield from party.train()
         except StepError as error:
-            facts = {"status": error.status, "error": error.message, "next": error.remedy}
+            ended = RunEnded(error.status, error.message, error.remedy)
         except DataError as error:
-            facts = {"status": "failed", "error": error.sentence, "next": error.next}
+            ended = RunEnded("failed", error.sentence, error.next)
         except WireError as error:
-            facts = {
-                "status": "failed",
-                "error": f"Another device sent an invalid message: {error}.",
-                "next": "create a new task",
-            }
+            message = f"Another device sent an invalid message: {error}."
+            ended = RunEnded("failed", message, "create a new task")
         except OSError as error:
-            facts = {
-                "status": "failed",
-                "error": f"A file cannot be used: {describe_os_error(error)}.",
-                "next": "chinwag doctor",
-            }
-        if settings["verb"] != "predict":
-            facts["report"], party.report = party.report, {}
-        return {}, facts
+            message = f"A file cannot be used: {describe_os_error(error)}."
+            ended = RunEnded("failed", message, "chinwag doctor")
+        if not isinstance(command, StartPrediction):
+            ended = msgspec.structs.replace(ended, report=party.report)
+            party.report = {}
+        return {}, ended
 
 
-def _write_predictions(source: str, join_on: str, result_path: str, out: str) -> int:
-    """Write a table to `out` in its own format, with the predictions from a JSON file appended.
-    Return the number of rows.
-    """
-    return write_table(
-        out,
-        *append_predictions(
-            source, join_on, msgspec.json.decode(Path(result_path).read_bytes()), out, "file"
-        ),
-    )
+def _write_predictions(job: WritePredictions) -> PredictionsWritten:
+    """Write a table in its own format, with the predictions from a JSON file appended."""
+    predictions = msgspec.json.decode(Path(job.predictions).read_bytes())
+    table = append_predictions(job.source, job.join_on, predictions, job.out, "file")
+    return PredictionsWritten(write_table(job.out, *table))
 
 
-def _read_table(job: str, settings: Mapping[str, Any]) -> object:
-    """Inspect a local table for vertical federated learning, and return its inferred column types
-    and size.
-
-    If `job` is "vertical.check", only verify that the table loads, and return its settings.
-    """
+def _identify_table(job: InspectTable | CheckTable, home: str) -> tuple[TableSettings, JoinRule]:
+    """Return a job's table with the id and name of its privacy budget, and its join rule."""
     import_seal()
-    table = msgspec.convert(settings["table"], TableSettings)
-    join = decode(JoinRule, settings["join"])
-    dataset = DatasetRegistry(Path(settings["home"])).find(table.source)
-    budget = source_id(table.source) if dataset is None else dataset.budget
-    table = msgspec.structs.replace(table, dataset=budget, label=source_label(table.source))
-    if job == "vertical.check":
-        load_table(table, join)
-        return table
-    inspection = inspect_table(table, join, settings["model"], settings["drop"], settings["kinds"])
-    make_private_folder(Path(settings["home"], VERTICAL))
-    return inspection
+    join = decode(JoinRule, job.join)
+    source = job.table.source
+    dataset = DatasetRegistry(Path(home)).find(source)
+    budget = source_id(source) if dataset is None else dataset.budget
+    return msgspec.structs.replace(job.table, dataset=budget, label=source_label(source)), join
 
 
-run_job = VerticalWorker().run_job
+WORKER: Final = VerticalWorker()

@@ -22,9 +22,11 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
+from protocol.tensors import Arrays
 from protocol.vertical import MAX_FEATURES, count_blocks
 from protocol.wire import WireError
 
+from ..core.vertical.jobs import RunEnded
 from ..core.vertical.stored_state import TableSettings, VerticalTask
 from ..core.vertical.task_builder import check_width
 from ..learning.stats.sufficient_statistics import Floats
@@ -502,7 +504,7 @@ class Lead(Party):
         levels = decode_matrix(payload[16 * outputs :], "u1", rows, outputs)
         return np.where(levels == WITHHELD_LEVEL, np.nan, lowest + step * levels)
 
-    def predict(self, settings: TableSettings) -> Steps[tuple[dict[str, Any], dict[str, Any]]]:
+    def predict(self, settings: TableSettings) -> Steps[tuple[Arrays, RunEnded]]:
         """Predict each row of a file from all parties' features, falling back to a local-only model
         where a party contributes no score.
 
@@ -533,10 +535,8 @@ class Lead(Party):
         outputs = np.where(is_joint[:, None], joint, alone)
         if self.card.model == "ridge" and isinstance(target := encoding[0], Ramp):
             outputs = target.low + (target.high - target.low) * outputs
-        return {"outputs": outputs, "is_joint": is_joint.astype(np.float64)}, {
-            "notes": notes,
-            "next": remedy,
-        }
+        arrays = {"outputs": outputs, "is_joint": is_joint.astype(np.float64)}
+        return arrays, RunEnded(next=remedy, notes=notes)
 
     def _collect_scores(
         self, batch: int, identifiers: Sequence[str], notes: list[str]

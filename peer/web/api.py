@@ -364,7 +364,7 @@ class Api:
             await submit_command(self._daemon, RowsChanged(task))
         else:
             await submit_command(self._daemon, AcceptTask(task, params.at_once))
-        return {"id": task.hex(), "report": report}
+        return {"id": task.hex(), "report": report.to_json()}
 
     async def leave_task(self, request: Request) -> TaskNamed:
         """Leave a task, or refuse to take part in it."""

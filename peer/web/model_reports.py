@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from starlette.requests import Request
 
+from ..core.model_jobs import CompareVariants
 from .routes.predict import run_model_job
 from .routing import resolve_task
 
@@ -37,14 +38,16 @@ class ModelReports:
         """Return the report on the task in the request's URL. Raises ControlError."""
         if target is not None:
             # The status does not tell when the model of a further target changes.
-            return (await run_model_job(self._daemon, request, "report", target=target))[1]
+            _, result = await run_model_job(self._daemon, request, CompareVariants(target=target))
+            return result.report
         task_id = resolve_task(self._daemon, request)[0].hex()
         async with self._lock:  # Concurrent requests share one computation.
             basis = self._find_basis(task_id)
             cached = self._reports.get(task_id)
             if cached is not None and cached.basis == basis:
                 return cached.report
-            _, report = await run_model_job(self._daemon, request, "report", target=None)
+            _, result = await run_model_job(self._daemon, request, CompareVariants())
+            report = result.report
             if basis is not None:
                 self._reports[task_id] = _CachedReport(basis, report)
             return report

@@ -16,6 +16,7 @@ from starlette.routing import Match, Route
 from starlette.types import Scope
 
 from ..core.events import Event, TaskId
+from ..core.notifications import CommandRejected
 from ..local_api.api_client import API, ControlError, Exit, match_tasks
 from ..text.formatting import format_sentence
 from ..text.user_messages import UserMessage, get_plain_text
@@ -116,9 +117,9 @@ async def submit_command(daemon: Daemon, event: Event) -> None:
     """Pass a user command to the peer's state machine and wait for it to be handled. Raises
     ControlError if it is refused.
     """
-    for notify in await daemon.ask(event):
-        if notify.kind == "command.refused":
-            reason = notify.facts["reason"]
+    for notice in await daemon.ask(event):
+        if isinstance(notice, CommandRejected):
+            reason = notice.reason
             message = UserMessage(format_sentence(reason), format_sentence(get_plain_text(reason)))
             raise ControlError(message, None, Exit.REFUSED)
 

@@ -7,21 +7,22 @@ for each kind.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal
+from typing import TYPE_CHECKING, ClassVar, Final, Literal
 
-from protocol.cards.task_notices import NOTICES
 from protocol.cards.tasks import Task
 from protocol.studies.study_definition import StudyCard
 
 from ..consent.grants import Grant
 from ..core.events import AcceptTask, ExtensionCommand, LeaveTask, Seconds, TaskId
 from ..core.studies.coordinator import Studies
+from ..core.studies.jobs import PreviewStudy, RegisterStudyFile, StudyFile, UnitsUnknown
 from ..core.studies.stored_state import Enrolment
 from ..daemon.dataset_catalog import list_study_columns
 from ..home.standing_grants import StandingGrant
 from ..local_api.api_client import ControlError, Exit
+from ..worker.requests import CategoriesProposed, ProposeCategories
 from .routing import submit_command
 
 if TYPE_CHECKING:
@@ -110,26 +111,19 @@ class TaskRequest(OwnerRequest):
         if table.test or table.sample_weight:
             raise refuse("this device has a test file or row weights for a task of this name")
 
-        proposal: Mapping[str, Any] = {"classes": [], "categories": {}, "doubtful": [], "rare": []}
+        proposal = CategoriesProposed()
         if self.card.is_extensible:
-            settings = {
-                "card": daemon.node.card(task_id),
-                "source": table.source,
-                "map": dict(table.map),
-                "is_forced": False,
-            }
-            proposal = await daemon.read_file(
-                f"{NOTICES}.compare", settings | {"with_preview": False}
-            )
-        if proposal["doubtful"]:
+            job = ProposeCategories(daemon.node.card(task_id), table.source or "", dict(table.map))
+            proposal = await daemon.read_file(job)
+        if proposal.doubtful:
             raise refuse(
-                f"the labels {', '.join(proposal['doubtful'])} may be other names for its classes"
+                f"the labels {', '.join(proposal.doubtful)} may be other names for its classes"
             )
-        if proposal["rare"]:
+        if proposal.rare:
             raise refuse(
-                f"joining would show every member a label that few of your rows have: {', '.join(proposal['rare'])}"
+                f"joining would show every member a label that few of your rows have: {', '.join(proposal.rare)}"
             )
-        if proposal["classes"] or proposal["categories"]:
+        if proposal.classes or proposal.categories:
             from .routes.task_lifecycle import send_notice
 
             confirm(self, table.map)
@@ -137,13 +131,13 @@ class TaskRequest(OwnerRequest):
                 daemon,
                 "propose",
                 task_id,
-                classes=proposal["classes"],
-                categories=proposal["categories"],
+                classes=proposal.classes,
+                categories=proposal.categories,
             )
             task_id = TaskId(self._find_extension().id)
 
-        facts = await daemon.try_rows(task_id, table)
-        if facts.get("is_partly_labelled"):
+        opened = await daemon.try_rows(task_id, table)
+        if opened.is_partly_labelled:
             raise refuse(
                 "it has several targets and your rows are only partly labelled, so it can reveal single rows"
             )
@@ -204,13 +198,14 @@ class StudyRequest(OwnerRequest):
 
         self._require_spellings()
         mapping = self.get_mapping(source)
-        settings = {"card": self.card.encode(), "study": self.id, "source": source, "map": mapping}
-        report = await self.daemon.read_file("studies.check", settings)
+        card = self.card.encode()
+        file = StudyFile(source, mapping)
+        report = await self.daemon.read_file(RegisterStudyFile(card, self.id, file))
         spellings = self._studies.members[self.id].log.record.spellings
-        preview = await self.daemon.read_file(
-            "studies.preview", settings | {"spellings": spellings}
-        )
-        if preview["has_doubtful_labels"]:
+        preview = await self.daemon.read_file(PreviewStudy(card, file, spellings))
+        if isinstance(preview, UnitsUnknown):
+            raise ControlError(preview.error, preview.next, Exit.SCHEMA)
+        if preview.has_doubtful_labels:
             raise refuse("your file has values that may be other spellings of the analyst's")
 
         confirm(self, mapping)
@@ -218,9 +213,9 @@ class StudyRequest(OwnerRequest):
         enrolment = Enrolment(
             source,
             mapping,
-            report["origin"],
-            report["label"],
-            dataset=report["dataset"],
+            report.origin,
+            report.label,
+            dataset=report.dataset,
             until=until,
             standing=standing.id,
         )

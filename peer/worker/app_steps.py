@@ -4,27 +4,24 @@ catching up.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 
-from protocol.tensors import Arrays
-
+from ..core.jobs import ReadAppStep
 from ..home.app_steps import locate_step
 
 
-def run_job(
-    job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays
-) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return up to `size` bytes of step `step` from `offset` on. The window is empty if the step is
-    no longer stored.
+def read_step(job: ReadAppStep, task: bytes, home: str) -> dict[str, NDArray[Any]]:
+    """Return the requested bytes as the array `window`, which is empty if the step is no longer
+    stored.
     """
     try:
-        with locate_step(Path(settings["home"]), task, settings["step"]).open("rb") as file:
-            file.seek(settings["offset"])
-            window = file.read(settings["size"])
+        with locate_step(Path(home), task, job.step).open("rb") as file:
+            file.seek(job.offset)
+            window = file.read(job.size)
     except OSError:
         window = b""
-    return {"window": np.frombuffer(window, np.uint8)}, {}
+    return {"window": np.frombuffer(window, np.uint8)}

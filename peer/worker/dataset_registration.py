@@ -1,11 +1,7 @@
 """Registration of data files as datasets. It reads the files, so it runs in the trainer or in a
 command, but not in the daemon.
 
-    job                  settings                          result
-    datasets.register    sources                           nothing; unreadable sources are skipped
-    datasets.add         source, name, replace, map        the id of the dataset, its rows and notes
-
-A new dataset takes its file's `source_id` as its id. Releases up to 0.3.0 keyed budgets by that
+    A new dataset takes its file's `source_id` as its id. Releases up to 0.3.0 keyed budgets by that
 value, so their budgets carry over.
 """
 
@@ -19,12 +15,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain, islice
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 import numpy as np
-
-from protocol.tensors import Arrays
 
 from ..home.config import Home, load_config, save_config
 from ..home.dataset_mappings import SavedMapping, list_recodes, remember_mapping
@@ -45,6 +39,7 @@ from ..tabular.io.table import Table, process_table
 from .live_logs import limit_to_newest_part
 from .remembered_headers import restore_header
 from .repeated_rows import RowHashes, hash_rows, load_row_hashes, remember_row_hashes
+from .requests import DatasetAdded
 
 SKETCH_SIZE: Final = 128
 """Number of row hashes in the registry. They stand in for a file that was never hashed in full and
@@ -75,22 +70,6 @@ class Inspection:
     columns: list[str]
     hashes: RowHashes
     rows: int | None
-
-
-def run_job(
-    job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays
-) -> tuple[dict[str, Any], dict[str, Any]]:
-    home = Path(settings["home"])
-    if job == "datasets.register":
-        register_sources(home, settings["sources"], adopt_layout=settings["adopt_layout"])
-        return {}, {}
-    return {}, add_dataset(
-        home,
-        settings["source"],
-        settings["name"],
-        replace=settings["replace"],
-        mapping=settings["map"],
-    )
 
 
 def register_sources(home: Path, sources: Sequence[str], *, adopt_layout: bool = False) -> None:
@@ -195,9 +174,8 @@ def add_saved_recodes(
 
 def add_dataset(
     home: Path, source: str, name: str | None, *, replace: bool, mapping: Mapping[str, str]
-) -> dict[str, Any]:
-    """Add a dataset at the owner's request, and return its `id`, its number of `rows` and `notes`.
-    Raises DataError.
+) -> DatasetAdded:
+    """Add a dataset at the owner's request. Raises DataError.
 
     If the file is registered already, its dataset gets the new name, layout and mapping entries.
     With `replace`, the existing dataset `name` is pointed at `source`, and its tasks and studies
@@ -239,11 +217,9 @@ def add_dataset(
             _remember_entries(dataset, mapping)
     except ControlError as error:
         raise DataError(error.sentence, error.next) from None
-    return {
-        "id": dataset.id,
-        "rows": inspection.rows,
-        "notes": notes + describe_shared_budget(datasets, dataset),
-    }
+    return DatasetAdded(
+        dataset.id, inspection.rows, notes + describe_shared_budget(datasets, dataset)
+    )
 
 
 def describe_shared_budget(datasets: Sequence[Dataset], dataset: Dataset) -> list[str]:

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 import msgspec
 import numpy as np
@@ -38,6 +38,7 @@ from .array_pool import (
     Words,
     unpack_array,
 )
+from .requests import ReadSettings, SnapshotSettings
 
 FILE_SETTINGS: Final = ("source", "test")
 SNAPSHOT_SETTINGS: Final = (
@@ -49,7 +50,7 @@ SNAPSHOT_SETTINGS: Final = (
     "split_by",
     "split_time",
 )
-"""The settings of an "open" job that belong to the snapshot rather than to the task."""
+"""The keys of `SnapshotSettings`, in the order in which views store them."""
 
 STAGING: Final = "incoming"
 """The directory that receives a copy until its content hash is known."""
@@ -64,7 +65,7 @@ REREAD_ADVICE: Final = (
 )
 
 T = TypeVar("T")
-Reader = Callable[[Mapping[str, Any]], tuple[T, Cells]]
+Reader = Callable[[ReadSettings], tuple[T, Cells]]
 """A function that loads the files named in the settings, and returns the data and the cells of its
 training rows.
 """
@@ -150,20 +151,20 @@ class SnapshotStore:
         """The ids of the snapshots that can still be read."""
         self.opened: dict[bytes, list[str]] = {}
         """The views of each scope's live source that the core may still use, oldest first."""
-        self._readers: dict[bytes, tuple[Mapping[str, Any], Reader[Any]]] = {}
+        self._readers: dict[bytes, tuple[ReadSettings, Reader[Any]]] = {}
         self._histories: dict[str, bytes] = {}
         self._unsplit: set[bytes] = set()
 
-    def open(self, scope: bytes, settings: Mapping[str, Any], read: Reader[T]) -> tuple[T, str]:
+    def open(self, scope: bytes, settings: ReadSettings, read: Reader[T]) -> tuple[T, str]:
         """Snapshot and read the dataset of a task or study. Return the data and an id with which
         the same rows can be loaded again.
 
         If `settings["view"]` holds such an id, load those rows instead. Raises DataError.
         """
         self._readers[scope] = settings, read
-        if settings.get("view"):
-            return self.load(settings["view"]), settings["view"]
-        own = {key: settings[key] for key in SNAPSHOT_SETTINGS if key in settings}
+        if stored := settings.get("view"):
+            return self.load(stored), stored
+        own = _select_snapshot_settings(settings)
         origin, snapshot, (data, cells) = self._capture(own, settings, read)
         if (seed := self._find_inherited_seed(scope, snapshot, own)) is not None:
             own |= {"plans": None, "seed": seed}
@@ -209,11 +210,8 @@ class SnapshotStore:
         settings, read = self._readers[scope]
         if base.scope == scope and base.mapping == (settings.get("map") or {}):
             return base
-        own = {
-            key: settings[key]
-            for key in SNAPSHOT_SETTINGS
-            if key in settings and key not in FILE_SETTINGS
-        } | base.settings
+        split = _select_snapshot_settings(settings)
+        own = {key: split[key] for key in split if key not in FILE_SETTINGS} | base.settings
         wanted = scope, base.snapshot, _describe_split(own), settings.get("map") or {}, False
         known = (
             v
@@ -254,7 +252,7 @@ class SnapshotStore:
         if scope not in self._readers or base.snapshot not in self.copies:
             return None
         settings, read = self._readers[scope]
-        mapping = {"map": base.mapping} if scope == base.scope else {}
+        mapping: ReadSettings = {"map": base.mapping} if scope == base.scope else {}
         try:
             return read({**settings, **self._locate(base.snapshot, base.settings), **mapping})[
                 1
@@ -346,7 +344,7 @@ class SnapshotStore:
         return array.tobytes()
 
     def _capture(
-        self, own: dict[str, Any], settings: Mapping[str, Any], read: Reader[T]
+        self, own: dict[str, Any], settings: ReadSettings, read: Reader[T]
     ) -> tuple[str, str, tuple[T, Cells]]:
         """Register a snapshot of a data source and load it with the callback `read`. Return (source
         id, snapshot id, loaded data).
@@ -354,11 +352,11 @@ class SnapshotStore:
         self.copies.add(str(own["source"]))
         return "memory", str(own["source"]), read(settings)
 
-    def _locate(self, snapshot: str, own: Mapping[str, Any]) -> Mapping[str, Any]:
+    def _locate(self, snapshot: str, own: Mapping[str, Any]) -> SnapshotSettings:
         """Return the data loading settings `own` unchanged, because an in-memory snapshot is read
         from its original source.
         """
-        return own
+        return cast(SnapshotSettings, own)
 
 
 class SnapshotFolder(SnapshotStore):
@@ -435,19 +433,20 @@ class SnapshotFolder(SnapshotStore):
             return self._pool.pack(array)
 
     def _capture(
-        self, own: dict[str, Any], settings: Mapping[str, Any], read: Reader[T]
+        self, own: dict[str, Any], settings: ReadSettings, read: Reader[T]
     ) -> tuple[str, str, tuple[T, Cells]]:
-        keys = [key for key in FILE_SETTINGS if _is_file(own.get(key))]
-        stamps = [stat_source(settings[key]) for key in keys]
+        sources = {key: own[key] for key in FILE_SETTINGS if _is_file(own.get(key))}
+        stamps = [stat_source(source) for source in sources.values()]
         # Reading the original first makes errors and notes name the owner's file.
         loaded = read(settings)
         with self._report_write_errors():
             staging = self._folder / STAGING
             shutil.rmtree(staging, ignore_errors=True)
             make_private_folder(staging)
-            own.update({key: _copy_source(settings[key], staging, key) for key in keys})
+            for key, source in sources.items():
+                own[key] = _copy_source(source, staging, key)
             snapshot = _hash_snapshot(staging, own)
-            has_changed = stamps != [stat_source(settings[key]) for key in keys]
+            has_changed = stamps != [stat_source(source) for source in sources.values()]
             if (
                 not has_changed
                 and snapshot not in self.copies
@@ -464,7 +463,7 @@ class SnapshotFolder(SnapshotStore):
             read({**settings, **self._locate(snapshot, own)}) if has_changed else loaded,
         )
 
-    def _locate(self, snapshot: str, own: Mapping[str, Any]) -> Mapping[str, Any]:
+    def _locate(self, snapshot: str, own: Mapping[str, Any]) -> SnapshotSettings:
         """Return data loading settings that point to a dataset snapshot on disk, after verifying
         its hash.
 
@@ -479,10 +478,8 @@ class SnapshotFolder(SnapshotStore):
                     key: glob.escape(str(folder)) if name.startswith(f"{key}-*") else folder
                     for key, name in names.items()
                 }
-                return {
-                    **own,
-                    **{key: f"{roots[key]}{os.sep}{name}" for key, name in names.items()},
-                }
+                paths = {key: f"{roots[key]}{os.sep}{name}" for key, name in names.items()}
+                return cast(SnapshotSettings, {**own, **paths})
         self.delete_copies([snapshot])
         raise DataError("The kept copy of the rows is damaged.", REREAD_ADVICE)
 
@@ -519,6 +516,10 @@ def _compress_in_pieces(content: bytes) -> list[bytes | memoryview]:
 def _unpack_indices(packed: PackedArray) -> Indices:
     indices: Indices = unpack_array(packed)[0].view("<i4")
     return indices
+
+
+def _select_snapshot_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
+    return {key: settings[key] for key in SNAPSHOT_SETTINGS if key in settings}
 
 
 def _describe_split(settings: Mapping[str, Any]) -> list[Any]:

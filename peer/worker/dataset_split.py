@@ -9,7 +9,7 @@ changed export date keeps the split.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -43,6 +43,7 @@ from ..tabular.train_test_split_keys import (
 )
 from .free_memory import release_free_memory
 from .live_logs import limit_to_newest_part
+from .requests import ReadSettings
 
 KEY_BITS: Final = 48
 """Size of a split key, small enough for any JSON tool to preserve it."""
@@ -100,7 +101,7 @@ class DatasetSplit:
 
 
 def load_split(
-    task: Task, settings: Mapping[str, Any], on_progress: ProgressCallback | None = None
+    task: Task, settings: ReadSettings, on_progress: ProgressCallback | None = None
 ) -> DatasetSplit:
     """Read a task's data file and split it into training and test rows. Raises DataError if the
     data or split options are unusable.
@@ -108,24 +109,25 @@ def load_split(
     if task.forecast is not None:
         return _split_readings(task, settings, on_progress)
     mapping, fraction = settings.get("map") or {}, float(settings.get("holdout", 0.2))
-    options: dict[str, Any] = {
-        "is_growing": bool(settings.get("is_growing")),
-        "on_progress": on_progress,
-    }
-    rows, table, is_kept = read_rows_and_table(task, settings["source"], mapping, **options)
+    is_growing = bool(settings.get("is_growing"))
+    rows, table, is_kept = read_rows_and_table(
+        task, settings["source"], mapping, is_growing=is_growing, on_progress=on_progress
+    )
     release_free_memory()
     rows = replace(rows, positions=np.flatnonzero(is_kept))
     suggested: dict[str, str]
+    plans = settings.get("plans")
+    test_source = settings.get("test")
     if task.epsilon is not None:
         train, test = _split_independently(rows, table, is_kept, settings)
         suggested, folds, groups = {}, None, None
-    elif not settings.get("plans"):
+    elif not plans:
         train, test = holdout.split(
             task, rows, 0.0 if settings.get("test") else fraction, int(settings.get("seed", 0))
         )
         suggested, folds, groups = {}, None, None
     else:
-        path = Path(settings["plans"])
+        path = Path(plans)
         by = settings.get("split_by")
         time = settings.get("split_time")
         fraction = 0.0 if settings.get("test") else fraction
@@ -156,12 +158,13 @@ def load_split(
         order = columns.groups if columns.groups is not None else columns.times
         folds = holdout.assign_folds(order[~is_test]) if order is not None else None
         groups = columns.groups[is_test] if columns.groups is not None and fraction else None
-    if settings.get("test"):
+    if test_source:
         test = read_rows(
             task,
-            settings["test"],
+            test_source,
             {key: name for key, name in mapping.items() if key != WEIGHT_KEY},
-            **options,
+            is_growing=is_growing,
+            on_progress=on_progress,
         )
     # Scores are unweighted, so that they are comparable across tasks.
     test = replace(test, weight=None)
@@ -180,7 +183,7 @@ def load_split(
 
 
 def _split_readings(
-    task: Task, settings: Mapping[str, Any], on_progress: ProgressCallback | None
+    task: Task, settings: ReadSettings, on_progress: ProgressCallback | None
 ) -> DatasetSplit:
     """Read the periods of a forecast task, and hold out the latest ones."""
     is_growing = bool(settings.get("is_growing"))
@@ -224,7 +227,7 @@ def _split_series(all_series: Iterable[tuple[Task, Readings]]) -> DatasetSplit:
 
 
 def _split_independently(
-    rows: Rows, table: Table, is_kept: NDArray[np.bool_], settings: Mapping[str, Any]
+    rows: Rows, table: Table, is_kept: NDArray[np.bool_], settings: ReadSettings
 ) -> tuple[Rows, Rows]:
     """Return (train, test) rows, assigning each row or group by its own hash only.
 

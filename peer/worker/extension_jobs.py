@@ -1,35 +1,67 @@
-"""Dispatch of background jobs to the modules that implement protocol extensions, such as federated
-analytics.
-"""
+"""Dispatch of the jobs of optional features, whose modules are imported on first use."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from importlib import import_module
-from typing import Any, Final
+from pathlib import Path
 
 from protocol.tensors import Arrays
 
-EXTENSION_JOBS: Final[dict[str, str]] = {
-    # Each entry maps an extension's name to the module that defines its `run_job`.
-    "datasets": "peer.worker.dataset_registration",
-    "task-notices": "peer.worker.category_proposals",
-    "ledger": "peer.worker.release_rule.jobs",
-    "custom": "peer.worker.app_steps",
-    "forecasts": "peer.worker.forecast_jobs",
-    "predictions": "peer.worker.live_predictions",
-    "studies": "peer.worker.studies",
-    "vertical": "peer.vertical.jobs",
-}
+from ..core.jobs import Job, JobDone, JobResult, ReadAppStep
+from ..core.release_rule.jobs import CompareRows, DeleteCopies
+from ..core.studies.jobs import StudyJob
+from ..core.vertical.jobs import VerticalJob
+from .dataset_registration import add_dataset, register_sources
+from .requests import (
+    AddDataset,
+    ComputeForecast,
+    FollowLog,
+    JobOutput,
+    ProposeCategories,
+    ProposeForecast,
+    RegisterSources,
+)
 
 
-def run_extension_job(
-    job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays
-) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Dispatch a worker job such as "studies.read" to the module registered for its prefix. Return
-    its arrays and JSON metadata.
-    """
-    outputs, facts = import_module(EXTENSION_JOBS[job.partition(".")[0]]).run_job(
-        job, task, settings, arrays
-    )
-    return outputs, facts
+def run_extension_job(job: Job[JobResult], task: bytes, arrays: Arrays, home: str) -> JobOutput:
+    """Run a job that needs no opened task, and return its arrays and its result."""
+    if isinstance(job, StudyJob):
+        from .studies import run_study_job
+
+        return run_study_job(job, task, arrays, home)
+    if isinstance(job, VerticalJob):
+        from ..vertical.jobs import WORKER
+
+        return WORKER.run_job(job, task, home)
+    match job:
+        case RegisterSources():
+            register_sources(Path(home), job.sources, adopt_layout=job.adopt_layout)
+            return {}, JobDone()
+        case AddDataset():
+            return {}, add_dataset(
+                Path(home), job.source, job.name, replace=job.replace, mapping=job.mapping
+            )
+        case ProposeCategories():
+            from .category_proposals import propose_categories
+
+            return {}, propose_categories(job, home)
+        case CompareRows() | DeleteCopies():
+            from .release_rule.jobs import run_in_home
+
+            return {}, run_in_home(job, home)
+        case ReadAppStep():
+            from .app_steps import read_step
+
+            return read_step(job, task, home), JobDone()
+        case ComputeForecast():
+            from .forecast_jobs import compute_forecast
+
+            return compute_forecast(job, arrays, home)
+        case ProposeForecast():
+            from .forecast_jobs import propose_forecast
+
+            return {}, propose_forecast(job, home)
+        case FollowLog():
+            from .live_predictions import follow_log
+
+            return follow_log(job, home), JobDone()
+    raise TypeError(f"the trainer cannot run {type(job).__name__}")

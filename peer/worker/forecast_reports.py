@@ -19,7 +19,6 @@ from protocol.cards.task_drafts import switch_to_mixture
 from protocol.cards.tasks import Task, open_built_in_task
 from protocol.tensors import Arrays
 
-from ..home.uploads import is_upload
 from ..learning.errors import DataError
 from ..learning.forecasting.angles import FULL_TURN, centre_directions
 from ..learning.forecasting.history import count_cycle_periods
@@ -46,6 +45,7 @@ from ..tabular.series.readings import Readings, order_log, parse_log, resample_f
 from ..tabular.series.recent_readings import RecentReadings
 from .forecast_answers import build_answer
 from .live_logs import decode_state, open_live_log
+from .requests import ComputeForecast
 
 STALE_INTERVALS: Final = 3
 MIN_STALE_S: Final = 900
@@ -67,34 +67,24 @@ PREVAILING_CYCLES: Final = 7
 SIGNIFICANT_DIGITS: Final = 9
 
 
-def open_served_task(settings: Mapping[str, Any]) -> Task:
-    """Return the task of the job `forecasts.compute`, with the mixture if the setting
-    `serves_mixture` asks for it.
-    """
-    task = open_built_in_task(settings["card"])
-    if settings.get("serves_mixture"):
+def open_served_task(job: ComputeForecast) -> Task:
+    """Return the task of a forecast job, with the mixture if the owner has switched to it."""
+    task = open_built_in_task(job.card)
+    if job.serves_mixture:
         return switch_to_mixture(task)
     return task
 
 
-def reads_copy(settings: Mapping[str, Any]) -> bool:
-    """Return True if the log of the job `forecasts.compute` is an uploaded copy."""
-    home = settings.get("home")
-    return home is not None and is_upload(Path(home), settings["source"])
-
-
 class LiveForecast:
-    """Continues the job `forecasts.compute` from its `settings` and its output `tail`, reading only
-    the lines appended since.
-    """
+    """Continues a forecast job from its array `tail`, reading only the lines appended since."""
 
-    def __init__(self, settings: Mapping[str, Any], encoded_tail: NDArray[Any]) -> None:
-        self._task = open_served_task(settings)
-        self._source = Source.parse(settings["source"])
-        self._mapping = settings["map"]
+    def __init__(self, job: ComputeForecast, encoded_tail: NDArray[Any]) -> None:
+        self._task = open_served_task(job)
+        self._source = Source.parse(job.source)
+        self._mapping = job.mapping
         self._tail, self._recent = decode_state(encoded_tail, tuple[LogTail, RecentReadings])
         self._outlooks = OutlookCache()
-        self._is_copy = reads_copy(settings)
+        self._is_copy = job.is_copy
         self.path = self._tail.file.path
 
     def renew(self, arrays: Arrays) -> bytes | None:

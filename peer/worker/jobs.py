@@ -1,34 +1,7 @@
-"""Dispatch of trainer jobs: loading data, computing statistics, training, scoring and predicting.
-Datasets stay in this process.
+"""Dispatch of trainer jobs by their type, and the jobs that load data, compute statistics, train
+and score. Datasets stay in this process.
 
-A job takes settings and arrays, and returns arrays and JSON facts:
-
-    job        input                                 output
-    open       card (signed), source, map, test,     local statistics; rows, train_rows, test_rows,
-               holdout, seed, is_growing             missing, classes, metric, alone, detail, notes
-    step       the arrays that start an iteration    local statistics of that iteration
-    score      statistics/…, weights/…,              evaluation statistics; now, detail, importance
-               is_evaluated, is_explained
-    aggregate  session, step, size, index; the last  the input to the next secure sum, or the model
-               total
-    train      statistics/…, weights/…, control/…,   weights/…
-               round, seed, steps, rate_factor
-    form       card, statistics/…, weights/…         columns (`prediction.py`)
-    ask        as for form, plus values              now, alone
-    newest     as for form, plus source, map,        now, for the last row of the file
-               is_growing
-    predict    as for form, plus source, map, out    rows, notes; writes the file with predictions
-                                                     to out
-    report     as for form, plus serving             scores of all model variants, and plot data
-    mistakes   as for form                           the misclassified rows (`media_review.py`)
-    export     as for form, plus format, out         variant; writes the served model to out
-    look       source, target, said, tasks, …        the profile of a file
-    preview    card (signed), source, map            three rows as the task would encode them
-
-Under secure aggregation, `open` also returns the row fingerprints, the file version and `origin`,
-which is equal for tasks that use the same table. If it had to use earlier rows, it returns the
-reason as `file_problem` (`last_reads.py`). `look` and `preview` need no accepted task, and their
-results go only to the owner's web page.
+`peer/core/jobs.py` says where each job is declared.
 """
 
 from __future__ import annotations
@@ -40,12 +13,26 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import numpy as np
+from numpy.typing import NDArray
 
 from protocol.cards.multi_model_tasks import list_target_tasks
 from protocol.cards.tasks import Task, open_built_in_task
-from protocol.tensors import Arrays
+from protocol.tensors import Array, Arrays
 
+from ..core.jobs import (
+    ComputeStatistics,
+    Job,
+    JobDone,
+    JobResult,
+    ModelScored,
+    RowsOpened,
+    ScoreModel,
+    TrainSecurely,
+    UpdateWeights,
+)
+from ..core.model_jobs import PredictNewest, UseModel
 from ..learning.embeddings import find_embedding
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
@@ -56,7 +43,7 @@ from ..learning.model_diagnostics import compute_error_metrics, compute_importan
 from ..learning.models import fit
 from ..learning.multi_model_tasks.multi_target import is_partly_labelled, select_target
 from ..learning.multi_model_tasks.submodel_selection import compute_mean_score, select_models
-from ..learning.secagg.multi_step_algorithm import AlgorithmRuns
+from ..learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns
 from ..learning.secagg.row_fingerprints import (
     digest_fingerprints,
     drop_fingerprints,
@@ -66,29 +53,25 @@ from ..learning.secagg.row_fingerprints import (
 from ..learning.secagg.training import run_training_job
 from ..learning.training import gossip_sgd
 from ..learning.training.local_baseline import fit_local_baseline
-from ..learning.trees.privacy_limits import check_tree_limits
+from ..learning.trees.privacy_limits import TreeLimits, check_tree_limits
 from ..tabular.io.file_validation import source_label, source_version
 from ..tabular.io.growing_file_reader import ProgressCallback
-from ..tabular.io.table import process_table
-from ..tabular.mapping.unmatched_values import list_unmatched_values
-from ..tabular.preview import inspect_source, preview
+from .algorithm_steps import advance_algorithm, return_arrays
 from .dataset_registration import (
-    add_saved_recodes,
     identify_budget,
-    load_saved_mapping,
     predict_budget,
 )
 from .dataset_split import DatasetSplit
+from .extension_jobs import run_extension_job
+from .file_inspection import preview_rows, profile_file
 from .last_reads import OpenedRows, get_last_reads
 from .multi_model_status import evaluate_submodels, score_submodels
 from .multi_target_prediction import MultiTargetPredictor
-from .prediction import MODEL_JOBS, RowPredictor
+from .prediction import RowPredictor
 from .remembered_headers import restore_header
+from .requests import JobOutput, OpenRows, PreviewRows, ProfileFile, ReadSettings
 from .serving import ModelServer
 from .task_snapshots import TaskSnapshots
-
-JobOutput = tuple[dict[str, Any], dict[str, Any]]
-"""The result of a job: arrays and JSON facts."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -107,23 +90,7 @@ class TaskDataset:
         """True if the test rows are separate from the training rows."""
         return self.test is not self.train
 
-    def run(self, job: str, settings: Mapping[str, Any], arrays: Arrays) -> JobOutput:
-        """Compute local statistics (job "step"), evaluate a model ("score") or run local SGD
-        ("train") on this dataset.
-
-        Return arrays and JSON metadata. Raises NothingLearned if the supplied statistics cover no
-        rows.
-        """
-        match job:
-            case "step":
-                return dict(compute_statistics(self.task, self.train, arrays)), {}
-            case "score":
-                return self._score(settings, arrays)
-            case "train":
-                return self._update_locally(settings, arrays), {}
-        raise ValueError(f"no job is called {job!r}")
-
-    def initial_arrays(self) -> dict[str, Any]:
+    def initial_arrays(self) -> dict[str, NDArray[Any]]:
         """Return the sufficient statistics of a newly loaded training set, as named arrays.
 
         Iterative models such as k-means add the result of training on these rows alone. Secure
@@ -172,7 +139,7 @@ class TaskDataset:
         )
         return fit(self.task, statistics, weights)
 
-    def fit_local_weights(self, own: Arrays) -> dict[str, Any]:
+    def fit_local_weights(self, own: Arrays) -> dict[str, Array]:
         """Return the weights with which a secure task predicts until it has a joint model, or {} if
         it needs none.
 
@@ -204,47 +171,41 @@ class TaskDataset:
             own = select_prefixed("alone/", own or {}) or converge_locally(self.task, self.train)
         return {**(own or compute_statistics(self.task, self.train)), "starter": np.array(1.0)}
 
-    def _score(self, settings: Mapping[str, Any], arrays: Arrays) -> JobOutput:
+    def score(self, job: ScoreModel, arrays: Arrays) -> tuple[Arrays, ModelScored]:
+        """Return the evaluation statistics and the scores of the model in `arrays`. Raises
+        NothingLearned if its statistics cover no rows.
+        """
+        statistics, weights = split_model_arrays(arrays)
+        is_evaluated = job.is_evaluated and self.is_held_out
         if self.task.has_submodels:
-            statistics = select_prefixed("statistics/", arrays)
-            is_explained = bool(settings.get("is_explained"))
             scores = score_submodels(
-                self.task, statistics, self.train, self.test, is_explained=is_explained
+                self.task, statistics, self.train, self.test, is_explained=job.is_explained
             )
-            if not settings.get("is_evaluated") or not self.is_held_out:
+            if not is_evaluated:
                 return {}, scores
             return evaluate_submodels(self.task, statistics, self.train, self.test), scores
-        model = fit(
-            self.task,
-            select_prefixed("statistics/", arrays),
-            select_prefixed("weights/", arrays) or None,
-        )
-        facts: dict[str, Any] = {
-            "now": model.score(self.test),
-            "detail": compute_error_metrics(model, self.test),
-        }
+        model = fit(self.task, statistics, weights)
+        now = model.score(self.test)
+        detail = compute_error_metrics(model, self.test)
+        importance = None
         # The columns of an embedding have no meaning of their own.
-        if settings.get("is_explained") and find_embedding(self.task) is None:
-            facts["importance"] = compute_importance(model, self.test)
-        if not settings.get("is_evaluated") or not self.is_held_out:
-            return {}, facts
-        return dict(compute_evaluation(self.task, model, self.test)), facts
+        if job.is_explained and find_embedding(self.task) is None:
+            importance = compute_importance(model, self.test)
+        evaluation = compute_evaluation(self.task, model, self.test) if is_evaluated else {}
+        return evaluation, ModelScored(now, detail, importance)
 
-    def _update_locally(self, settings: Mapping[str, Any], arrays: Arrays) -> dict[str, Any]:
-        statistics = select_prefixed("statistics/", arrays)
-        weights = select_prefixed("weights/", arrays)
-        control = select_prefixed("control/", arrays)
-        seed = int(settings["seed"])
+    def update_weights(self, job: UpdateWeights, arrays: Arrays) -> Arrays:
+        """Run local SGD on the training rows, and return the arrays `weights/…`."""
         after = gossip_sgd.train(
             self.task,
             self.train,
-            statistics,
-            weights,
-            control,
-            seed,
-            int(settings["round"]),
-            settings.get("steps"),
-            float(settings.get("rate_factor", 1.0)),
+            select_prefixed("statistics/", arrays),
+            select_prefixed("weights/", arrays),
+            select_prefixed("control/", arrays),
+            job.seed,
+            job.round,
+            job.steps,
+            job.rate_factor,
         )
         return {f"weights/{name}": value for name, value in after.items()}
 
@@ -257,176 +218,137 @@ def fit_local_model(task: Task, rows: Rows) -> Model:
 
 
 class JobRunner:
-    """Runs data loading, training and prediction jobs in the worker process, and keeps each task's
-    dataset in memory between jobs.
+    """Runs all jobs in the worker process, and keeps each task's dataset in memory between them.
+
+    Without a `home` folder, nothing is stored, and only the jobs of ordinary tasks can run.
     """
 
-    def __init__(self, on_progress: ProgressCallback | None = None) -> None:
+    def __init__(
+        self, home: str | None = None, on_progress: ProgressCallback | None = None
+    ) -> None:
+        self._home = home
+        self._snapshot_folder = None if home is None else str(Path(home, "snapshots"))
         self._on_progress = on_progress
         self._datasets: dict[bytes, TaskDataset] = {}
-        self._snapshots = TaskSnapshots()
-        self._runs: dict[bytes, AlgorithmRuns] = {}
-        self._max_bins: dict[bytes, int | None] = {}
+        self._snapshots = TaskSnapshots(self._snapshot_folder)
+        self._runs: dict[bytes, AlgorithmRuns[JobOutput]] = {}
+        self._tree_limits: dict[bytes, TreeLimits] = {}
         self._predictors: dict[bytes, RowPredictor | MultiTargetPredictor] = {}
 
-    def run(self, job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) -> JobOutput:
-        """Run the named worker job for a task, such as loading data, training or predicting, and
-        return arrays and JSON metadata.
+    def run(self, job: Job[JobResult], task: bytes, arrays: Arrays) -> JobOutput:
+        """Run a job for a task, and return its arrays and its result.
 
         Raises DataError for unusable data, and NothingLearned if the supplied statistics cover no
         rows.
         """
-        if job in ("open", "newest", "look", "preview") and settings["source"]:
-            settings = {
-                **settings,
-                "source": restore_header(settings.get("home"), settings["source"]),
-            }
-        if job == "open":
-            return self._open(task, settings)
-        if job == "look":
-            tasks = {
-                key: (open_built_in_task(entry["card"]), entry["map"])
-                for key, entry in settings.get("tasks", {}).items()
-            }
-            source = settings["source"]
-            target = settings["target"]
-            is_meant = bool(settings.get("is_target_meant"))
-            overrides = add_saved_recodes(settings.get("home"), source, settings["said"])
-            if settings.get("home"):
-                units = load_saved_mapping(Path(settings["home"]), source).units
-            else:
-                units = {}
-            expressions = {"define": settings.get("define", ()), "where": settings.get("where", ())}
-            profile = inspect_source(
-                source,
-                target,
-                overrides,
-                tasks,
-                self._on_progress,
-                require_target=is_meant,
-                units=units,
-                **expressions,
-            )
-            return {}, profile | {"dataset": predict_budget(settings.get("home"), source)}
-        if job == "preview":
-            card = open_built_in_task(settings["card"])
-            unmatched = process_table(
-                settings["source"],
-                lambda table: list_unmatched_values(card, table, settings["map"]),
-            )
-            previewed = preview(card, settings["source"], settings["map"], self._on_progress)
-            if "dataset" in previewed:
-                previewed["dataset"] = predict_budget(settings.get("home"), settings["source"])
-            return {}, previewed | {"unmatched": unmatched}
-        if job in MODEL_JOBS:
-            if task not in self._predictors:
-                self._predictors[task] = _create_predictor(
-                    open_built_in_task(settings["card"]), None, {}
-                )
-            statistics = select_prefixed("statistics/", arrays)
-            weights = select_prefixed("weights/", arrays) or None
-            return {}, self._predictors[task].run_job(job, statistics, weights, settings)
+        match job:
+            case OpenRows():
+                return self._open(task, job)
+            case ComputeStatistics():
+                dataset = self._get_dataset(task)
+                return compute_statistics(dataset.task, dataset.train, arrays), JobDone()
+            case UpdateWeights():
+                return self._get_dataset(task).update_weights(job, arrays), JobDone()
+            case ScoreModel():
+                return self._score(task, job, arrays)
+            case TrainSecurely():
+                return self._train_securely(task, job, arrays)
+            case UseModel():
+                return {}, self._use_model(task, job, arrays)
+            case ProfileFile():
+                return {}, profile_file(job, self._home, self._on_progress)
+            case PreviewRows():
+                return {}, preview_rows(job, self._home, self._on_progress)
+        assert self._home is not None, "this job needs a home folder"
+        return run_extension_job(job, task, arrays, self._home)
+
+    def _get_dataset(self, task: bytes) -> TaskDataset:
         if task not in self._datasets:
             raise DataError("The rows of this task have not been opened.")
-        if job == "aggregate":
-            dataset = self._datasets[task]
-            runs = self._runs.setdefault(task, AlgorithmRuns(max_runs=1))
-            select_rows = partial(
-                self._snapshots.select_training_rows,
-                task,
-                settings.get("view"),
-                dataset.train,
-                dataset.test,
-            )
-            max_bins = self._max_bins[task]
-            return runs.advance(
-                settings,
-                arrays,
-                lambda: run_training_job(
-                    dataset.task, replace(select_rows(), max_bins=max_bins), settings, arrays
-                ),
-            )
-        dataset = self._datasets[task]
-        if job == "score" and dataset.task.epsilon is not None and not len(dataset.train):
-            return {}, {"now": None}
-        outputs, facts = dataset.run(job, settings, arrays)
-        if (
-            settings.get("is_evaluated")
-            and (test := self._snapshots.released_test.get(task, dataset.test)) is not dataset.test
-        ):
-            if len(test):
-                outputs = TaskDataset(dataset.task, dataset.train, test).run(
-                    job, {"is_evaluated": True}, arrays
-                )[0]
-            else:
-                outputs = {}
-        if job == "score":
-            statistics = select_prefixed("statistics/", arrays)
-            weights = select_prefixed("weights/", arrays) or None
-            facts["assessment"] = self._predictors[task].assess(
-                statistics, weights, is_settled=bool(settings.get("is_explained"))
-            )
-        return outputs, facts
+        return self._datasets[task]
 
-    def _open(self, task_id: bytes, settings: Mapping[str, Any]) -> JobOutput:
-        task = open_built_in_task(settings["card"])
-        min_leaf, max_bins, max_depth = settings.get("tree_limits", (None, None, None))
-        check_tree_limits(task, min_leaf, max_bins, max_depth)
-        self._max_bins[task_id] = max_bins
-        source = settings["source"]
+    def _score(self, task: bytes, job: ScoreModel, arrays: Arrays) -> JobOutput:
+        dataset = self._get_dataset(task)
+        if dataset.task.epsilon is not None and not len(dataset.train):
+            return {}, ModelScored(now=None)
+        evaluation, scores = dataset.score(job, arrays)
+        released_test = self._snapshots.released_test.get(task, dataset.test)
+        if job.is_evaluated and released_test is not dataset.test:
+            evaluation = {}
+            if len(released_test):
+                released = TaskDataset(dataset.task, dataset.train, released_test)
+                evaluation, _ = released.score(ScoreModel(is_evaluated=True), arrays)
+        statistics, weights = split_model_arrays(arrays)
+        assessment = self._predictors[task].assess(statistics, weights, is_settled=job.is_explained)
+        return evaluation, msgspec.structs.replace(scores, assessment=assessment)
+
+    def _train_securely(self, task: bytes, job: TrainSecurely, arrays: Arrays) -> JobOutput:
+        dataset = self._get_dataset(task)
+
+        def start() -> Algorithm[JobOutput]:
+            rows = self._snapshots.select_training_rows(task, job.view, dataset.train, dataset.test)
+            rows = replace(rows, max_bins=self._tree_limits[task].max_bins)
+            return return_arrays(run_training_job(dataset.task, rows, job.plan, arrays))
+
+        runs = self._runs.setdefault(task, AlgorithmRuns(max_runs=1))
+        return advance_algorithm(runs, job, arrays, start)
+
+    def _use_model(self, task: bytes, job: UseModel[JobResult], arrays: Arrays) -> JobResult:
+        query = job.query
+        if isinstance(query, PredictNewest) and query.source:
+            query = msgspec.structs.replace(query, source=restore_header(self._home, query.source))
+        if task not in self._predictors:
+            self._predictors[task] = _create_predictor(open_built_in_task(job.card), None, {})
+        statistics, weights = split_model_arrays(arrays)
+        return self._predictors[task].run_job(query, job.serving, statistics, weights)
+
+    def _open(self, task_id: bytes, job: OpenRows) -> JobOutput:
+        source = job.settings["source"]
+        if source:
+            source = restore_header(self._home, source)
+        task = open_built_in_task(job.card)
+        check_tree_limits(task, job.tree_limits)
+        self._tree_limits[task_id] = job.tree_limits
         if not source:
             remedy = shlex.join(["chinwag", "task", "accept", task.name, "--data", "FILE"])
             raise DataError(f"No data file is configured for {task.name}.", remedy)
         file_version = source_version(source) if task.has_private_sums else 0.0
-        opened = self._read_split(task_id, task, settings)
+        opened = self._read_split(
+            task_id, task, {**job.settings, "source": source}, is_trial=job.is_trial
+        )
         split = opened.data
-        rows, train, test, notes = split.rows, split.train, split.test, list(split.notes)
-        view_facts: dict[str, Any] = {} if opened.view is None else {"view": opened.view}
+        notes = list(split.notes)
         if opened.problem is None:
             budget, budget_notes = identify_budget(
-                settings.get("home"), source, is_private=task.epsilon is not None
+                self._home, source, is_private=task.epsilon is not None
             )
+            notes += budget_notes
         else:
-            budget, budget_notes = predict_budget(settings["home"], source), []
-            view_facts["file_problem"] = opened.problem.sentence
-        notes += budget_notes
-        dataset, test_rows = TaskDataset(task, train, test), len(test)
-        if task.epsilon is not None and not len(train):
-            notes.append(
-                "This device has no training row, so it adds only noise. The other devices are not told."
-            )
-        elif len(train) < task.thresholds.min_rows:
-            notes.append(
-                f"The task needs {task.thresholds.min_rows} training rows, so this device only predicts until it has that many."
-            )
-        if not test_rows and len(train) and task.metric is not None:
-            notes.append(
-                "No row is held out, so scores are computed on the training rows and are too optimistic."
-            )
-        if not test_rows:
-            dataset = TaskDataset(task, dataset.train, dataset.train)
+            budget = predict_budget(self._home, source)
+        notes += _describe_lacking_rows(task, split)
+        dataset = TaskDataset(task, split.train, split.test if len(split.test) else split.train)
         arrays = dataset.initial_arrays()
         arrays |= dataset.fit_local_weights(arrays)
-        baselines, scored = dataset.fit_baselines(arrays), select_target(task, dataset.test)
-        baseline, labels = baselines.get(0) if scored else None, select_target(task, rows).y
-        facts = {
-            "rows": len(rows),
-            "train_rows": len(dataset.train),
-            "test_rows": test_rows,
-            "missing": _count_missing(task, rows),
-            "classes": {
-                name: int((labels == k).sum()) for k, name in enumerate(task.target.classes)
-            },
-            "metric": task.metric,
-            "alone": baseline.score(scored) if baseline is not None else None,
-            "detail": compute_error_metrics(baseline, scored) if baseline is not None else None,
-            "notes": notes,
-            "origin": budget,
-            "origin_label": source_label(source),
-            **view_facts,
-        }
-        if task.extra_targets:
-            facts["is_partly_labelled"] = is_partly_labelled(rows)
+        baselines = dataset.fit_baselines(arrays)
+        scored = select_target(task, dataset.test)
+        baseline = baselines.get(0) if scored else None
+        labels = select_target(task, split.rows).y
+        result = RowsOpened(
+            rows=len(split.rows),
+            train_rows=len(split.train),
+            test_rows=len(split.test),
+            missing=_count_missing(task, split.rows),
+            classes={name: int((labels == k).sum()) for k, name in enumerate(task.target.classes)},
+            metric=task.metric,
+            alone=None if baseline is None else baseline.score(scored),
+            detail=None if baseline is None else compute_error_metrics(baseline, scored),
+            notes=notes,
+            origin=budget,
+            origin_label=source_label(source),
+            view=opened.view,
+            file_problem=None if opened.problem is None else opened.problem.sentence,
+            is_partly_labelled=is_partly_labelled(split.rows) if task.extra_targets else None,
+        )
         if task.has_private_sums:
             arrays["version"] = np.array(file_version)
             if task.uses_ledger:
@@ -435,26 +357,44 @@ class JobRunner:
                 arrays = drop_fingerprints(arrays)
         self._datasets[task_id] = dataset
         self._predictors[task_id] = _create_predictor(task, split, baselines)
-        return arrays, facts
+        return arrays, result
 
     def _read_split(
-        self, task_id: bytes, task: Task, settings: Mapping[str, Any]
+        self, task_id: bytes, task: Task, settings: ReadSettings, *, is_trial: bool
     ) -> OpenedRows[DatasetSplit]:
         """Load a task's train/test split, or that of its last usable read while the file is short
         or unreadable. Raises DataError.
         """
 
-        def open_rows(chosen: Mapping[str, Any]) -> OpenedRows[DatasetSplit]:
-            split, facts = self._snapshots.open(task_id, task, chosen, self._on_progress)
-            return OpenedRows(split, len(split.train), facts.get("view"))
+        def open_rows(chosen: ReadSettings) -> OpenedRows[DatasetSplit]:
+            split, view = self._snapshots.open(task_id, task, chosen, self._on_progress)
+            return OpenedRows(split, len(split.train), view)
 
         # A private task trains once, so it has no contribution to keep up to date. Without a home
         # folder, nothing can be remembered.
-        if task.epsilon is not None or not settings.get("snapshots"):
+        if task.epsilon is not None or self._snapshot_folder is None:
             return open_rows(settings)
-        return get_last_reads(settings["snapshots"]).open(
-            task_id, settings, task.thresholds.min_rows, open_rows
+        return get_last_reads(self._snapshot_folder).open(
+            task_id, settings, task.thresholds.min_rows, open_rows, is_trial=is_trial
         )
+
+
+def _describe_lacking_rows(task: Task, split: DatasetSplit) -> list[str]:
+    """Return notes for an owner who has too few training rows, or no test rows."""
+    notes = []
+    if task.epsilon is not None and not len(split.train):
+        notes.append(
+            "This device has no training row, so it adds only noise. The other devices are not told."
+        )
+    elif len(split.train) < task.thresholds.min_rows:
+        notes.append(
+            f"The task needs {task.thresholds.min_rows} training rows, so this device only predicts until it has that many."
+        )
+    if not len(split.test) and len(split.train) and task.metric is not None:
+        notes.append(
+            "No row is held out, so scores are computed on the training rows and are too optimistic."
+        )
+    return notes
 
 
 def _create_predictor(
@@ -494,7 +434,12 @@ def _count_missing(task: Task, rows: Rows) -> int:
     return sum(int(np.isnan(rows.X[:, k]).sum()) for k in first.values())
 
 
-def select_prefixed(prefix: str, arrays: Arrays) -> dict[str, Any]:
+def split_model_arrays(arrays: Arrays) -> tuple[Arrays, Arrays | None]:
+    """Return the statistics in a job's arrays, and the weights if there are any."""
+    return select_prefixed("statistics/", arrays), select_prefixed("weights/", arrays) or None
+
+
+def select_prefixed(prefix: str, arrays: Arrays) -> dict[str, Array]:
     """Select the arrays whose names start with `prefix`, and strip the prefix."""
     return {
         name.removeprefix(prefix): value

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
-from typing import Any, Final, Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 import msgspec
 
@@ -22,6 +22,7 @@ from ..home.atomic_files import make_private_folder, write_atomic
 from ..learning.errors import DataError
 from ..tabular.io.source_spec import Source
 from .dataset_snapshots import SnapshotStore, get_store
+from .requests import ReadSettings
 
 SUFFIX: Final = ".read"
 
@@ -78,15 +79,17 @@ class LastReads:
     def open(
         self,
         scope: bytes,
-        settings: Mapping[str, Any],
+        settings: ReadSettings,
         min_rows: int,
-        open_rows: Callable[[Mapping[str, Any]], OpenedRows[T]],
+        open_rows: Callable[[ReadSettings], OpenedRows[T]],
+        *,
+        is_trial: bool = False,
     ) -> OpenedRows[T]:
         """Read a scope's file with `open_rows`, or return the rows of its last usable read if the
         file cannot be used now.
 
-        `open_rows` must load the stored rows if its settings have a "view". The setting "is_trial"
-        marks a read that validates the owner's own choice, for which earlier rows never stand in.
+        `open_rows` must load the stored rows if its settings have a "view". `is_trial` marks a
+        read that validates the owner's own choice, for which earlier rows never stand in.
 
         Raises
         ------
@@ -95,7 +98,7 @@ class LastReads:
         """
         key = _hash_settings(settings)
         last = self._reads.get(scope)
-        if last is None or last.settings != key or settings.get("is_trial"):
+        if last is None or last.settings != key or is_trial:
             opened = open_rows(settings)
             self._save(scope, LastRead(key, opened.view) if opened.n_rows >= min_rows else None)
             return opened
@@ -116,8 +119,8 @@ class LastReads:
     def _fall_back(
         self,
         last: LastRead,
-        settings: Mapping[str, Any],
-        open_rows: Callable[[Mapping[str, Any]], OpenedRows[T]],
+        settings: ReadSettings,
+        open_rows: Callable[[ReadSettings], OpenedRows[T]],
         problem: DataError,
     ) -> OpenedRows[T]:
         if last.view is None:
@@ -167,7 +170,7 @@ def get_last_reads(folder: str) -> LastReads:
     return LastReads(get_store(folder), Path(folder))
 
 
-def _hash_settings(settings: Mapping[str, Any]) -> str:
+def _hash_settings(settings: ReadSettings) -> str:
     """Hash the settings that say which rows are read. Earlier rows must not stand in after the
     owner has changed one of them.
     """

@@ -1,36 +1,31 @@
-"""The prediction for the newest row of a log, from the lines that are appended to it.
-
-job                 input                      output
-predictions.open    card, source, map, home    tail, if the log can be followed
-"""
+"""The prediction for the newest row of a log, from the lines that are appended to it."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 from numpy.typing import NDArray
 
 from protocol.cards.tasks import open_built_in_task
-from protocol.tensors import Arrays
+from protocol.tensors import Array, Arrays
 
 from ..learning.errors import DataError
 from ..tabular.series.log_tail import FullReadNeeded, LogTail
 from .live_logs import decode_state, encode_state, open_live_log
 from .prediction import RowPredictor
+from .requests import FollowLog
 
 
-def run_job(
-    job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays
-) -> tuple[dict[str, Any], dict[str, Any]]:
-    card = open_built_in_task(settings["card"])
+def follow_log(job: FollowLog, home: str | None) -> dict[str, NDArray[Any]]:
+    """Return the array `tail` for a `LivePrediction`, or nothing if the log cannot be followed."""
+    card = open_built_in_task(job.card)
     if card.extra_targets:
-        return {}, {}
-    _, tail = open_live_log(card, settings.get("home"), settings["source"], settings["map"])
+        return {}
+    _, tail = open_live_log(card, home, job.source, job.mapping)
     if tail is None:
-        return {}, {}
-    return {"tail": encode_state(tail)}, {}
+        return {}
+    return {"tail": encode_state(tail)}
 
 
 class LivePrediction:
@@ -38,9 +33,9 @@ class LivePrediction:
     gives no margin.
     """
 
-    def __init__(self, settings: Mapping[str, Any], encoded_tail: NDArray[Any]) -> None:
-        self._predictor = RowPredictor(open_built_in_task(settings["card"]))
-        self._mapping = settings["map"]
+    def __init__(self, job: FollowLog, encoded_tail: NDArray[Any]) -> None:
+        self._predictor = RowPredictor(open_built_in_task(job.card))
+        self._mapping = job.mapping
         self._tail = decode_state(encoded_tail, LogTail)
         self.path = self._tail.file.path
 
@@ -48,16 +43,18 @@ class LivePrediction:
         """Return the prediction as JSON, or None if the log must be read in full. `arrays` are
         those of the task's model.
         """
-        parts: dict[str, dict[str, Any]] = {}
+        parts: dict[str, dict[str, Array]] = {}
         for key, array in arrays.items():
             part, _, name = key.partition("/")
             parts.setdefault(part, {})[name] = array
         try:
             _, excerpt = self._tail.advance()
-            settings = {"source": excerpt, "map": self._mapping, "is_growing": True}
-            facts = self._predictor.run_job(
-                "newest", parts["statistics"], parts.get("weights"), settings
+            model = self._predictor.fit_model(parts["statistics"], parts.get("weights"))
+            # The table reader accepts an excerpt in memory wherever it accepts a source.
+            source = cast(str, excerpt)
+            predicted = self._predictor.predict_last_row(
+                model, source, self._mapping, is_growing=True
             )
         except (FullReadNeeded, DataError):
             return None
-        return msgspec.json.encode(facts["now"])
+        return msgspec.json.encode(predicted.now)

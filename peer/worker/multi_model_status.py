@@ -5,7 +5,7 @@ unused columns.
 from __future__ import annotations
 
 import shlex
-from typing import Any
+from typing import TypedDict
 
 import numpy as np
 
@@ -17,6 +17,7 @@ from protocol.cards.multi_model_tasks import (
 from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
+from ..core.jobs import ModelScored
 from ..learning.encoded_dataset import Rows
 from ..learning.evaluation import compute_evaluation
 from ..learning.fitted_models import Model
@@ -31,18 +32,27 @@ from ..learning.multi_model_tasks.submodel_selection import (
 )
 
 
+class TargetScore(TypedDict):
+    """The status of one target's model."""
+
+    name: str
+    metric: str | None
+    score: float | None
+    devices: int
+    has_model: bool
+
+
 def score_submodels(
     task: Task, statistics: Arrays, train: Rows, test: Rows, *, is_explained: bool
-) -> dict[str, Any]:
-    """Evaluate a task that trains several models (such as one per target) on the local test rows,
-    and return the scores as JSON values.
+) -> ModelScored:
+    """Evaluate a task that trains several models (such as one per target) on the local test rows.
 
     If `is_explained` is true, include feature importances.
     """
     models = select_models(task, statistics, train)
     (overall, *clusters) = group_submodels(task, statistics)
     scores = score_targets(task, models, test)
-    targets = [
+    targets: list[TargetScore] = [
         {
             "name": each.target.name,
             "metric": each.metric,
@@ -64,19 +74,18 @@ def score_submodels(
         summary += _describe_withheld(task, overall, train) if task.has_private_sums else []
     if task.optional_columns:
         summary += _describe_columns(task, next(iter(models.values())), statistics, train)
-    report = {"cluster": cluster, "targets": targets, "summary": summary}
-    facts: dict[str, Any] = {
-        "now": scores.get(0),
-        "submodels": report if statistics["starter"] < 1.0 else None,
-    }
-    if 0 in scores:
-        labelled = select_target(task, test)
-        facts["detail"] = compute_error_metrics(models[0], labelled)
-        facts |= {"importance": compute_importance(models[0], labelled)} if is_explained else {}
-    return facts
+    report = None
+    if statistics["starter"] < 1.0:
+        report = {"cluster": cluster, "targets": targets, "summary": summary}
+    if 0 not in scores:
+        return ModelScored(now=None, submodels=report)
+    labelled = select_target(task, test)
+    detail = compute_error_metrics(models[0], labelled)
+    importance = compute_importance(models[0], labelled) if is_explained else None
+    return ModelScored(scores[0], detail, importance, submodels=report)
 
 
-def evaluate_submodels(task: Task, statistics: Arrays, train: Rows, test: Rows) -> dict[str, Any]:
+def evaluate_submodels(task: Task, statistics: Arrays, train: Rows, test: Rows) -> Arrays:
     """Return the evaluation statistics of the model that this device serves for the first target,
     to be summed over all devices.
 
@@ -110,7 +119,7 @@ def _describe_cluster(
     return lines
 
 
-def _describe_target(task: Task, target: dict[str, Any], submodel: Submodel) -> str:
+def _describe_target(task: Task, target: TargetScore, submodel: Submodel) -> str:
     metric = "R²" if target["metric"] == "r2" else target["metric"]
     if target["score"] is None:
         score = "no labelled test rows here"

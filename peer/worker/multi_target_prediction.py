@@ -4,17 +4,31 @@ an ordinary task.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
+from typing import Any, cast
+
+import msgspec
 
 from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
+from ..core.jobs import JobResult
+from ..core.model_jobs import (
+    DescribeForm,
+    ModelQuery,
+    PredictFile,
+    Prediction,
+    PredictNewest,
+    PredictRow,
+    RowPredicted,
+    Serving,
+    TargetPrediction,
+)
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Model
 from ..learning.multi_model_tasks.submodel_selection import select_models
-from .prediction import NO_ANSWER, RowPredictor, are_arrays_equal, write_predictions
+from .prediction import RowPredictor, are_arrays_equal, write_predictions
 from .serving import get_target_serving
 
 
@@ -29,45 +43,44 @@ class MultiTargetPredictor:
         self._models: dict[int, Model] = {}
 
     def run_job(
-        self, job: str, statistics: Arrays, weights: Arrays | None, settings: Mapping[str, Any]
-    ) -> dict[str, Any]:
-        """Run a prediction, evaluation or export job, and return its result as a dict.
-
-        Predictions cover all target columns. A report or export covers `settings["target"]`, which
-        defaults to the first.
+        self,
+        query: ModelQuery[JobResult],
+        serving: Serving,
+        statistics: Arrays,
+        weights: Arrays | None,
+    ) -> JobResult:
+        """Answer a query. Predictions cover all target columns. A report or export covers the
+        query's target, which defaults to the first.
         """
         models = self._fit_models(statistics)
         indices = {model.task.target.name: index for index, model in models.items()}
-        serving = {
-            index: get_target_serving(settings.get("serving", {}), index) for index in models
-        }
+        settings = msgspec.structs.asdict(serving)
+        servings = {index: Serving(**get_target_serving(settings, index)) for index in models}
 
-        def run(index: int) -> dict[str, Any]:
-            return self._predictors[index].run(
-                job, models[index], {**settings, "serving": serving[index]}
-            )
+        def run(index: int) -> JobResult:
+            return self._predictors[index].run(query, servings[index], models[index])
 
-        if job == "form":
-            return RowPredictor(self._task, self._train).describe_form(models[min(models)])
-        if job == "predict":
-            served = [
-                self._predictors[index].select(model, serving[index])
-                for index, model in models.items()
-            ]
-            mapping = RowPredictor(self._task, self._train).add_conventions(settings["map"])
-            return write_predictions(served[0], {**settings, "map": mapping}, served)
-        if job in ("ask", "newest"):
-            results = {name: run(index) for name, index in indices.items()}
-            targets = [
-                {"name": name, "now": result["now"], "alone": result.get("alone")}
-                for name, result in results.items()
-            ]
-            return (
-                next(iter(results.values()))
-                | ({} if 0 in models else {"now": dict(NO_ANSWER), "alone": None})
-                | {"targets": targets}
-            )
-        if (name := settings.get("target") or self._task.target.name) not in indices:
+        match query:
+            case DescribeForm():
+                return RowPredictor(self._task, self._train).describe_form(models[min(models)])
+            case PredictFile():
+                served = [
+                    self._predictors[index].select(model, servings[index])
+                    for index, model in models.items()
+                ]
+                mapping = RowPredictor(self._task, self._train).add_conventions(query.mapping)
+                return write_predictions(served[0], query, mapping, served)
+            case PredictRow() | PredictNewest():
+                results = {name: cast(RowPredicted, run(index)) for name, index in indices.items()}
+                targets = [
+                    TargetPrediction(name, each.now, each.alone) for name, each in results.items()
+                ]
+                first = msgspec.structs.replace(next(iter(results.values())), targets=targets)
+                if 0 in models:
+                    return first
+                return msgspec.structs.replace(first, now=Prediction(), alone=None)
+        name = query.target or self._task.target.name
+        if name not in indices:
             raise DataError(
                 f"{self._task.name} has no model for {name!r}.",
                 f"choose one of the targets {', '.join(indices)}",

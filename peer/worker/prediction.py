@@ -7,10 +7,10 @@ user are not stored.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
 import numpy as np
 
 from protocol.cards.task_record import list_derived_names
@@ -18,6 +18,25 @@ from protocol.cards.tasks import Column, Task
 from protocol.studies.queries import StudyColumn
 from protocol.tensors import Arrays
 
+from ..core.jobs import JobResult
+from ..core.model_jobs import (
+    CompareVariants,
+    DescribeForm,
+    ExportModel,
+    FilePredicted,
+    FormField,
+    InputForm,
+    ModelExported,
+    ModelQuery,
+    PredictFile,
+    Prediction,
+    PredictNewest,
+    PredictRow,
+    RowPredicted,
+    Serving,
+    Values,
+    VariantsCompared,
+)
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Classifier, Model, Transformer
@@ -29,22 +48,8 @@ from ..tabular.loader import read_manual_row, read_to_predict
 from ..tabular.mapping.column_request import request_task_columns
 from .file_prediction import predict_table
 from .media_review import review_model
+from .requests import ModelReviewed, ReviewModel
 from .serving import ModelServer, require_test_rows
-
-MODEL_JOBS: Final = ("form", "ask", "newest", "predict", "report", "export", "mistakes")
-
-EMPTY_FIELD: Final[Mapping[str, Any]] = {
-    "unit": None,
-    "low": None,
-    "high": None,
-    "usual": None,
-    "histogram": [],
-    "is_whole": False,
-    "texts": [],
-}
-"""The description of an input field about which nothing is known."""
-
-NO_ANSWER: Final[Mapping[str, None]] = dict.fromkeys(("answer", "chances", "margin", "made"))
 
 HISTOGRAM_BINS: Final = 18
 """Number of histogram bins, limited to what is legible on a phone."""
@@ -56,10 +61,6 @@ explain.
 
 MIN_MARGIN_ROWS: Final = 10
 """Minimum number of held-out rows needed to estimate an error margin."""
-
-
-Values = Mapping[str, str | float | None]
-"""Values entered by the user, keyed by source column name."""
 
 
 class RowPredictor:
@@ -89,52 +90,56 @@ class RowPredictor:
         self._federated: Model | None = None
 
     def run_job(
-        self, job: str, statistics: Arrays, weights: Arrays | None, settings: Mapping[str, Any]
-    ) -> dict[str, Any]:
-        """Build the federated model from its statistics and weights, run a prediction, evaluation
-        or export job, and return the result.
-        """
-        if settings.get("target") not in (None, self._task.target.name):
-            raise DataError(f"{self._task.name} has no model for {settings['target']!r}.")
-        return self.run(job, self.fit_model(statistics, weights), settings)
+        self,
+        query: ModelQuery[JobResult],
+        serving: Serving,
+        statistics: Arrays,
+        weights: Arrays | None,
+    ) -> JobResult:
+        """Build the federated model from its statistics and weights, and answer a query with it."""
+        if query.target not in (None, self._task.target.name):
+            raise DataError(f"{self._task.name} has no model for {query.target!r}.")
+        return self.run(query, serving, self.fit_model(statistics, weights))
 
-    def select(self, shared: Model, serving: Mapping[str, Any]) -> Model:
+    def select(self, shared: Model, serving: Serving) -> Model:
         """Return the federated, personalized or local model, as the `serving` settings specify.
         Without labelled rows, return `shared`.
         """
-        return self.server.select(shared, serving) if self.server is not None else shared
+        return (
+            self.server.select(shared, msgspec.structs.asdict(serving))
+            if self.server is not None
+            else shared
+        )
 
-    def run(self, job: str, shared: Model, settings: Mapping[str, Any]) -> dict[str, Any]:
-        """Run a prediction, input form, evaluation or export job for the federated model `shared`,
-        and return the result as JSON values.
-        """
-        if job == "form":
+    def run(self, query: ModelQuery[JobResult], serving: Serving, shared: Model) -> JobResult:
+        """Answer a query with the federated model `shared`, or the variant that is served."""
+        if isinstance(query, DescribeForm):
             return self.describe_form(shared)
-        if job == "report":
-            return require_test_rows(self.server, self._task.name).report(
-                shared, settings["serving"]
-            )
-        model = self.select(shared, settings.get("serving", {}))
-        result = {"variant": model.about.get("variant", "shared")}
-        if job == "ask":
-            return result | self.predict_values(model, settings["values"])
-        if job == "mistakes":
-            return asdict(review_model(model, self._train, self._test))
-        if job == "newest":
-            return result | self.predict_last_row(
-                model, settings["source"], settings["map"], is_growing=settings["is_growing"]
-            )
-        if job == "predict":
-            return write_predictions(
-                model, {**settings, "map": self.add_conventions(settings["map"])}
-            )
+        if isinstance(query, CompareVariants):
+            server = require_test_rows(self.server, self._task.name)
+            return VariantsCompared(server.report(shared, msgspec.structs.asdict(serving)))
+        model = self.select(shared, serving)
+        match query:
+            case PredictRow():
+                return self.predict_values(model, query.values)
+            case PredictNewest():
+                return self.predict_last_row(
+                    model, query.source, query.mapping, is_growing=query.is_growing
+                )
+            case PredictFile():
+                return write_predictions(model, query, self.add_conventions(query.mapping))
+            case ReviewModel():
+                return ModelReviewed(review_model(model, self._train, self._test))
+            case ExportModel():
+                return self._export(model, query)
+        raise TypeError(f"a model cannot answer {type(query).__name__}")
+
+    def _export(self, model: Model, query: ExportModel) -> ModelExported:
         from ..learning.export.formats import serialize_model
 
-        card = model.describe() | settings.get("count", {})
-        Path(settings["out"]).write_bytes(
-            serialize_model(model, settings["format"], card, self._conventions)
-        )
-        return result
+        card = {**model.describe(), **query.count}
+        Path(query.out).write_bytes(serialize_model(model, query.format, card, self._conventions))
+        return ModelExported(_get_variant(model))
 
     def add_conventions(self, mapping: Mapping[str, str]) -> dict[str, str]:
         """Return a column mapping that converts times to the time zones of the training rows, and
@@ -152,26 +157,26 @@ class RowPredictor:
             return self.server.assess(self.fit_model(statistics, weights), is_settled=is_settled)
         return None
 
-    def predict_values(self, model: Model, values: Values) -> dict[str, Any]:
+    def predict_values(self, model: Model, values: Values) -> RowPredicted:
         """Predict one entered row with the served model and the local baseline. Raises DataError
         for an invalid value.
         """
         X, notes = read_manual_row(self._task, values, model.words(), self.add_conventions({}))
         baseline = self._predict(self._baseline, X) if self._baseline is not None else None
-        return {"now": self._predict(model, X), "alone": baseline, "notes": notes}
+        return RowPredicted(_get_variant(model), self._predict(model, X), baseline, notes)
 
     def predict_last_row(
         self, model: Model, source: str, mapping: Mapping[str, str], *, is_growing: bool
-    ) -> dict[str, Any]:
+    ) -> RowPredicted:
         """Predict the last row of a file with the served model. Raises DataError if the file is
         unusable or empty.
         """
         X, _ = read_to_predict(self._task, source, mapping, model.words(), is_growing=is_growing)
         if not len(X):
             raise DataError("There is no row to predict for yet.")
-        return {"now": self._predict(model, X[-1:])}
+        return RowPredicted(_get_variant(model), self._predict(model, X[-1:]))
 
-    def describe_form(self, model: Model) -> dict[str, Any]:
+    def describe_form(self, model: Model) -> InputForm:
         """Describe the input form, with one field per source column however many features it is
         encoded as.
         """
@@ -193,7 +198,7 @@ class RowPredictor:
                 for column in definitions.columns
                 if column.name not in features
             ]
-        return {"columns": fields}
+        return InputForm(fields)
 
     def fit_model(self, statistics: Arrays, weights: Arrays | None) -> Model:
         """Fit the federated model, reusing the previous one if the arrays are unchanged. Raises
@@ -207,37 +212,31 @@ class RowPredictor:
 
     def _describe_field(
         self, name: str, features: list[int], categories: Sequence[Sequence[str]]
-    ) -> dict[str, Any]:
+    ) -> FormField:
         columns = [self._task.columns[k] for k in features]
         column = columns[0]
         local_rows = self._local_rows[:, features] if self._local_rows is not None else None
-        result: dict[str, Any]
         if column.is_category:
-            result = {"kind": "text", "texts": list(categories[features[0]])}
-        elif column.texts is not None:
-            result = {"kind": "text", **_describe_categorical(columns, local_rows)}
-        elif column.part is not None:
-            has_hour = any(column.part in HOURS for column in columns)
-            has_day = any(column.part not in HOURS for column in columns)
-            result = {"kind": "date" if not has_hour else "moment" if has_day else "time"}
-        else:
-            result = {"kind": "number", **_describe_numeric(column, local_rows)}
-        return {"name": name, **EMPTY_FIELD, **result}
+            return FormField(name=name, kind="text", texts=list(categories[features[0]]))
+        if column.texts is not None:
+            return _describe_categorical(name, columns, local_rows)
+        if column.part is None:
+            return _describe_numeric(name, column, local_rows)
+        is_hour = [each.part in HOURS for each in columns]
+        if not any(is_hour):
+            return FormField(name=name, kind="date")
+        return FormField(name=name, kind="time" if all(is_hour) else "moment")
 
-    def _predict(self, model: Model, X: Floats) -> dict[str, Any]:
-        result: dict[str, Any] = dict(NO_ANSWER)
+    def _predict(self, model: Model, X: Floats) -> Prediction:
         prediction = model.predict(X)[0]
         if isinstance(model, Classifier):
-            classes, probabilities = self._task.target.classes, model.predict_proba(X)[0].tolist()
-            return result | {
-                "answer": classes[int(prediction)],
-                "chances": dict(zip(classes, probabilities, strict=True)),
-            }
+            classes = self._task.target.classes
+            chances = dict(zip(classes, model.predict_proba(X)[0].tolist(), strict=True))
+            return Prediction(answer=classes[int(prediction)], chances=chances)
         if isinstance(model, Transformer):
-            return result | {
-                "made": dict(zip(model.outputs, map(_to_json_number, prediction), strict=True))
-            }
-        return result | {"answer": _to_json_number(prediction), "margin": self._margin(model)}
+            made = dict(zip(model.outputs, map(_to_json_number, prediction), strict=True))
+            return Prediction(made=made)
+        return Prediction(answer=_to_json_number(prediction), margin=self._margin(model))
 
     def _margin(self, model: Model) -> float | None:
         """Return a regression model's error margin: the `MARGIN_QUANTILE` quantile of its absolute
@@ -253,65 +252,64 @@ class RowPredictor:
 
 
 def write_predictions(
-    model: Model, settings: Mapping[str, Any], per_target: Sequence[Model] = ()
-) -> dict[str, Any]:
-    """Copy the file `settings["source"]` to `settings["out"]` with prediction columns appended, and
-    return the job's result.
-    """
+    model: Model, query: PredictFile, mapping: Mapping[str, str], per_target: Sequence[Model] = ()
+) -> FilePredicted:
+    """Copy the query's file with prediction columns appended, reading it by `mapping`."""
     header, rows, style, notes = predict_table(
-        model,
-        settings["source"],
-        settings["map"],
-        settings["out"],
-        "file",
-        per_target,
-        with_probabilities=True,
+        model, query.source, mapping, query.out, "file", per_target, with_probabilities=True
     )
-    count = write_table(settings["out"], header, rows, style)
-    return {"variant": model.about.get("variant", "shared"), "rows": count, "notes": list(notes)}
+    count = write_table(query.out, header, rows, style)
+    return FilePredicted(_get_variant(model), count, list(notes))
 
 
-def _describe_source_field(column: StudyColumn) -> dict[str, Any]:
+def _get_variant(model: Model) -> str:
+    return str(model.about.get("variant", "shared"))
+
+
+def _describe_source_field(column: StudyColumn) -> FormField:
     """Describe the field of a column that is no feature itself, but from which one is derived."""
-    field = {"name": column.name, **EMPTY_FIELD}
     if column.is_date:
-        return field | {"kind": "date"}
+        return FormField(name=column.name, kind="date")
     if column.is_numeric:
-        return field | {"kind": "number", "unit": column.unit}
-    return field | {"kind": "text", "texts": list(column.levels or ())}
+        return FormField(name=column.name, kind="number", unit=column.unit)
+    return FormField(name=column.name, kind="text", texts=list(column.levels or ()))
 
 
-def _describe_numeric(column: Column, local_rows: Floats | None) -> dict[str, Any]:
+def _describe_numeric(name: str, column: Column, local_rows: Floats | None) -> FormField:
     """Describe a numeric field by its local range, median and histogram. Without local values, use
     the task's range.
     """
     observed = local_rows[~np.isnan(local_rows)] if local_rows is not None else np.empty(0)
     if not observed.size:
-        return {"unit": column.unit, "low": column.low, "high": column.high}
+        return FormField(
+            name=name, kind="number", unit=column.unit, low=column.low, high=column.high
+        )
     low, high = float(observed.min()), float(observed.max())
     counts, _ = np.histogram(observed, HISTOGRAM_BINS, (low, high if high > low else low + 1.0))
     is_integer = bool((observed == np.round(observed)).all())
     median = float(np.quantile(observed, 0.5, method="nearest"))
-    return {
-        "unit": column.unit,
-        "low": low,
-        "high": high,
-        "usual": median,
-        "histogram": counts.tolist(),
-        "is_whole": is_integer,
-    }
+    return FormField(
+        name=name,
+        kind="number",
+        unit=column.unit,
+        low=low,
+        high=high,
+        usual=median,
+        histogram=counts.tolist(),
+        is_whole=is_integer,
+    )
 
 
-def _describe_categorical(columns: Sequence[Column], local_rows: Floats | None) -> dict[str, Any]:
+def _describe_categorical(
+    name: str, columns: Sequence[Column], local_rows: Floats | None
+) -> FormField:
     """Describe a categorical field by its listed categories and the most frequent local one."""
     texts = list(dict.fromkeys(text for column in columns for text in column.texts or ()))
     if local_rows is None:
-        return {"texts": texts}
+        return FormField(name=name, kind="text", texts=texts)
     encoded = CategoryEncoder(columns, {}).encode(texts)
-    return {
-        "texts": texts,
-        "usual": texts[int(np.argmax([(local_rows == row).all(axis=1).sum() for row in encoded]))],
-    }
+    counts = [(local_rows == row).all(axis=1).sum() for row in encoded]
+    return FormField(name=name, kind="text", texts=texts, usual=texts[int(np.argmax(counts))])
 
 
 def are_arrays_equal(before: Arrays, now: Arrays) -> bool:

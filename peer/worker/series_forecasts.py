@@ -35,8 +35,9 @@ from ..tabular.series.recent_readings import RecentReadings
 from ..tabular.series.series_logs import SeriesName, parse_series
 from ..tabular.series.series_selection import find_selection
 from ..tabular.settled_source import SettledSource
-from .forecast_reports import build_report, fit_from_arrays, open_served_task, reads_copy
+from .forecast_reports import build_report, fit_from_arrays, open_served_task
 from .live_logs import decode_state, encode_state, open_live_log
+from .requests import ComputeForecast
 
 
 def open_several(
@@ -62,7 +63,7 @@ def forecast_all_series(
     tail: LogTail | None = None,
     *,
     is_copy: bool = False,
-) -> tuple[bytes, dict[str, Any]]:
+) -> tuple[bytes, dict[str, NDArray[Any]]]:
     """Return a `ForecastReport` as JSON, and the arrays from which `LiveSeriesForecasts` continues
     the `tail`. Raises DataError.
     """
@@ -105,9 +106,9 @@ class LiveSeriesForecasts:
     readings.
     """
 
-    def __init__(self, settings: Mapping[str, Any], encoded_tail: NDArray[Any]) -> None:
-        self._task = open_served_task(settings)
-        self._mapping = settings["map"]
+    def __init__(self, job: ComputeForecast, encoded_tail: NDArray[Any]) -> None:
+        self._task = open_served_task(job)
+        self._mapping = job.mapping
         self._tail, recent = decode_state(
             encoded_tail, tuple[LogTail, list[tuple[SeriesName, RecentReadings]]]
         )
@@ -115,7 +116,7 @@ class LiveSeriesForecasts:
             name: _LiveSeries(name.build_task(self._task), readings) for name, readings in recent
         }
         self._coefficients = b""
-        self._is_copy = reads_copy(settings)
+        self._is_copy = job.is_copy
         self.path = self._tail.file.path
 
     def renew(self, arrays: Arrays) -> bytes | None:

@@ -1,15 +1,5 @@
 """The trainer jobs of studies.
 
-    job              settings                              result
-    studies.columns  source, columns, person               the encoded column types for a new card
-    studies.preview  card, source, map, spellings          rows, notes and differing values, before
-                                                           the owner accepts
-    studies.check    card, source, map                     rows, notes, and the facts that the
-                                                           enrolment stores
-    studies.read     card, source, map                     the ledger's view of the current rows
-    studies.step     those of `QuerySession`               the next vector, or the answer or error
-    studies.delete                                         nothing; the frozen copies are deleted
-
 An exact study freezes the view that the ledger permits when a version is formed. A private study
 freezes the rows whenever they are read.
 """
@@ -20,10 +10,11 @@ import os
 import shutil
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, assert_never
 
 import msgspec
 import numpy as np
+from numpy.typing import NDArray
 
 from protocol.cards.tasks import DEFAULT_MIN_ROWS
 from protocol.studies.messages import MAX_ANSWER_BYTES
@@ -46,186 +37,216 @@ from ..analytics.spellings import (
     list_unmatched,
     select_spellings,
 )
+from ..core.jobs import JobDone
+from ..core.studies.jobs import (
+    AnswerQuestion,
+    DeleteStudyRows,
+    InferStudyColumns,
+    PreviewStudy,
+    QuestionAnswered,
+    ReadStudyRows,
+    RegisterStudyFile,
+    StudyColumnsInferred,
+    StudyFile,
+    StudyFileRegistered,
+    StudyJob,
+    StudyPreviewed,
+    StudyViewTaken,
+    UnitsUnknown,
+)
 from ..expressions.errors import StudyError
 from ..expressions.local_table import Frame
 from ..home.atomic_files import make_private_folder, write_atomic
 from ..home.dataset_mappings import list_recodes
 from ..home.datasets import DatasetRegistry
 from ..learning.errors import DataError, describe_os_error
-from ..learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns, JobOutput
+from ..learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns
 from ..learning.secagg.table_cell_hashes import Cells
 from ..tabular.io.file_validation import source_label
 from ..tabular.mapping.unit_conversion import UnitMismatch
+from .algorithm_steps import advance_algorithm
 from .dataset_registration import describe_shared_budget, load_saved_mapping, register_source
 from .dataset_snapshots import get_store
 from .last_reads import OpenedRows, get_last_reads
 from .release_rule.source_cells import attach_all_rows
 from .remembered_headers import restore_header
+from .requests import JobOutput, ReadSettings
 
-_RUNS: dict[Path, AlgorithmRuns] = {}
+_RUNS: dict[Path, AlgorithmRuns[JobOutput]] = {}
 """The unfinished question of each study, by the study's folder."""
 
 
-def run_job(job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays) -> JobOutput:
-    if job == "studies.columns":
-        saved = load_saved_mapping(Path(settings["home"]), settings["source"])
-        source = restore_header(settings["home"], settings["source"])
-        columns = infer_columns(
-            source, settings["columns"], settings["person"], list_recodes(saved), saved.units
-        )
-        return {}, {"columns": [column.encode() for column in columns]}
-    folder = Path(settings["home"], "studies", settings.get("study", task).hex())
-    if job == "studies.step":
-        return _RUNS.setdefault(folder, AlgorithmRuns(max_runs=1)).advance(
-            settings, arrays, lambda: _answer(task, folder, settings)
-        )
-    if job == "studies.delete":
-        _RUNS.pop(folder, None)
-        shutil.rmtree(folder, ignore_errors=True)
-        return {}, {}
-    card = decode(StudyCard, settings["card"])
-    if job == "studies.read" and not card.epsilon:
-        return {}, {"view": _read_view(task, card, settings)}
-    if job == "studies.preview":
-        return {}, _preview(card, settings)
-    facts = _read_dataset(card, folder, settings)
-    if not card.epsilon:
-        _check_length(task, {**settings, "is_trial": True}, facts["rows"])
-    return {}, facts
+def run_study_job(job: StudyJob, study: bytes, arrays: Arrays, home: str) -> JobOutput:
+    """Run a job for the study with the id `study`. Raises DataError."""
+    match job:
+        case InferStudyColumns():
+            return {}, _infer_columns(job, home)
+        case PreviewStudy():
+            return {}, _preview(job, home)
+        case RegisterStudyFile():
+            card = decode(StudyCard, job.card)
+            registered = _read_dataset(card, job.file, _locate_copies(home, job.study), home)
+            if not card.epsilon:
+                _check_length(study, job.file, registered.rows, home, is_trial=True)
+            return {}, registered
+        case ReadStudyRows():
+            return {}, _read_rows(job, study, home)
+        case AnswerQuestion():
+            runs = _RUNS.setdefault(_locate_copies(home, study), AlgorithmRuns(max_runs=1))
+            return advance_algorithm(runs, job, arrays, lambda: _answer(job, study, home))
+        case DeleteStudyRows():
+            folder = _locate_copies(home, study)
+            _RUNS.pop(folder, None)
+            shutil.rmtree(folder, ignore_errors=True)
+            return {}, JobDone()
+        case _:
+            assert_never(job)
 
 
-def _read_view(study: bytes, card: StudyCard, settings: Mapping[str, Any]) -> str:
-    """Take a snapshot of an exact study's current rows, and return the id of their view. Raises
-    DataError.
-    """
-    frame, view = _open_view(study, card, settings)
-    _check_length(study, settings, len(frame))
-    return view
+def run_job(
+    name: str, study: bytes, settings: Mapping[str, Any], arrays: Arrays
+) -> tuple[Arrays, Mapping[str, Any]]:
+    """Run "studies.check" or "studies.read" for a script that names the job as release 0.6 did."""
+    file = StudyFile(settings["source"], settings["map"])
+    jobs: dict[str, StudyJob] = {
+        "studies.check": RegisterStudyFile(settings["card"], study, file),
+        "studies.read": ReadStudyRows(settings["card"], file),
+    }
+    outputs, result = run_study_job(jobs[name], study, arrays, settings["home"])
+    return outputs, result.to_json()
 
 
-def _check_length(study: bytes, settings: Mapping[str, Any], n_rows: int) -> None:
+def _locate_copies(home: str, study: bytes) -> Path:
+    return Path(home, "studies", study.hex())
+
+
+def _infer_columns(job: InferStudyColumns, home: str) -> StudyColumnsInferred:
+    saved = load_saved_mapping(Path(home), job.source)
+    source = restore_header(home, job.source)
+    columns = infer_columns(source, job.columns, job.person, list_recodes(saved), saved.units)
+    return StudyColumnsInferred([column.encode() for column in columns])
+
+
+def _read_rows(job: ReadStudyRows, study: bytes, home: str) -> StudyViewTaken | StudyFileRegistered:
+    assert job.file is not None, "only an enrolled device reads rows"
+    card = decode(StudyCard, job.card)
+    if card.epsilon:
+        return _read_dataset(card, job.file, _locate_copies(home, study), home)
+    frame, view = _open_view(study, card, job.file, None, home)
+    _check_length(study, job.file, len(frame), home, is_trial=False)
+    return StudyViewTaken(view)
+
+
+def _check_length(study: bytes, file: StudyFile, n_rows: int, home: str, *, is_trial: bool) -> None:
     """Raise DataError if the file had a full batch of rows at its last read and no longer has, as
     after the rotation of a log.
 
     The refresh then waits for this device as if it were offline, and questions go on using the
     frozen rows.
     """
-    last_reads = get_last_reads(str(Path(settings["home"], "snapshots")))
-    located = {**settings, "source": _find_source(settings)}
-    last_reads.open(study, located, DEFAULT_MIN_ROWS, lambda _: OpenedRows(None, n_rows, None))
+    last_reads = get_last_reads(str(Path(home, "snapshots")))
+    settings = ReadSettings(source=_find_source(file, home), map=file.mapping)
+    opened = OpenedRows(None, n_rows, None)
+    last_reads.open(study, settings, DEFAULT_MIN_ROWS, lambda _: opened, is_trial=is_trial)
 
 
-def _preview(card: StudyCard, settings: Mapping[str, Any]) -> dict[str, Any]:
+def _preview(job: PreviewStudy, home: str) -> StudyPreviewed | UnitsUnknown:
     """Read a study's file without registering it, and return what its owner must be asked or told
     before accepting.
     """
-    source = restore_header(settings.get("home"), settings["source"])
+    card = decode(StudyCard, job.card)
+    source = restore_header(home, job.file.source)
     try:
-        frame, notes, _, unconfirmed = read_study_rows(card, source, settings["map"])
+        frame, notes, _, unconfirmed = read_study_rows(card, source, job.file.mapping)
     except UnitMismatch as error:
-        return {
-            "units": [question.to_dict() for question in error.questions],
-            "error": error.sentence,
-            "next": error.next,
-        }
+        questions = [question.to_dict() for question in error.questions]
+        return UnitsUnknown(questions, error.sentence, error.next)
     counts = count_labels(frame)
-    unmatched = list_unmatched(card.columns, counts, settings["spellings"])
+    unmatched = list_unmatched(card.columns, counts, job.spellings)
     # Under noise, a label must not decide whether standing consent accepts, because the analyst
     # would see the delay.
     is_doubtful = card.epsilon is None and has_doubtful_labels(
-        card.columns, counts, settings["spellings"], card.min_cell
+        card.columns, counts, job.spellings, card.min_cell
     )
     units = [unit.to_dict() for unit in unconfirmed]
-    return {
-        "rows": len(frame),
-        "notes": notes,
-        "unmatched": unmatched,
-        "has_doubtful_labels": is_doubtful,
-        "unconfirmed_units": units,
-    }
+    return StudyPreviewed(len(frame), notes, unmatched, is_doubtful, units)
 
 
-def _read_dataset(card: StudyCard, folder: Path, settings: Mapping[str, Any]) -> dict[str, Any]:
+def _read_dataset(card: StudyCard, file: StudyFile, folder: Path, home: str) -> StudyFileRegistered:
     """Read and register a study's file, and freeze the rows of a private study. Return what the
     enrolment and its owner need to know.
     """
-    home = Path(settings["home"])
-    source = _find_source(settings)
-    frame, notes, units, _ = read_study_rows(card, source, settings["map"])
+    source = _find_source(file, home)
+    frame, notes, units, _ = read_study_rows(card, source, file.mapping)
     dataset = register_source(
-        home, source, update_sketch=False, compare_all_rows=card.epsilon is not None
+        Path(home), source, update_sketch=False, compare_all_rows=card.epsilon is not None
     )
     # Questions look for the copy under the origin of the enrolment, even if that budget has since
     # been merged into another.
-    origin = settings.get("origin") or dataset.budget
+    origin = file.origin or dataset.budget
     if card.epsilon:
         _write_copy(folder / origin, frame, keep=())
-        notes += describe_shared_budget(DatasetRegistry(home).load(), dataset)
+        notes += describe_shared_budget(DatasetRegistry(Path(home)).load(), dataset)
     spellings = (
         {} if card.epsilon else select_spellings(card.columns, count_labels(frame), card.min_cell)
     )
-    return {
-        "rows": len(frame),
-        "notes": notes,
-        "origin": origin,
-        "dataset": dataset.id,
-        "label": source_label(source),
-        "spellings": spellings,
-        "units": units,
-    }
+    return StudyFileRegistered(
+        rows=len(frame),
+        notes=notes,
+        origin=origin,
+        dataset=dataset.id,
+        label=source_label(source),
+        spellings=spellings,
+        units=units,
+    )
 
 
-def _find_source(settings: Mapping[str, Any]) -> str:
+def _find_source(file: StudyFile, home: str) -> str:
     """Return the current source of the study's dataset, which the owner may have pointed at another
     file since accepting.
     """
-    source = DatasetRegistry(Path(settings["home"])).follow(
-        settings.get("dataset", ""), settings["source"]
-    )
-    return restore_header(settings["home"], source)
+    source = DatasetRegistry(Path(home)).follow(file.dataset, file.source)
+    return restore_header(home, source)
 
 
-def _answer(study: bytes, folder: Path, settings: Mapping[str, Any]) -> Algorithm[JobOutput]:
-    card = decode(StudyCard, settings["card"])
-    if "view" in settings:
-        _write_copy(
-            folder / settings["copy"], _open_view(study, card, settings)[0], settings["keep"]
-        )
-    if "copy" in settings:
-        rows = _read_copy(folder / settings["copy"])
-    else:
-        rows = Frame.without_rows(card.columns)
-    return run_question(card, rows, settings, os.urandom)
+def _answer(job: AnswerQuestion, study: bytes, home: str) -> Algorithm[JobOutput]:
+    card = decode(StudyCard, job.card)
+    if job.copy is None:
+        return run_question(card, Frame.without_rows(card.columns), job, os.urandom)
+    path = _locate_copies(home, study) / job.copy
+    if job.view is not None:
+        assert job.file is not None, "only an enrolled device has a view"
+        frame, _ = _open_view(study, card, job.file, job.view, home)
+        _write_copy(path, frame, job.keep)
+    return run_question(card, _read_copy(path), job, os.urandom)
 
 
 def run_question(
-    card: StudyCard, rows: Frame, settings: Mapping[str, Any], random_bytes: Callable[[int], bytes]
+    card: StudyCard, rows: Frame, job: AnswerQuestion, random_bytes: Callable[[int], bytes]
 ) -> Algorithm[JobOutput]:
     """Answer a statistical query jointly with other devices, contributing the local rows through
     secure sums.
 
     Return the JSON answer or an error message.
     """
-    question = decode(Question, settings["question"])
-    suppressor = create_suppressor(
-        settings["devices"], card.min_cell, settings["role"], settings["key"], random_bytes
-    )
-    algorithm = answer_question(
-        card, question, rows, settings["devices"], suppressor, settings["peer"]
-    )
+    question = decode(Question, job.question)
+    suppressor = create_suppressor(job.devices, card.min_cell, job.role, job.key, random_bytes)
+    algorithm = answer_question(card, question, rows, job.devices, suppressor, job.peer)
     try:
         answer = msgspec.json.encode((yield from explain_local_rule(algorithm, suppressor)))
     except StudyError as error:
-        return {}, {"error": str(error)}
+        return {}, QuestionAnswered(error=str(error))
     if len(answer) > MAX_ANSWER_BYTES:
-        return {}, {"error": "The answer is too large. Use fewer groups or bins."}
-    return {}, {"answer": answer}
+        return {}, QuestionAnswered(error="The answer is too large. Use fewer groups or bins.")
+    return {}, QuestionAnswered(answer)
 
 
-def _open_view(study: bytes, card: StudyCard, settings: Mapping[str, Any]) -> tuple[Frame, str]:
-    def read(located: Mapping[str, Any]) -> tuple[Frame, Cells]:
+def _open_view(
+    study: bytes, card: StudyCard, file: StudyFile, view: str | None, home: str
+) -> tuple[Frame, str]:
+    def read(located: ReadSettings) -> tuple[Frame, Cells]:
         frame, _ = read_frame(card, located["source"], located["map"])
-        columns: dict[str, Any] = {
+        columns: dict[str, NDArray[Any]] = {
             f"{c.name}\0{c.unit}" if c.unit else c.name: frame.values[c.name]
             for c in card.columns
             if c.is_numeric
@@ -239,16 +260,9 @@ def _open_view(study: bytes, card: StudyCard, settings: Mapping[str, Any]) -> tu
             Cells.from_columns(columns), located["source"], names, located["map"]
         )
 
-    store = get_store(str(Path(settings["home"], "snapshots")))
-    return store.open(
-        study,
-        {
-            "source": _find_source(settings),
-            "map": settings.get("map"),
-            "view": settings.get("view"),
-        },
-        read,
-    )
+    store = get_store(str(Path(home, "snapshots")))
+    settings = ReadSettings(source=_find_source(file, home), map=file.mapping, view=view)
+    return store.open(study, settings, read)
 
 
 def _write_copy(path: Path, frame: Frame, keep: Collection[str]) -> None:

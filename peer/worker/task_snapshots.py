@@ -4,9 +4,8 @@ secure aggregation.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 
@@ -21,6 +20,7 @@ from .dataset_split import DatasetSplit, load_split
 from .release_rule.history_checkpoints import unload_large_histories
 from .release_rule.series_cells import hash_periods
 from .release_rule.source_cells import read_source_rows
+from .requests import ReadSettings
 
 UNSPLIT_NOTE: Final = (
     "This task trains on all rows here and has no local test score. An earlier analysis used them all, so leaving out only {test_rows} "
@@ -35,7 +35,8 @@ class TaskSnapshots:
     can be aggregated again.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, folder: str | None) -> None:
+        self._folder = folder
         self._opened: dict[bytes, tuple[SnapshotStore, str]] = {}
         self.released_test: dict[bytes, Rows] = {}
         """The test rows of the snapshot that each task last aggregated. Pooled scores must not
@@ -46,19 +47,16 @@ class TaskSnapshots:
         self,
         task_id: bytes,
         task: Task,
-        settings: Mapping[str, Any],
+        settings: ReadSettings,
         on_progress: ProgressCallback | None,
-    ) -> tuple[DatasetSplit, dict[str, str]]:
-        """Load a task's data, and return its train/test split and a metadata dict.
-
-        If a snapshot of the rows was stored, the dict holds their id under "view".
-        """
+    ) -> tuple[DatasetSplit, str | None]:
+        """Load and split a task's data. Also return its view if a snapshot was stored."""
         if not task.has_private_sums or task.epsilon is not None:
-            return load_split(task, settings, on_progress), {}
-        store = get_store(settings.get("snapshots"))
+            return load_split(task, settings, on_progress), None
+        store = get_store(self._folder)
         split, view = open_split(store, task_id, task, settings, on_progress)
         self._opened[task_id] = store, view
-        return split, {"view": view}
+        return split, view
 
     def select_training_rows(
         self, task_id: bytes, view: str | None, train: Rows, test: Rows
@@ -84,14 +82,14 @@ def open_split(
     store: SnapshotStore,
     task_id: bytes,
     task: Task,
-    settings: Mapping[str, Any],
+    settings: ReadSettings,
     on_progress: ProgressCallback | None = None,
 ) -> tuple[DatasetSplit, str]:
     """Take a snapshot of a task's data, and return its train/test split and the id of the view of
     its training rows.
     """
 
-    def read(located: Mapping[str, Any]) -> tuple[DatasetSplit, Cells]:
+    def read(located: ReadSettings) -> tuple[DatasetSplit, Cells]:
         split = load_split(task, located, on_progress)
         return split, hash_training_rows(task, split, located)
 
@@ -109,7 +107,7 @@ def open_split(
     return split, view
 
 
-def hash_training_rows(task: Task, split: DatasetSplit, settings: Mapping[str, Any]) -> Cells:
+def hash_training_rows(task: Task, split: DatasetSplit, settings: ReadSettings) -> Cells:
     """Hash a task's training rows, both as they are encoded and as they stand in the file that
     `settings` names.
     """

@@ -8,8 +8,7 @@ of the rows that one task or study reads from one snapshot of the data file.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
-from typing import Any
+from dataclasses import dataclass, field
 
 ChangeCounts = Mapping[str, int]
 """The number of rows that a correction would expose, by cause. The keys are the fields of
@@ -63,13 +62,3 @@ class Comparison:
     """
     site: LocalRuleOutcome | None = None
     """The outcome under the per-site policy, if that protects the dataset."""
-
-    @classmethod
-    def from_facts(cls, facts: Mapping[str, Any]) -> Comparison:
-        """Read the result of a trainer job. A failed job gives a comparison that permits
-        nothing.
-        """
-        values = {each.name: facts[each.name] for each in fields(cls) if each.name in facts}
-        if values.get("site") is not None:
-            values["site"] = LocalRuleOutcome(**values["site"])
-        return cls(**values)

@@ -8,13 +8,14 @@ failure.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Any, Final, Protocol
 
 from peer.core import events as ev
 from peer.core.events import Action, Address, Notify, Seconds, TaskId
+from peer.core.jobs import ComputeStatistics, LoadRows, UpdateWeights
 from peer.core.node import Node, NodeConfig
 from peer.core.persisted_records import Apply, KeepLeaf, Prepare, Settle
 from peer.daemon.core_event_loop import MonotonicWallClock
@@ -31,7 +32,8 @@ START: Final = 1_800_000_000.0
 CORE_FAILED_EVENT: Final = "brain.failed"
 """The kind of trace event recorded when the core raises an exception."""
 
-JOB_S: Final = {"open": 0.02, "step": 0.01, "score": 0.005, "train": 0.01, "aggregate": 0.005}
+JOB_S: Final[Mapping[type, float]] = {LoadRows: 0.02, ComputeStatistics: 0.01, UpdateWeights: 0.01}
+OTHER_JOB_S: Final = 0.005
 """The duration of each trainer job on a laptop, in seconds."""
 
 EVENT_S: Final = 0.001
@@ -221,7 +223,7 @@ class SimulatedHost:
             if isinstance(action, ev.Send):
                 self._send(action)
             elif isinstance(action, Notify):
-                self.context.on_event(self.number, action.kind, action.facts)
+                self.context.on_event(self.number, action.kind, action.to_json())
             elif isinstance(action, ev.Persist):
                 if self._inject_write_fault(action.records):
                     return
@@ -236,7 +238,7 @@ class SimulatedHost:
                 self._commit(action.records)
             elif isinstance(action, ev.Train):
                 self.context.queue.after(
-                    JOB_S.get(action.job, JOB_S["aggregate"]) / self.cpu,
+                    JOB_S.get(type(action.job), OTHER_JOB_S) / self.cpu,
                     self._train,
                     (action, boots),
                 )

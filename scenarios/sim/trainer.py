@@ -5,22 +5,36 @@ peer's partition.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 import numpy as np
 
 from peer.core.events import Train, Trained
+from peer.core.jobs import (
+    ComputeStatistics,
+    JobDone,
+    JobFailed,
+    LoadRows,
+    ModelScored,
+    RowsOpened,
+    ScoreModel,
+    TrainSecurely,
+    UpdateWeights,
+)
+from peer.core.release_rule.jobs import CompareRows, DeleteCopies, LoadLegacyRows
 from peer.learning.encoded_dataset import Rows
+from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit
 from peer.learning.models.forecast import fit_pooled
 from peer.learning.multi_model_tasks.submodel_selection import compute_mean_score
-from peer.learning.secagg.multi_step_algorithm import AlgorithmRuns
+from peer.learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns
 from peer.learning.secagg.table_cell_hashes import Cells
 from peer.learning.secagg.training import run_training_job
 from peer.learning.stats.pooled_moments import NothingLearned
+from peer.worker.algorithm_steps import advance_algorithm, return_arrays
 from peer.worker.dataset_snapshots import SnapshotStore
 from peer.worker.jobs import TaskDataset, select_prefixed
 from peer.worker.release_rule.jobs import run_ledger_job
+from peer.worker.requests import JobOutput, ReadSettings
 from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
@@ -48,76 +62,56 @@ class SimulatedTrainer:
         list.
         """
         self._every_s = score_every_s
-        self._runs: dict[bytes, AlgorithmRuns] = {}
+        self._runs: dict[bytes, AlgorithmRuns[JobOutput]] = {}
         self._scored: tuple[float, float] | None = None
         self._sampled: tuple[Arrays, Arrays, float | None] | None = None
         self._alone: tuple[Rows, float | None] | None = None
 
-    def run(self, job: Train, now: float) -> Trained:
+    def run(self, request: Train, now: float) -> Trained:
         """Run a worker job, such as loading data, training or scoring, on this peer's rows and
         return an event with its result or error.
         """
         if self.rows is None:
-            return Trained(
-                job.task,
-                job.job,
-                error="there are no rows here",
-                facts={"next": "chinwag init --data FILE"},
-            )
-        if job.job in ("ledger.compare", "ledger.delete"):
-            return Trained(
-                job.task, job.job, facts=run_ledger_job(self.snapshots, job.job, job.settings)
-            )
-        rows = TaskDataset(self.task, self.rows, self.test)
-        match job.job:
-            case "open" | "ledger.open":
-                return self._open(job, rows)
-            case "step":
-                return Trained(
-                    job.task,
-                    "step",
-                    self.distort(rows.run("step", job.settings, job.arrays)[0], None),
-                )
-            case "aggregate":
-                settings, arrays = job.settings, job.arrays
-                if (
-                    not settings["step"]
-                    and settings.get("view")
-                    and settings["view"] not in self.snapshots.views
-                ):
-                    return Trained(job.task, job.job, error="the snapshot is missing")
-                runs = self._runs.setdefault(job.task, AlgorithmRuns(max_runs=1))
-                output = runs.advance(
-                    settings,
-                    arrays,
-                    lambda: run_training_job(
-                        self.task, self.get_rows(settings.get("view")), settings, arrays
-                    ),
-                )
-                return Trained(job.task, job.job, *output)
-            case "train":
-                after = self.distort(
-                    select_prefixed("weights/", rows.run("train", job.settings, job.arrays)[0]),
-                    select_prefixed("weights/", job.arrays),
-                )
-                return Trained(
-                    job.task, "train", {f"weights/{name}": value for name, value in after.items()}
-                )
-        facts = {
-            "now": self.score(
-                select_prefixed("statistics/", job.arrays),
-                select_prefixed("weights/", job.arrays),
-                now,
-            )
-        }
-        # The simulator needs none of the other scoring output.
-        is_evaluated = bool(job.settings.get("is_evaluated"))
-        return Trained(
-            job.task,
-            "score",
-            rows.run("score", {"is_evaluated": True}, job.arrays)[0] if is_evaluated else {},
-            facts,
-        )
+            return request.answer(JobFailed("there are no rows here", "chinwag init --data FILE"))
+        job = request.job
+        arrays = request.arrays
+        dataset = TaskDataset(self.task, self.rows, self.test)
+        match job:
+            case CompareRows() | DeleteCopies():
+                return request.answer(run_ledger_job(self.snapshots, job))
+            case LoadRows() | LoadLegacyRows():
+                return self._open(request, dataset)
+            case ComputeStatistics():
+                statistics = compute_statistics(self.task, self.rows, arrays)
+                return request.answer(JobDone(), self.distort(statistics, None))
+            case TrainSecurely():
+                return self._train_securely(request, job)
+            case UpdateWeights():
+                updated = select_prefixed("weights/", dataset.update_weights(job, arrays))
+                after = self.distort(updated, select_prefixed("weights/", arrays))
+                outputs = {f"weights/{name}": value for name, value in after.items()}
+                return request.answer(JobDone(), outputs)
+            case ScoreModel():
+                weights = select_prefixed("weights/", arrays)
+                score = self.score(select_prefixed("statistics/", arrays), weights, now)
+                evaluation: Arrays = {}
+                if job.is_evaluated:
+                    # The simulator needs none of the other scoring output.
+                    evaluation, _ = dataset.score(ScoreModel(is_evaluated=True), arrays)
+                return request.answer(ModelScored(score), evaluation)
+        raise TypeError(f"the simulator cannot run {type(job).__name__}")
+
+    def _train_securely(self, request: Train, job: TrainSecurely) -> Trained:
+        if not job.step and job.view and job.view not in self.snapshots.views:
+            return request.answer(JobFailed("the snapshot is missing"))
+
+        def start() -> Algorithm[JobOutput]:
+            rows = self.get_rows(job.view)
+            return return_arrays(run_training_job(self.task, rows, job.plan, request.arrays))
+
+        runs = self._runs.setdefault(request.task, AlgorithmRuns(max_runs=1))
+        outputs, result = advance_algorithm(runs, job, request.arrays, start)
+        return request.answer(result, outputs)
 
     def get_rows(self, view: str | None) -> Rows:
         """Return the current training rows, or an earlier snapshot of them if its id is passed as
@@ -134,11 +128,11 @@ class SimulatedTrainer:
         assert self.rows is not None
         if not self.sources or self.sources[-1] is not self.rows:
             self.sources.append(self.rows)
-        settings = {"source": len(self.sources) - 1}
+        settings = ReadSettings(source=str(len(self.sources) - 1))
         return self.snapshots.open(
             scope,
             settings,
-            lambda located: (None, Cells.from_rows(task, self.sources[located["source"]])),
+            lambda located: (None, Cells.from_rows(task, self.sources[int(located["source"])])),
         )[1]
 
     def score(self, statistics: Arrays, weights: Arrays, now: float) -> float | None:
@@ -199,14 +193,8 @@ class SimulatedTrainer:
             self._alone = self.rows, None if score is None else round(score, 9)
         return self._alone[1]
 
-    def _open(self, job: Train, rows: TaskDataset) -> Trained:
-        facts: dict[str, Any] = {
-            "rows": len(rows.train),
-            "train_rows": len(rows.train),
-            "test_rows": len(rows.test),
-            "metric": self.task.metric,
-            "alone": self.score_local_baseline(),
-        }
+    def _open(self, request: Train, rows: TaskDataset) -> Trained:
+        alone = self.score_local_baseline()
         arrays = rows.initial_arrays()
         local_baseline = {
             name: array for name, array in arrays.items() if name.startswith("alone/")
@@ -214,8 +202,20 @@ class SimulatedTrainer:
         own = self.distort(
             {name: array for name, array in arrays.items() if name not in local_baseline}, None
         )
+        view = None
         if (self.task.uses_ledger or self.snapshots_every_task) and self.task.epsilon is None:
-            facts["view"] = self.take_snapshot(job.task, self.task)
+            view = self.take_snapshot(request.task, self.task)
+        origin = None
         if self.task.has_private_sums:
-            facts["origin"], own = "rows", {**own, "version": np.array(float(len(rows.train)))}
-        return Trained(job.task, job.job, {**own, **local_baseline}, facts)
+            origin = "rows"
+            own = {**own, "version": np.array(float(len(rows.train)))}
+        result = RowsOpened(
+            rows=len(rows.train),
+            train_rows=len(rows.train),
+            test_rows=len(rows.test),
+            metric=self.task.metric,
+            alone=alone,
+            origin=origin,
+            view=view,
+        )
+        return request.answer(result, {**own, **local_baseline})

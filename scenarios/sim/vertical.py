@@ -17,6 +17,8 @@ from msgspec.structs import replace
 from peer.core import events as ev
 from peer.core.node import Node, NodeConfig
 from peer.core.vertical.coordinator import VerticalCoordinator
+from peer.core.vertical.jobs import AdvanceRun
+from peer.core.vertical.message_routing import FinishedRun
 from peer.core.vertical.stored_state import TableSettings, VerticalTask, VerticalTerms
 from peer.core.vertical.task_builder import build_offer, build_task
 from peer.vertical.jobs import VerticalWorker
@@ -159,10 +161,9 @@ class VerticalSimulation:
         if party.is_asleep:
             return
         if isinstance(event, ev.Train):
-            output = party.worker.run_job(
-                event.job, event.task, {**event.settings, "home": party.home}, {}
-            )
-            self._queue.append((party, ev.Trained(event.task, event.job, *output)))
+            assert isinstance(event.job, AdvanceRun)
+            arrays, result = party.worker.run_job(event.job, event.task, str(party.home))
+            self._queue.append((party, event.answer(result, arrays)))
             return
         for action in party.node.handle(event, self.now):
             match action:
@@ -235,7 +236,7 @@ class VerticalSimulation:
         self.run(lambda: not self._queue and not self.lead.task.is_training_due)
         return self.lead.status
 
-    def predict(self, source: str) -> ev.Trained:
+    def predict(self, source: str) -> FinishedRun:
         """Run a joint prediction by all parties for the rows in the label holder's file `source`,
         and return the result.
         """

@@ -4,17 +4,23 @@ locks, restores and replacements.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
 from itertools import combinations
-from typing import Any, Final
+from typing import Final
+
+import msgspec
 
 from peer.core import events as ev
 from peer.core.events import TaskId, Train, Trained
+from peer.core.jobs import JobFailed, LoadRows, RowsOpened
 from peer.core.node import NodeConfig
+from peer.core.release_rule.jobs import CompareRows
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
 from peer.worker.last_reads import LastReads, OpenedRows
+from peer.worker.release_rule.jobs import keep_last_reads
+from peer.worker.requests import ReadSettings
 from protocol.cards.tasks import Task
 from protocol.connection import DEAD_S
 from protocol.membership.identity import MemberCertificate, issue_leaf
@@ -42,34 +48,35 @@ class LogTrainer(MultiTaskTrainer):
         self._results: dict[str, Trained] = {}
         """The result of opening each view, which stands for reading its stored copy again."""
 
-    def run(self, job: Train, now: float) -> Trained:
-        if job.job == "ledger.compare":
-            in_use = [*job.settings["in_use"], *self.last_reads.list_views(job.settings["retired"])]
-            job = replace(job, settings={**job.settings, "in_use": in_use})
-        if job.job != "open":
-            return super().run(job, now)
+    def run(self, request: Train, now: float) -> Trained:
+        if isinstance(request.job, CompareRows):
+            request = replace(request, job=keep_last_reads(request.job, self.last_reads))
+        if not isinstance(request.job, LoadRows):
+            return super().run(request, now)
         try:
             opened = self.last_reads.open(
-                job.task,
+                request.task,
                 {"source": "log.csv"},
                 MIN_ROWS,
-                lambda settings: self._open_log(job, settings, now),
+                lambda settings: self._open_log(request, settings, now),
             )
         except DataError as error:
-            return Trained(job.task, job.job, error=error.sentence)
+            return request.answer(JobFailed(error.sentence))
         if opened.problem is None:
             return opened.data
-        return replace(
-            opened.data, facts={**opened.data.facts, "file_problem": opened.problem.sentence}
+        result = msgspec.structs.replace(
+            _get_rows(opened.data), file_problem=opened.problem.sentence
         )
+        return request.answer(result, opened.data.arrays)
 
-    def _open_log(self, job: Train, settings: Mapping[str, Any], now: float) -> OpenedRows[Trained]:
+    def _open_log(self, job: Train, settings: ReadSettings, now: float) -> OpenedRows[Trained]:
         view = settings.get("view")
         if view is None:
             if self.is_locked:
                 raise DataError("log.csv cannot be read: another program has locked it.")
             result = super().run(job, now)
-            view = result.facts["view"]
+            view = _get_rows(result).view
+            assert view is not None
             self._results[view] = result
         elif (
             view not in self.snapshots.views
@@ -77,7 +84,12 @@ class LogTrainer(MultiTaskTrainer):
         ):
             raise DataError("The kept copy of the rows is missing.")
         result = self._results[view]
-        return OpenedRows(result, result.facts["train_rows"], view)
+        return OpenedRows(result, _get_rows(result).train_rows, view)
+
+
+def _get_rows(event: Trained) -> RowsOpened:
+    assert isinstance(event.result, RowsOpened)
+    return event.result
 
 
 class Logger(Device):

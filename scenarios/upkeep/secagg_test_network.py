@@ -9,10 +9,12 @@ from dataclasses import replace
 from random import Random
 from typing import Any, Final
 
+import msgspec
 import numpy as np
 
 from peer.core import events as ev
 from peer.core.events import TaskId, Train, Trained
+from peer.core.jobs import LoadRows, RowsOpened
 from peer.core.node import NodeConfig
 from peer.core.persisted_records import HoldState
 from peer.core.release_rule.coordinator import REFUSED
@@ -46,12 +48,12 @@ class MultiTaskTrainer(SimulatedTrainer):
         super().__init__(_draft_card(None), rows, rows, 0.0)
         self._find_task, self.snapshots_every_task = find_task, True
 
-    def run(self, job: Train, now: float) -> Trained:
-        self.task = self._find_task(job.task)
-        result = super().run(job, now)
-        if job.job == "open":
-            return replace(result, facts={**result.facts, "origin": "rows"})
-        return result
+    def run(self, request: Train, now: float) -> Trained:
+        self.task = self._find_task(request.task)
+        event = super().run(request, now)
+        if isinstance(request.job, LoadRows) and isinstance(event.result, RowsOpened):
+            return replace(event, result=msgspec.structs.replace(event.result, origin="rows"))
+        return event
 
     def score(self, *_: Any, **__: Any) -> float:
         return 0.0
@@ -70,7 +72,7 @@ class Device(SimulatedHost):
     """True if the device runs the code of an earlier release (see `released_devices.py`)."""
 
     def _train(self, job: Train, boots: int) -> None:
-        if job.job == "open" and self.context.queue.now < self.readable_at:
+        if isinstance(job.job, LoadRows) and self.context.queue.now < self.readable_at:
             self.context.queue.at(self.readable_at, self._train, (job, boots))
         else:
             super()._train(job, boots)

@@ -24,6 +24,7 @@ from peer.core.events import (
     Train,
     Trained,
 )
+from peer.core.jobs import LoadRows, ModelScored, RowsOpened
 from peer.core.node import Node, NodeConfig
 from peer.core.persisted_records import KeepTask, Saved
 from protocol.conformance.fixtures import STATISTICS, Kit
@@ -101,12 +102,10 @@ class NodeHarness:
         assert deadline is None or deadline == deadline
 
     def complete_job(self, job: Train) -> Trained:
-        if job.job != "open":
-            return Trained(job.task, job.job, facts={"now": 0.5})
-        facts = {"rows": 4, "train_rows": 4, "test_rows": 0, "metric": "r2", "alone": 0.5}
-        return Trained(
-            job.task, "open", {n: np.asarray(a) for n, a in kit().statistics().items()}, facts
-        )
+        if not isinstance(job.job, LoadRows):
+            return job.answer(ModelScored(now=0.5))
+        opened = RowsOpened(rows=4, train_rows=4, test_rows=0, metric="r2", alone=0.5)
+        return job.answer(opened, {n: np.asarray(a) for n, a in kit().statistics().items()})
 
     def apply_actions(self, actions: list[Action]) -> list[Train]:
         jobs: list[Train] = []

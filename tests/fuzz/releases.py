@@ -2,9 +2,18 @@
 
 from types import SimpleNamespace
 
-from peer.core.events import ExtensionCommand, Train, Trained
+from peer.core.events import ExtensionCommand, Train
+from peer.core.jobs import JobDone, JobFailed
 from peer.core.persisted_records import Saved
-from peer.core.software_distribution import ReleaseInventory, Releases
+from peer.core.software_distribution import (
+    AcceptRelease,
+    ReadWheelPart,
+    ReleaseInventory,
+    Releases,
+    WheelPartRead,
+    WheelPartWritten,
+    WriteWheelPart,
+)
 from protocol import software_releases as r
 from protocol.membership.keys import key_from_seed, peer_id
 from protocol.signed_envelopes import sign_card
@@ -31,6 +40,13 @@ CARDS = r.ReleaseCards(
 )
 
 
+RESULTS = {
+    AcceptRelease: JobDone(),
+    ReadWheelPart: WheelPartRead(b""),
+    WriteWheelPart: WheelPartWritten(0),
+}
+
+
 def fuzz_releases(data: bytes) -> None:
     """Check that only authentic cards and the listed hashes and sizes reach the disk, and that no
     timer stays overdue.
@@ -54,13 +70,9 @@ def fuzz_releases(data: bytes) -> None:
         except WireError:
             continue
         for job in (action for action in actions if isinstance(action, Train)):
-            check_job(job.job, job.settings)
-            node.on_job_done(
-                Trained(
-                    job.task, job.job, facts=job.settings, error=provider.choose([None, "failed"])
-                ),
-                now,
-            )
+            check_job(job.job)
+            result = provider.choose([RESULTS[type(job.job)], JobFailed("failed")])
+            node.on_job_done(job.answer(result), now)
         assert node.advance(now) in ([], [r.WheelRequest(MISSING, 0)])
         assert node.next_deadline() is None or node.next_deadline() > now
 
@@ -83,12 +95,12 @@ def draw_message(provider):
     return provider.draw_message(Releases.messages)
 
 
-def check_job(name, settings):
-    if name == "releases.accept":
-        assert settings["cards"] == CARDS
+def check_job(job):
+    if isinstance(job, AcceptRelease):
+        assert job.cards == CARDS
         return
-    assert settings["link"] != 2
-    if name == "releases.read":
-        assert settings["digest"] == HELD
+    assert job.link != 2
+    if isinstance(job, ReadWheelPart):
+        assert job.digest == HELD
     else:
-        assert (settings["digest"], settings["offset"], len(settings["data"])) == (MISSING, 0, SIZE)
+        assert (job.part.digest, job.part.offset, len(job.part.data)) == (MISSING, 0, SIZE)

@@ -6,6 +6,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from peer.core import events as ev
+from peer.core.vertical.jobs import PartnerCalled, RunEnded, StartTraining
 from peer.core.vertical.stored_state import TableSettings, VerticalTerms
 from peer.core.vertical.task_builder import TableInspection, build_offer, build_task
 from peer.vertical.jobs import VerticalWorker
@@ -21,11 +22,11 @@ INSPECTION = TableInspection(
 )
 
 
-def run_fake_job(self, job, task, settings, arrays):
+def run_fake_job(self, job, task, home):
     """Make one request as the lead, and answer every request as a partner."""
-    if settings.get("verb") == "train":
-        return {}, {"call": {"party": 1, "step": "open", "batch": 0, "number": 0, "payload": b""}}
-    return {}, {"status": "ok", "payload": b"private"}
+    if isinstance(job.command, StartTraining):
+        return {}, PartnerCalled(party=1, step="open", batch=0, number=0, payload=b"")
+    return {}, RunEnded(payload=b"private")
 
 
 def fuzz_vertical(data: bytes) -> None:

@@ -14,7 +14,8 @@ from typing import Any
 import numpy as np
 
 from peer.core import events as ev
-from peer.core.events import Disconnect, LinkId, Seconds, Send, TaskId, Train, Trained
+from peer.core.events import Disconnect, LinkId, Seconds, Send, TaskId, Train
+from peer.core.jobs import LoadRows, RowsOpened
 from peer.core.node import Node, NodeConfig
 from peer.core.persisted_records import KeepTask, Saved
 from protocol.cards.tasks import Column, Target, Task, Thresholds
@@ -204,16 +205,12 @@ class Peer:
                         sent += data
                     case Disconnect(to):
                         self.is_open[to] = False
-                    case Train(task, "open"):
-                        facts = {
-                            "rows": 4,
-                            "train_rows": 4,
-                            "test_rows": 0,
-                            "metric": "r2",
-                            "alone": 0.5,
-                        }
-                        events.append(Trained(task, "open", self.sums, facts))
-                    case ev.Notify(kind):
+                    case Train(job=LoadRows()):
+                        opened = RowsOpened(
+                            rows=4, train_rows=4, test_rows=0, metric="r2", alone=0.5
+                        )
+                        events.append(action.answer(opened, self.sums))
+                    case ev.Notify(kind=kind):
                         self.notifications.append(kind)
         return sent
 

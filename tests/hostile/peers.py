@@ -37,7 +37,7 @@ class Peer(NodeHarness):
             record for action in actions if isinstance(action, Persist) for record in action.records
         ]
         self.events += [
-            (action.kind, action.facts) for action in actions if isinstance(action, ev.Notify)
+            (action.kind, action.to_json()) for action in actions if isinstance(action, ev.Notify)
         ]
         return super().apply_actions(actions)
 

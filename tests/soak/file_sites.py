@@ -11,11 +11,13 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 
 from peer.core.release_rule.checked_release import check_and_record
+from peer.core.release_rule.jobs import RowsCompared
 from peer.core.release_rule.ledger import DatasetTable
 from peer.core.release_rule.scope_state import ComparisonKey, ScopeState
+from peer.core.studies.jobs import ReadStudyRows, StudyFile
 from peer.worker.dataset_snapshots import get_store
-from peer.worker.release_rule.jobs import run_ledger_job
-from peer.worker.studies import run_job
+from peer.worker.release_rule.jobs import compare_rows
+from peer.worker.studies import run_study_job
 from peer.worker.task_snapshots import open_split
 from protocol.cards.tasks import Task
 from protocol.membership.identity import PeerId
@@ -25,6 +27,7 @@ from protocol.release_rule.statements import Stage, Status
 from protocol.release_rule.waivers import WaiverGraph
 from protocol.studies.study_definition import StudyCard
 
+from ..peer.worker.job_builders import build_comparison
 from .file_analyses import MIN_ROWS, Analysis
 
 MISSING: Final = -1000.0
@@ -102,20 +105,19 @@ class FileSite:
         state = self.states[scope]
         state.view = self._open(analysis)
         self._snapshots[self._store.views[state.view].snapshot] = self._files[self.path]
-        job: dict[str, Any] = {
-            "view": state.view,
-            "scopes": list(self.dataset.record.scopes),
-            "min_rows": MIN_ROWS,
-            "in_use": [],
-            "idle": {},
-            "retired": [],
-            "releases": [release.describe(self.peer) for release in self.dataset.releases],
-            "is_per_site": self.dataset.wants_local_rule,
-        }
-        facts = run_ledger_job(self._store, "ledger.compare", job)
-        state.comparison = Comparison.from_facts(facts)
+        releases = [release.describe(self.peer) for release in self.dataset.releases]
+        job = build_comparison(
+            state.view,
+            list(self.dataset.record.scopes),
+            releases,
+            min_rows=MIN_ROWS,
+            is_per_site=self.dataset.wants_local_rule,
+        )
+        result = compare_rows(self._store, job)
+        is_compared = isinstance(result, RowsCompared)
+        state.comparison = result.comparison if is_compared else Comparison()
         state.compared = ComparisonKey(state.view, self.dataset.revision)
-        if facts.get("must_reload"):
+        if is_compared and result.must_reload:
             return self.compare(analysis)
         return state
 
@@ -146,10 +148,8 @@ class FileSite:
         if isinstance(analysis.card, Task):
             settings["plans"] = str(self._folder / f"splits-{self.number}.json")
             return open_split(self._store, scope, analysis.card, settings)[1]
-        settings["home"] = str(self._home)
-        settings["card"] = analysis.card.encode()
-        _, facts = run_job("studies.read", scope, settings, {})
-        return str(facts["view"])
+        job = ReadStudyRows(analysis.card.encode(), StudyFile(self.path, settings["map"]))
+        return run_study_job(job, scope, {}, str(self._home))[1].view
 
     def _note_approval(
         self, file: list[Row], summed: Summed, permit: Permit, comparison: Comparison

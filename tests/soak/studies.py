@@ -5,7 +5,8 @@ tasks.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
+from functools import partial
 from random import Random
 from typing import Any, Final
 
@@ -15,13 +16,17 @@ from peer.analytics.queries.query_builder import build_card, build_discovery, bu
 from peer.analytics.queries.query_results import Answer
 from peer.analytics.queries.request_schemas import QuestionRequest, StudyOptions
 from peer.core.events import ExtensionCommand, TaskId, Train, Trained
+from peer.core.jobs import JobDone
 from peer.core.studies.coordinator import Studies
+from peer.core.studies.jobs import AnswerQuestion, DeleteStudyRows, ReadStudyRows, StudyViewTaken
 from peer.core.studies.member import Member
 from peer.core.studies.stored_state import Enrolment
 from peer.expressions.local_table import Frame
 from peer.learning.encoded_dataset import Rows
-from peer.learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns, JobOutput
+from peer.learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns
 from peer.learning.secagg.row_fingerprints import fingerprint_rows
+from peer.worker.algorithm_steps import advance_algorithm
+from peer.worker.requests import JobOutput
 from peer.worker.studies import run_question
 from protocol.exchange import Epoch
 from protocol.membership.identity import PeerId
@@ -123,44 +128,34 @@ class SimulatedStudy:
         def run(job: Train, now: float) -> Trained:
             if job.task != self.id:
                 return run_other(job, now)
-            if job.job == "studies.step":
-                return Trained(
-                    job.task,
-                    job.job,
-                    *runs.advance(
-                        job.settings, job.arrays, lambda: self._begin(device, job.settings)
-                    ),
-                )
-            if job.job == "studies.read":
+            if isinstance(job.job, AnswerQuestion):
+                begin = partial(self._begin, device, job.job)
+                arrays, result = advance_algorithm(runs, job.job, job.arrays, begin)
+                return job.answer(result, arrays)
+            if isinstance(job.job, ReadStudyRows):
                 self.copies[device.number, "rows"] = device.rows
-                return Trained(
-                    job.task,
-                    job.job,
-                    facts={}
-                    if self.card.epsilon
-                    else {"view": trainer.take_snapshot(self.id, trainer.task)},
-                )
-            return (
-                Trained(job.task, job.job)
-                if job.job == "studies.delete"
-                else SimulatedTrainer.run(trainer, job, now)
-            )
+                if self.card.epsilon:
+                    return job.answer(JobDone())
+                return job.answer(StudyViewTaken(trainer.take_snapshot(self.id, trainer.task)))
+            if isinstance(job.job, DeleteStudyRows):
+                return job.answer(JobDone())
+            return SimulatedTrainer.run(trainer, job, now)
 
         trainer.run = run  # type: ignore[method-assign]
 
-    def _begin(self, device: Device, settings: Mapping[str, Any]) -> Algorithm[JobOutput]:
+    def _begin(self, device: Device, job: AnswerQuestion) -> Algorithm[JobOutput]:
         frame = Frame.without_rows(self.card.columns)
-        if "view" in settings:
-            self.copies[device.number, settings["copy"]] = device.trainer.get_rows(settings["view"])
-        if "copy" in settings:
-            rows = self.copies[device.number, settings["copy"]]
+        if job.view is not None:
+            self.copies[device.number, job.copy] = device.trainer.get_rows(job.view)
+        if job.copy is not None:
+            rows = self.copies[device.number, job.copy]
             frame = Frame({}, dict(zip(COLUMNS, [*rows.X.T, rows.y], strict=True)))
-            self._observe(device, rows, settings)
-        return run_question(self.card, frame, settings, self._random.randbytes)
+            self._observe(device, rows, job)
+        return run_question(self.card, frame, job, self._random.randbytes)
 
-    def _observe(self, device: Device, rows: Rows, settings: Mapping[str, Any]) -> None:
+    def _observe(self, device: Device, rows: Rows, job: AnswerQuestion) -> None:
         member, exposure = self.get_member(device), self.world.exposure
-        if self.card.epsilon or member.session is None or member.session.id != settings["session"]:
+        if self.card.epsilon or member.session is None or member.session.id != job.session:
             return
         members = {
             other.number
@@ -172,5 +167,5 @@ class SimulatedStudy:
             ObservedSession(members),
         )
         marks = session.inputs[device.number] = Counter(fingerprint_rows(rows).tolist())
-        if "view" in settings and member.permit is not None:
+        if job.view is not None and member.permit is not None:
             exposure.record_permit(device, member.permit, marks)

@@ -20,15 +20,16 @@ def check_own_tree_limits(out: CommandOutput, task: Task) -> None:
     from protocol.cards.tree_settings import resolve_tree_settings
 
     from ...home.config import Home, load_config
-    from ...learning.trees.privacy_limits import find_exceeded_limits, format_options
+    from ...learning.trees.privacy_limits import TreeLimits, find_exceeded_limits, format_options
     from ...local_api.api_client import ControlError, Exit
 
     if not KINDS[task.model].is_boosted or task.epsilon is not None:
         return
     peer = load_config(Home(out.home)).peer
-    exceeded = find_exceeded_limits(
-        resolve_tree_settings(task), peer.tree_min_leaf, peer.tree_max_bins, peer.tree_max_depth
+    limits = TreeLimits(
+        min_leaf=peer.tree_min_leaf, max_bins=peer.tree_max_bins, max_depth=peer.tree_max_depth
     )
+    exceeded = find_exceeded_limits(resolve_tree_settings(task), limits)
     if exceeded:
         remedy = out.settings.extend_command(*format_options(exceeded).split())
         raise ControlError(

@@ -31,6 +31,7 @@ from protocol.wire import WireError
 from ...learning.custom_models.weight_updates import Update
 from ...status.waits import Wait, WaitCause
 from ..events import Action, Persist, Seconds
+from ..notifications import StepCompleted, StepRefused
 from ..overlay.connection_table import Link
 from .aggregation import Aggregation
 from .checkpoints import Checkpoint, StoreStep
@@ -228,7 +229,7 @@ class AppProtocol(SynchronousProtocol):
         else:
             return
         if conflict is not None and self.conflict is None:
-            self._writes.append(self._notify("step.refused", reason=conflict))
+            self._writes.append(StepRefused(self.task.name, reason=conflict))
         self.conflict = conflict
 
     def _find_request_conflict(self) -> str | None:
@@ -365,7 +366,7 @@ class AppProtocol(SynchronousProtocol):
         )
         self._writes.append(Persist((StoreStep(self.run.task_id, record.number, pieces),)))
         self._writes.append(
-            self._notify("step.completed", step=record.number, devices=len(record.members))
+            StepCompleted(self.task.name, step=record.number, devices=len(record.members))
         )
 
     def _restart_log(self) -> None:

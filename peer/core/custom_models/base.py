@@ -13,7 +13,7 @@ import math
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any, ClassVar, Final, Literal
+from typing import ClassVar, Final, Literal
 
 from protocol.custom_models.app_steps import StepRequest
 from protocol.custom_models.gossip_messages import PayloadRequest
@@ -33,7 +33,8 @@ from ...consent.grants import Grant
 from ...learning.custom_models.weight_updates import Layout, Update, Weights
 from ...status.waits import Progress as WaitProgress
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
-from ..events import Action, Notify, Persist, Seconds
+from ..events import Action, Persist, Seconds
+from ..notifications import RoundCompleted, RoundsFinished, RoundStarted
 from ..overlay.connection_table import Link
 from ..persisted_records import StoreValue
 from .checkpoints import Checkpoint, StoreCheckpoint
@@ -403,7 +404,7 @@ class RoundProtocol(ABC):
             self._waiting_for = Wait(WaitCause.GRANT_INTERVAL, deadline=self.channel.next_update_at)
         elif self._take_slot(now):
             self.script, self._turn_started_at = "training", now
-            return [self._notify("round.started", round=self._round + 1)]
+            return [RoundStarted(self.task.name, round=self._round + 1)]
         return []
 
     def _take_slot(self, now: Seconds) -> bool:
@@ -545,7 +546,7 @@ class RoundProtocol(ABC):
         latest = StoreCheckpoint(self.run.task_id, "latest", stored, private_rows)
         write = Persist((latest, *self._list_private_values()))
         if self._is_finished:
-            return [write, self._notify("run.finished", round=self._round)]
+            return [write, RoundsFinished(self.task.name, round=self._round)]
         return [write]
 
     def save_if_best(self, progress: Progress) -> list[Action]:
@@ -572,14 +573,4 @@ class RoundProtocol(ABC):
             self._missed.pop(peer, None)
         self._set_checkpoint(checkpoint)
         summary = checkpoint.progress.history[-1]
-        return [
-            self._notify(
-                "round.completed",
-                round=summary.round,
-                devices=summary.devices,
-                metrics=summary.metrics,
-            )
-        ]
-
-    def _notify(self, kind: str, **facts: Any) -> Notify:
-        return Notify(kind, {"task": self.task.name, **facts})
+        return [RoundCompleted(self.task.name, summary.round, summary.devices, summary.metrics)]

@@ -11,11 +11,12 @@ from collections.abc import Callable
 from typing import Final
 
 from protocol.custom_models.app_steps import StepRequest
-from protocol.custom_models.messages import CUSTOM, MAX_STEP_BYTES, ModelRefusal
+from protocol.custom_models.messages import MAX_STEP_BYTES, ModelRefusal
 from protocol.membership.identity import PeerId
 from protocol.tensors import MAX_CHUNK_BYTES
 
 from ..events import Action, Seconds, Train, Trained
+from ..jobs import ReadAppStep
 from ..overlay.connection_table import Link
 from .model_transfers import RETRY_S, STALLED_RETRY_S, Transfer, Transfers
 from .peer_messaging import Channel
@@ -115,8 +116,7 @@ class StepTransfers(Transfers):
         ):
             return self._refuse(link, request)
         self._reading[peer] = (link, request)
-        settings = {"step": request.step, "offset": request.offset, "size": WINDOW_BYTES}
-        return [Train(self._run.task_id, f"{CUSTOM}.read-step", settings=settings)]
+        return [Train(self._run.task_id, ReadAppStep(request.step, request.offset, WINDOW_BYTES))]
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
         """Send the window that the worker has read. Jobs finish in order, so it belongs to the

@@ -22,6 +22,7 @@ from ...learning.custom_models.optimizers import apply_outer_step
 from ...learning.custom_models.weight_updates import Weights
 from ...status.waits import Wait, WaitCause
 from ..events import Action, Seconds
+from ..notifications import RoundAborted, RoundMissed
 from .aggregation import Aggregation
 from .base import RoundProtocol
 from .checkpoints import Checkpoint
@@ -106,7 +107,7 @@ class SynchronousProtocol(RoundProtocol):
             self.run.notice = (
                 "a round closed without this device; if that recurs, train fewer steps per round"
             )
-            actions.append(self._notify("round.missed"))
+            actions.append(RoundMissed(self.task.name))
         if sources:
             return actions + (
                 self._catch_up(self.random.choice(sources), now) if self._take_slot(now) else []
@@ -357,7 +358,7 @@ class SynchronousProtocol(RoundProtocol):
         )
         return [
             *self._cancel_round(now),
-            self._notify("round.aborted", round=self._round + 1, reason=reason),
+            RoundAborted(self.task.name, round=self._round + 1, reason=reason),
         ]
 
     def _apply_result(self, attempt: Aggregation, now: Seconds) -> list[Action]:

@@ -22,7 +22,9 @@ from protocol.messages import Message
 from protocol.secagg.fixed_cohort_sessions import SumInput
 
 from ...text.user_messages import UserMessage
-from ..events import Action, ExtensionCommand, Notify, Persist, Seconds, TaskId, Trained
+from ..events import Action, ExtensionCommand, Persist, Seconds, TaskId, Trained
+from ..jobs import ReadAppStep
+from ..notifications import CommandRejected, TaskAccepted
 from ..overlay.connection_table import Link
 from ..persisted_records import KeepTask, Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
@@ -39,6 +41,7 @@ class CustomModels(Extension):
     """
 
     name = CUSTOM
+    jobs = (ReadAppStep,)
     messages = (
         RunStatus,
         RunWithdrawal,
@@ -151,7 +154,7 @@ class CustomModels(Extension):
                 f"{problem} with `chinwag leave TASK --erase`",
                 f"{problem} with “Stop” under Sharing",
             )
-            return [Notify("command.refused", {"reason": reason})]
+            return [CommandRejected(reason)]
         run.decision, run.cluster = "accepted", cluster
         stored_cluster = StoreValue(
             CUSTOM, f"cluster/{run.task_id.hex()}", cluster.encode() or None
@@ -161,7 +164,7 @@ class CustomModels(Extension):
             self.context.gate.allow(run, None, now),
             stored_cluster,
         )
-        return [Persist(records), Notify("task.accepted", {"task": run.task.name})]
+        return [Persist(records), TaskAccepted(run.task.name)]
 
     def advance(self, now: Seconds) -> list[Action]:
         if self.runs:

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections import deque
 from enum import Enum, auto
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from protocol.membership.peer_records import PeerRecord
 
@@ -59,6 +59,15 @@ class CloneVerdict(Enum):
     """The record is a new one signed by a clone."""
     KNOWN = auto()
     """The record is from a clone but is not new, so the clone may be gone."""
+
+
+class CloneStatus(TypedDict):
+    """Another device that uses this peer's key, as the status reports it."""
+
+    name: str
+    addresses: list[str]
+    is_silent: bool
+    at: float
 
 
 class CloneDetector:
@@ -123,7 +132,7 @@ class CloneDetector:
         """
         return now < self._silent_until
 
-    def status(self, now: float) -> dict[str, Any] | None:
+    def status(self, now: float) -> CloneStatus | None:
         """Return the name and addresses of another device recently seen using this peer's key, or
         None if there is none.
         """

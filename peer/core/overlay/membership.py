@@ -45,7 +45,17 @@ from protocol.messages import CertificateChain, Join, Joined, Renewed
 from protocol.signed_envelopes import card_id
 from protocol.wire import decode
 
-from ..events import Action, Address, AllowJoins, Notify, Persist, Seconds
+from ..events import Action, Address, AllowJoins, Persist, Seconds
+from ..notifications import (
+    CommandRejected,
+    GuestWelcomed,
+    IdentityPromoted,
+    IdentityRenewed,
+    InvitesClosed,
+    MemberJoined,
+    MemberRecovered,
+    PeerRevoked,
+)
 from ..persisted_records import (
     FORMER_LEAVES,
     FORMER_REVOCATIONS,
@@ -269,7 +279,7 @@ class Membership:
             del self.guests[peer]
         return [
             Persist((KeepRevocation(card), *map(ForgetGuest, revoked))),
-            Notify("peer.revoked", {"card": card_id(card).hex()}),
+            PeerRevoked(card_id(card).hex()),
         ]
 
     def sign_revocations(
@@ -351,7 +361,7 @@ class Membership:
         members of a former network.
         """
         if self.is_self_revoked:
-            return [Notify("command.refused", {"reason": SELF_REVOKED})]
+            return [CommandRejected(SELF_REVOKED)]
         self.invites_closed_at = None
         prefix = get_token_prefix(is_compared=is_compared, is_recovery=devices is None)
         records = self.invites.add(
@@ -391,7 +401,7 @@ class Membership:
         actions = self.withdraw_invites(self.invites.list_inherited(), now)
         if actions:
             self.invites_closed_at = now
-            actions.append(Notify("invites.closed", {}))
+            actions.append(InvitesClosed())
         return actions
 
     def admit(self, join: Join, now: Seconds) -> tuple[Joined, list[Action]]:
@@ -424,15 +434,11 @@ class Membership:
         if guest_invite is not None:
             self.guests[certificate.peer] = KeepGuest(certificate.peer, join.name, now)
             records.append(self.guests[certificate.peer])
-        facts = {
-            "peer": certificate.peer.hex(),
-            "name": join.name,
-            "is_guest": guest_invite is not None,
-        }
+        notice = MemberJoined(certificate.peer.hex(), join.name, is_guest=guest_invite is not None)
         return joined, [
             Persist(tuple(records)),
             self.make_join_window(),
-            Notify("member.joined", facts),
+            notice,
         ]
 
     def _readmit(self, join: Join, now: Seconds) -> tuple[Joined, list[Action]]:
@@ -467,7 +473,7 @@ class Membership:
         answer = replace(joined, former=list_chains(self.identity.former_memberships))
         return answer, [
             Persist(records),
-            Notify("member.recovered", {"peer": peer.hex(), "name": join.name}),
+            MemberRecovered(peer.hex(), join.name),
         ]
 
     def confirm_member(self, peer: PeerId) -> list[Action]:
@@ -477,7 +483,7 @@ class Membership:
         guest = self.guests.pop(peer)
         return [
             Persist((ForgetGuest(peer),)),
-            Notify("guest.welcome", {"peer": peer.hex(), "name": guest.name}),
+            GuestWelcomed(peer.hex(), guest.name),
         ]
 
     # Renewal
@@ -581,7 +587,7 @@ class Membership:
         self.identity = replace(self.identity, leaf=leaf, inviter=inviter)
         self.is_self_revoked = self._check_self_revoked()
         until = self.identity.certificate.not_after
-        return [Persist((KeepLeaf(leaf, inviter),)), Notify("identity.renewed", {"until": until})]
+        return [Persist((KeepLeaf(leaf, inviter),)), IdentityRenewed(until)]
 
     # The right to invite
 
@@ -597,7 +603,7 @@ class Membership:
         self.identity = replace(self.identity, authority_key=key, authority=authority)
         return [
             Persist((KeepAuthority(key, authority),)),
-            Notify("identity.promoted", {}),
+            IdentityPromoted(),
             *self.renew_self(now),
         ]
 

@@ -34,7 +34,8 @@ from protocol.membership.membership_rules import Claim
 from protocol.messages import Message
 from protocol.signed_envelopes import card_id
 
-from ..events import Action, ExtensionCommand, LinkId, Notify, Seconds
+from ..events import Action, ExtensionCommand, LinkId, Seconds
+from ..notifications import CommandRejected, RevocationDismissed, RevocationPending
 from ..owner_commands import OwnerCommands
 from ..persisted_records import Saved
 from ..protocol_extension import Extension, NodeContext
@@ -100,7 +101,7 @@ class MembershipCommands(Extension):
             actions += self._membership.settle(self._membership.register.list_cards_against(peer))
         if not actions:
             return _refuse(f"no revocation of {name} waits for your decision")
-        return [*actions, Notify("revocation.dismissed", {"peer": peer.hex(), "name": name})]
+        return [*actions, RevocationDismissed(peer.hex(), name)]
 
     def _renew(self, link: Link, now: Seconds) -> list[Action]:
         assert link.certificate is not None
@@ -228,11 +229,7 @@ class MembershipCommands(Extension):
                 actions += self._commands.revoke(peer, now)
         pending = self._membership.list_pending()
         for peer in sorted(pending.keys() - self._pending.keys()):
-            actions.append(
-                Notify(
-                    "revocation.pending", {"peer": peer.hex(), "name": self.context.view.name(peer)}
-                )
-            )
+            actions.append(RevocationPending(peer.hex(), self.context.view.name(peer)))
         self._pending = pending
         return actions + self._answer_reports()
 
@@ -323,4 +320,4 @@ class MembershipCommands(Extension):
 
 
 def _refuse(reason: str) -> list[Action]:
-    return [Notify("command.refused", {"reason": reason})]
+    return [CommandRejected(reason)]

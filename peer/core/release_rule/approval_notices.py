@@ -7,7 +7,8 @@ from dataclasses import replace
 from protocol.release_rule.plans import Cause
 from protocol.release_rule.statements import Request, Status
 
-from ..events import Action, Notify
+from ..events import Action
+from ..notifications import ApprovalRequested
 from .blocking_reasons import LedgerReporter
 from .ledger_state import LedgerState
 from .owner_approvals import ApprovalKind, PendingApproval, find_pending_approval, list_requests
@@ -52,12 +53,8 @@ class ApprovalNotices:
                     correcting.add(state.dataset.id)
             if pending.kind is not None and self._mark_announced(scope, pending):
                 exposes = self._reporter.describe_exposure(pending)
-                facts = {
-                    "task": self._reporter.get_name(scope),
-                    "kind": pending.kind.value,
-                    "exposes": exposes,
-                }
-                notices.append(Notify("approval.requested", facts))
+                name = self._reporter.get_name(scope)
+                notices.append(ApprovalRequested(name, pending.kind.value, exposes))
         self._asked_to_correct &= correcting
         return notices
 

@@ -17,7 +17,6 @@ from protocol.membership.identity import PeerId
 from protocol.release_rule.absence_planner import plan_aggregate, plan_without
 from protocol.release_rule.check import ReleaseRefused, may_omit
 from protocol.release_rule.comparison import Comparison
-from protocol.release_rule.log_progress import LogProgress
 from protocol.release_rule.plans import ACTIVE, Cause, Decision, Permit, Terms
 from protocol.release_rule.policies import PER_SITE
 from protocol.release_rule.statements import Account, Offer, Statement, Status, Version, get_scope
@@ -26,7 +25,9 @@ from protocol.secagg.session_state import Holdouts
 from ...consent.audit_log import AuditEntry
 from ...status.waits import Wait
 from ..egress import Consent
-from ..events import Action, ExtensionCommand, Notify, Persist, Seconds, TaskId, Train, Trained
+from ..events import Action, ExtensionCommand, Persist, Seconds, TaskId, Train, Trained
+from ..jobs import JobFailed, LoadRows
+from ..notifications import ApprovalGiven, CommandRejected, IdentityRestored
 from ..persisted_records import Saved
 from ..protocol_extension import NodeContext
 from . import accounts
@@ -34,6 +35,7 @@ from .approval_notices import ApprovalNotices
 from .blocking_reasons import LedgerReporter
 from .checked_release import check_and_record
 from .interrupted_versions import InterruptedVersions
+from .jobs import CompareRows, DeleteCopies, LoadLegacyRows, RelatedScopes, RowsCompared
 from .ledger import DatasetLedger
 from .ledger_state import LedgerState
 from .owner_approvals import ApprovalKind, PendingApproval, find_pending_approval
@@ -76,6 +78,8 @@ class LedgerCoordinator(LedgerState):
     A `scope` is the id of a task or study, and a `view` identifies the rows that it reads from one
     snapshot of the data.
     """
+
+    jobs = (CompareRows, DeleteCopies, LoadLegacyRows)
 
     def __init__(self, context: NodeContext, saved: Saved) -> None:
         super().__init__(context, saved)
@@ -241,11 +245,7 @@ class LedgerCoordinator(LedgerState):
         scope = self.find_requester(scope)
         pending = self.find_approval(scope)
         if pending is None or pending.kind is None:
-            return [
-                Notify(
-                    "command.refused", {"reason": "nothing is waiting for this device's approval"}
-                )
-            ]
+            return [CommandRejected("nothing is waiting for this device's approval")]
         # The audit log holds the hash of the statement that announces the approval.
         subject = b"o" + scope
         if pending.is_correction:
@@ -303,7 +303,7 @@ class LedgerCoordinator(LedgerState):
         for state in self.list_scopes(dataset):
             state.has_current_copy = False
         self.is_dirty = True
-        return [Train(TaskId(scope), "ledger.delete", {}, {"scopes": list(dataset.record.scopes)})]
+        return [Train(TaskId(scope), DeleteCopies(list(dataset.record.scopes)))]
 
     def _log_approval(self, scope: bytes, kind: str, subject: bytes, now: Seconds) -> list[Action]:
         actions = self._refresh(now)
@@ -313,7 +313,7 @@ class LedgerCoordinator(LedgerState):
             now, scope, name, f"{kind} approval", None, "", len(card), hashlib.sha256(card).digest()
         )
         self.context.gate.log_disclosure(entry)
-        return [*actions, Notify("approval.given", {"task": name, "kind": kind})]
+        return [*actions, ApprovalGiven(name, kind)]
 
     # Extension handlers
 
@@ -330,13 +330,13 @@ class LedgerCoordinator(LedgerState):
             self.is_dirty |= self.declare(Offer(offer.scope, Status.LEFT, 0, ()))
         if not recover_releases(self.datasets, statement):
             return []
-        return [*self._refresh(now), Notify("identity.restored", {})]
+        return [*self._refresh(now), IdentityRestored()]
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
-        if result.job == "ledger.open":
+        if isinstance(result.job, LoadLegacyRows):
             self.is_dirty = True
             return self._migration.import_history(result)
-        if result.job == "ledger.compare":
+        if isinstance(result.job, CompareRows):
             self.is_dirty = True
             return self._store_comparison(self.scopes[result.task], result, now)
         return []
@@ -567,16 +567,14 @@ class LedgerCoordinator(LedgerState):
                 and state.comparing is None
             ):
                 state.comparing = ComparisonKey(state.view, state.dataset.revision)
-                jobs.append(
-                    Train(TaskId(scope), "ledger.compare", {}, self._describe_comparison(state))
-                )
+                jobs.append(Train(TaskId(scope), self._build_comparison(state, state.view)))
         return jobs
 
-    def _describe_comparison(self, state: ScopeState) -> dict[str, Any]:
-        """Return the settings of a comparison job. It also deletes unused copies, so it must know
+    def _build_comparison(self, state: ScopeState, view: str) -> CompareRows:
+        """Return the job that compares a view. It also deletes unused copies, so it must know
         the views of all scopes.
         """
-        in_use = []
+        in_use: list[str | None] = []
         idle = {}
         for scope, other in self.scopes.items():
             in_use += [
@@ -588,41 +586,43 @@ class LedgerCoordinator(LedgerState):
                 in_use.append(other.view)
             elif other.status in (Status.LEFT, Status.FROZEN) and other.compared is not None:
                 idle[scope] = other.compared.view
-        return {
-            "view": state.view,
-            "min_rows": state.terms.min_rows,
-            "scopes": list(state.dataset.record.scopes),
-            "releases": [release.describe(self.context.me) for release in state.dataset.releases],
-            "in_use": in_use,
-            "idle": idle,
-            "retired": [
-                scope for scope, other in self.scopes.items() if other.status == Status.LEFT
-            ],
-            "is_per_site": state.dataset.wants_local_rule,
-        }
+        return CompareRows(
+            view=view,
+            min_rows=state.terms.min_rows,
+            is_per_site=state.dataset.wants_local_rule,
+            scopes=list(state.dataset.record.scopes),
+            releases=[release.describe(self.context.me) for release in state.dataset.releases],
+            in_use=in_use,
+            idle=idle,
+            retired=[scope for scope, other in self.scopes.items() if other.status == Status.LEFT],
+        )
 
-    def _store_comparison(self, state: ScopeState, result: Trained, now: Seconds) -> list[Action]:
-        facts = result.facts
-        if facts.get("related"):
+    def _store_comparison(self, state: ScopeState, event: Trained, now: Seconds) -> list[Action]:
+        result = event.result
+        if isinstance(result, RelatedScopes):
             # Other scopes read the same rows. The comparison is repeated against the merged ledger.
-            self.datasets.merge([*facts["related"], result.task])
+            self.datasets.merge([*result.scopes, event.task])
         else:
-            state.comparison = Comparison.from_facts(facts)
-            state.progress = LogProgress(*facts["progress"]) if facts.get("progress") else None
+            state.error = event.error
+            state.advice = result.next if isinstance(result, JobFailed) else None
+            if not isinstance(result, RowsCompared):
+                # A failed job gives a comparison that permits nothing.
+                has_copy = state.dataset.record.has_copy
+                result = RowsCompared(
+                    comparison=Comparison(), has_copy=has_copy, has_current_copy=False
+                )
+            state.comparison = result.comparison
+            state.progress = result.progress
             state.compared = state.comparing
-            state.error = result.error
-            state.advice = facts.get("next")
-            state.has_current_copy = bool(facts.get("has_current_copy"))
-            state.dataset.record.has_copy = bool(
-                facts.get("has_copy", state.dataset.record.has_copy)
-            )
-            self.datasets.forget_releases(state.dataset, facts.get("forgettable", ()))
+            state.has_current_copy = result.has_current_copy
+            state.dataset.record.has_copy = result.has_copy
+            self.datasets.forget_releases(state.dataset, result.forgettable)
         state.comparing = None
-        state.retry_at = now + RETRY_S if result.error else math.inf
-        if not facts.get("must_reload"):
+        state.retry_at = now + RETRY_S if event.error else math.inf
+        if not isinstance(result, RowsCompared) or not result.must_reload:
             return []
         state.compared = None
         # The rows are about to change, so no job is requested.
         state.comparing = ComparisonKey(state.view, state.dataset.revision)
         state.is_reloading = True
-        return [Train(result.task, "open")]
+        return [Train(event.task, LoadRows())]

@@ -62,7 +62,7 @@ def find_legacy_wait(
         return None
 
     n_lacking, silent = shortfall
-    n_rows = participation.facts.get("train_rows", 0)
+    n_rows = participation.n_train_rows
     if silent:
         names = _name(context, silent)
         return _await_offline(context, silent) or Wait(

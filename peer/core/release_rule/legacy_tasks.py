@@ -23,10 +23,12 @@ from protocol.secagg.masking import hash_arrays
 from protocol.secagg.session import CohortReady
 
 from ..events import Action, Persist, TaskId, Train, Trained
+from ..jobs import RowsOpened
 from ..persisted_records import Saved, StoreValue
 from ..secagg.contribution_history import NEITHER
 from ..secagg.statistics import SecureStatistics
 from ..tasks.participation import Participation
+from .jobs import LoadLegacyRows
 
 if TYPE_CHECKING:
     from .coordinator import LedgerCoordinator
@@ -76,7 +78,7 @@ class LegacyTasks:
         task = participation.task
         history = part.contributions
         leading = self._find_leading_task(participation, part)
-        view = participation.facts.get("view")
+        view = participation.view
         if view:
             terms = Terms(
                 participation.task_id,
@@ -173,7 +175,7 @@ class LegacyTasks:
                 )
             )
         ]
-        if view := participation.facts.get("view"):
+        if view := participation.view:
             version = Version(
                 task, 0, participation.task.quorum, cohort.members, b"", cohort.digest(task)
             )
@@ -205,7 +207,7 @@ class LegacyTasks:
         """Return the given task and all other secure tasks in the 0.2.0 format that read any of the
         same columns of the same file.
         """
-        origin = participation.facts.get("origin")
+        origin = participation.origin
         overlapping = [(participation.task_id, part)]
         for other in self._tasks.values():
             if (
@@ -216,7 +218,7 @@ class LegacyTasks:
                 continue
             if (
                 origin is not None
-                and other.facts.get("origin") == origin
+                and other.origin == origin
                 and part.reads & other.statistics.reads
             ):
                 overlapping.append((other.task_id, other.statistics))
@@ -258,7 +260,7 @@ class LegacyTasks:
         if self._is_migration_started:
             return []
         self._is_migration_started = True
-        return [Train(task, "ledger.open") for task in self._unmigrated]
+        return [Train(task, LoadLegacyRows()) for task in self._unmigrated]
 
     def import_history(self, opened: Trained) -> list[Action]:
         """Add a task's contributions under Chinwag 0.2.0 to its dataset's aggregation history.
@@ -268,7 +270,7 @@ class LegacyTasks:
         """
         task = opened.task
         entries = self._unmigrated.pop(task)
-        view = opened.facts.get("view")
+        view = opened.result.view if isinstance(opened.result, RowsOpened) else None
         if not view:
             return []
         context = self._ledger.context

@@ -116,7 +116,7 @@ class LedgerTasks:
         state = self._ledger.update(
             terms,
             status,
-            participation.facts.get("view"),
+            participation.view,
             self._ledger.context.gate.get_consent(participation),
         )
         if (
@@ -285,16 +285,14 @@ class LedgerTasks:
         """Return a privacy warning if a task without secure aggregation reads the same data file as
         this task, or else None.
         """
-        origin = participation.facts.get("origin") if participation.decision == "accepted" else None
+        origin = participation.origin if participation.decision == "accepted" else None
         accepted = (
             other
             for other in self._tasks.values()
             if other.decision == "accepted" and not other.task.has_private_sums
         )
         names = sorted(
-            other.task.name
-            for other in accepted
-            if origin is not None and other.facts.get("origin") == origin
+            other.task.name for other in accepted if origin is not None and other.origin == origin
         )
         dataset = self._ledger.datasets.by_scope.get(participation.task_id)
         if (
@@ -323,8 +321,8 @@ def get_scope_status(participation: Participation, now: Seconds) -> Status:
         return Status.LEFT
     if participation.denial is not None or participation.problem:
         return Status.PAUSED
-    if participation.facts and not participation.has_rows:
+    if participation.opened is not None and not participation.has_rows:
         return Status.LEFT
-    if participation.facts and participation.statistics.is_taking_part:
+    if participation.opened is not None and participation.statistics.is_taking_part:
         return Status.READY
     return Status.LOADING

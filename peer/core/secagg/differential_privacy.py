@@ -33,7 +33,8 @@ class NoisyTasks:
         """Return the wait of a differentially private task that lacks budget or has failed, or else
         None.
         """
-        task, dataset = participation.task, participation.facts.get("origin")
+        task = participation.task
+        dataset = participation.origin
         if task.epsilon is None or dataset is None or participation.decision != "accepted":
             return None
 
@@ -58,7 +59,10 @@ class NoisyTasks:
 
         Return a failure and no charge if the budget does not cover the step.
         """
-        task, facts = participation.task, participation.facts
+        task = participation.task
+        opened = participation.opened
+        assert opened is not None
+        assert opened.origin is not None
         remaining = max(self._get_remaining(participation), 0.0)
         if step.rho is None and run.has_total:
             # Only the first sum, which compares the members' spending, is independent of the rows.
@@ -69,15 +73,15 @@ class NoisyTasks:
             if step.rho is None:
                 # Without a reservation, a study could exhaust the cap halfway through training and
                 # waste what the task has spent.
-                self._budgets.reserve(facts["origin"], participation.task_id, remaining)
+                self._budgets.reserve(opened.origin, participation.task_id, remaining)
                 return step, ()
             mechanism = GaussianMechanism(step.rho, len(run.cohort.members), task.colluders)
             charge = self._budgets.charge(
-                facts["origin"],
+                opened.origin,
                 participation.task_id,
                 task.name,
                 step.rho,
-                facts.get("origin_label", ""),
+                opened.origin_label or "",
             )
         except (BudgetExceeded, ValueError) as error:
             return Failed(str(error)), ()

@@ -36,7 +36,8 @@ from ...learning.local_statistics import StateRefused
 from ...learning.secagg.multi_step_algorithm import Step, StepFailed
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ..egress import EgressGate
-from ..events import Action, LinkId, Notify, Persist, Seconds, Send, TaskId, Trained, merge_persists
+from ..events import Action, LinkId, Persist, Seconds, Send, TaskId, Trained, merge_persists
+from ..notifications import SumAborted, SumAdded, SumEntered, TaskChanged
 from ..overlay.connection_table import Link, Links
 from ..overlay.partial_view import View
 from ..persisted_records import Saved
@@ -320,7 +321,7 @@ class SecAggCoordinator:
         if participation.decision != "accepted" or not _lacks_finished_model(participation):
             return []
         _, records = run.store(output, now, is_unfinished=True)
-        return [Persist(tuple(records)), Notify("task.changed", {"id": event.task.hex()})]
+        return [Persist(tuple(records)), TaskChanged(event.task.hex())]
 
     def end_wait(self, task: TaskId) -> list[Action]:
         """Let a task's pending update go on without absent devices. Return [] if no update is
@@ -332,7 +333,7 @@ class SecAggCoordinator:
         records = self._ledger_tasks.get_tracker(participation).end_wait()
         schedule = self._get_schedule(participation)
         if schedule is not None and schedule.force_update(has_waited=bool(records)):
-            return [Persist(tuple(records)), Notify("task.changed", {"id": task.hex()})]
+            return [Persist(tuple(records)), TaskChanged(task.hex())]
         return [Persist(tuple(records))] if records else []
 
     def leave(self, task: TaskId, now: Seconds) -> list[Action]:
@@ -599,11 +600,7 @@ class SecAggCoordinator:
                         self.ledger.abort(task, reason)
                     self._tasks[TaskId(task)].schedule_catch_up(0)
                     name = self._tasks[TaskId(task)].task.name
-                    actions.append(
-                        Notify(
-                            "sum.spoilt", {"task": name, "number": cohort.number, "reason": reason}
-                        )
-                    )
+                    actions.append(SumAborted(name, cohort.number, reason))
                 case _:
                     assert_never(effect)
         return actions
@@ -645,12 +642,7 @@ class SecAggCoordinator:
                 *self._apply_effects(self._sums.abort(agreed.task, reason, now), now),
             ]
         is_new = agreed.is_new if permit is None else permit.role == Role.NEW
-        facts = {
-            "task": participation.task.name,
-            "number": cohort.number,
-            "devices": len(cohort.members),
-            "is_new": is_new,
-        }
+        notice = SumEntered(participation.task.name, cohort.number, len(cohort.members), is_new)
         run = self._runs[participation.task_id] = TaskRun(
             self._me, participation, cohort, permit, self._gate.budgets.get_spent(agreed.task)
         )
@@ -661,7 +653,7 @@ class SecAggCoordinator:
                 *actions,
                 contribution,
                 Persist(tuple(run.enter(self.ledger.offers))),
-                Notify("sum.entered", facts),
+                notice,
             ]
         )
         if permit is not None:
@@ -704,13 +696,8 @@ class SecAggCoordinator:
         """
         participation.schedule_catch_up(CATCH_UP_FETCHES)
         devices = run.remaining_devices if run.is_grouped else len(run.list_contributors())
-        facts = {
-            "task": participation.task.name,
-            "part": part,
-            "number": run.epoch.number,
-            "devices": devices,
-        }
-        actions: list[Action] = [Persist(tuple(records)), Notify("sum.added", facts)]
+        notice = SumAdded(participation.task.name, part, run.epoch.number, devices)
+        actions: list[Action] = [Persist(tuple(records)), notice]
         if part != "evaluation" and "evaluation" in participation.parts:
             return actions
         run.is_complete = True

@@ -7,7 +7,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+import msgspec
 import numpy as np
+from numpy.typing import NDArray
 
 from protocol.light_dataclasses import dataclass
 from protocol.secagg.masking import FixedPointVector
@@ -15,14 +17,15 @@ from protocol.tensors import Arrays
 
 from ...learning.secagg.multi_step_algorithm import Step
 from ..events import TaskId, Train, Trained
+from ..jobs import AlgorithmFailed, AlgorithmJob, JobResult, NextStep
 
 
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """The final result of a multi-step secure aggregation algorithm, as arrays and metadata."""
+    """The final result of a multi-step secure aggregation algorithm."""
 
     arrays: Arrays
-    facts: Mapping[str, Any]
+    result: JobResult
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,20 +39,16 @@ class Failed:
 
 class StepJobs:
     """Creates the worker jobs that compute each input of a multi-step secure aggregation. `owner`
-    is the id of the task or study.
+    is the id of the task or study, and `job` the first job.
     """
 
-    def __init__(
-        self, owner: bytes, job: str, session: bytes, settings: Mapping[str, Any] | None = None
-    ) -> None:
+    def __init__(self, owner: bytes, job: AlgorithmJob[JobResult]) -> None:
         self._owner = TaskId(owner)
         self._job = job
-        self._session = session
-        self._settings = settings or {}
         self.completed = 0
         """Number of totals passed to the algorithm so far."""
 
-    def start(self, arrays: Mapping[str, Any] | None = None) -> Train:
+    def start(self, arrays: Mapping[str, NDArray[Any]] | None = None) -> Train:
         """Return the worker job that starts a multi-step algorithm and computes this device's input
         to its first secure sum.
         """
@@ -66,24 +65,21 @@ class StepJobs:
         """Convert a worker job's output to the next input to sum, the final result or a failure.
         Return None for another session's job.
         """
-        if (event.task, event.job) != (self._owner, self._job):
+        job = event.job
+        if event.task != self._owner or not isinstance(job, type(self._job)):
             return None
         if event.error is not None:
             return Failed(str(event.error))
-        if event.facts["session"] != self._session:
+        if job.session != self._job.session:
             return None
-        if "failure" in event.facts:
-            return Failed(event.facts["failure"])
-        if "result" in event.facts:
-            return Finished(event.arrays, event.facts["result"])
+        result = event.result
+        if isinstance(result, AlgorithmFailed):
+            return Failed(result.reason)
+        if not isinstance(result, NextStep):
+            return Finished(event.arrays, result)
         arrays = {name: np.asarray(array, dtype=np.int64) for name, array in event.arrays.items()}
         values = arrays.pop("values")
-        return Step(values, keep=arrays, **event.facts["step"])
+        return Step(values, keep=arrays, **msgspec.structs.asdict(result))
 
-    def _make_job(self, arrays: Mapping[str, Any]) -> Train:
-        return Train(
-            self._owner,
-            self._job,
-            arrays,
-            {**self._settings, "session": self._session, "step": self.completed},
-        )
+    def _make_job(self, arrays: Mapping[str, NDArray[Any]]) -> Train:
+        return Train(self._owner, msgspec.structs.replace(self._job, step=self.completed), arrays)

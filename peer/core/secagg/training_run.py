@@ -6,9 +6,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from protocol.exchange import Epoch
 from protocol.membership.identity import PeerId
@@ -22,17 +23,18 @@ from protocol.secagg.masking import NO_POINT, FixedPointVector
 from protocol.secagg.session import AggregateReady
 from protocol.tensors import Arrays
 
+from ...learning.models.base import CohortInfo
 from ...learning.secagg.carried_statistics import SNAPSHOT, TOTAL
 from ...learning.secagg.multi_step_algorithm import Step
 from ...learning.secagg.resumption import TOTALS
+from ...learning.secagg.training_plan import CarryPlan, TrainingPlan
 from ..events import Train, Trained
+from ..jobs import TrainSecurely
 from ..persisted_records import HoldState
 from ..tasks.participation import Participation
 from .model_weights import SecureWeights
 from .statistics import SecureEvaluation, SecureStatistics
 from .trainer_jobs import Failed, Finished, StepJobs
-
-AGGREGATE_JOB: Final = "aggregate"
 
 SecurePart = SecureStatistics | SecureWeights | SecureEvaluation
 
@@ -71,7 +73,6 @@ class TaskRun:
         self._permit = permit
         self._spent = spent
         self._session = cohort.digest(participation.task_id)
-        self._jobs = StepJobs(participation.task_id, AGGREGATE_JOB, self._session)
         self._steps: Counter[str] = Counter()
         self._origins: dict[PeerId, int] = {}
         self._is_replayable = False
@@ -93,6 +94,7 @@ class TaskRun:
         self.roster = Roster(
             Epoch(cohort.number, cohort.starter), len(cohort.members), cohort.members.index(me)
         )
+        self._jobs = self._create_jobs(self._session, self._build_plan())
         self.remaining_devices = len(cohort.members)
         """The number of devices in the latest total, which is below `roster.devices` after a group
         has dropped out.
@@ -178,21 +180,18 @@ class TaskRun:
         """Return the worker job that starts training under secure aggregation. `own` holds the
         local statistics.
         """
-        settings = self._get_settings()
-        arrays: Mapping[str, Any] = {}
+        plan = self._build_plan()
+        arrays: Mapping[str, NDArray[Any]] = {}
         if self.is_carried:
             carry = self._permit.carry if self._permit is not None else None
-            settings["carry"] = {
-                "devices": len(self.list_contributors()),
-                "is_from_zero": carry is None,
-            }
+            plan = plan._replace(carry=CarryPlan(len(self.list_contributors()), carry is None))
             arrays = self._get_carried_arrays()
         elif self.is_resumable:
-            settings["resume"] = self._part.transcript.get_settings()
+            plan = plan._replace(resume=self._part.transcript.get_resume_point())
             arrays = self._part.transcript.get_arrays()
         elif not self._participation.task.uses_ledger:
             arrays = {spec.name: own[spec.name] for spec in self._part.manifest.tensors}
-        self._jobs = StepJobs(self._participation.task_id, AGGREGATE_JOB, self._session, settings)
+        self._jobs = self._create_jobs(self._session, plan)
         return self._jobs.start(arrays)
 
     def start_in_groups(self, roster: Roster, spent: float) -> tuple[tuple[Any, ...], Train]:
@@ -215,14 +214,15 @@ class TaskRun:
         self._spent = spent
         # Waivers differ between groups, but all groups must take the same steps.
         is_protected = self._participation.task.hides_device_totals
-        settings = self._get_settings() | {
-            "groups": roster.groups,
-            "group_size": len(self.cohort.members),
-            "is_protected": is_protected,
-            "may_cluster": self._may_cluster or not is_protected,
-        }
+        plan = self._build_plan()
+        cohort = plan.cohort._replace(
+            groups=roster.groups,
+            group_size=len(self.cohort.members),
+            is_protected=is_protected,
+            may_cluster=self._may_cluster or not is_protected,
+        )
         name = self._session + self._starts.to_bytes(4, "big")
-        self._jobs = StepJobs(self._participation.task_id, AGGREGATE_JOB, name, settings)
+        self._jobs = self._create_jobs(name, plan._replace(cohort=cohort))
         return records, self._jobs.start()
 
     def finish_early(self) -> Train:
@@ -230,25 +230,19 @@ class TaskRun:
         was interrupted.
         """
         self.is_finishing_early = True
-        settings = self._get_settings() | {"is_interrupted": True}
-        self._jobs = StepJobs(
-            self._participation.task_id, AGGREGATE_JOB, self._session + b"unfinished", settings
-        )
+        plan = self._build_plan()._replace(is_interrupted=True)
+        self._jobs = self._create_jobs(self._session + b"unfinished", plan)
         return self._jobs.start(self._part.transcript.get_arrays())
 
-    def _get_settings(self) -> dict[str, Any]:
-        settings: dict[str, Any] = {
-            "size": self.roster.devices,
-            "index": self.roster.position,
-            "peer": bytes(self._me),
-            "view": None,
-            "spent": self._spent,
-            "is_protected": True,
-        }
-        if self._permit is not None:
-            settings["view"] = self._permit.view
-            settings["is_protected"] = bool(self._permit.protected)
-        return settings
+    def _build_plan(self) -> TrainingPlan:
+        is_protected = self._permit is None or bool(self._permit.protected)
+        cohort = CohortInfo(self.roster.devices, self.roster.position, is_protected)
+        return TrainingPlan(cohort, bytes(self._me), self._spent)
+
+    def _create_jobs(self, session: bytes, plan: TrainingPlan) -> StepJobs:
+        view = None if self._permit is None else self._permit.view
+        job = TrainSecurely(session=session, plan=plan, view=view)
+        return StepJobs(self._participation.task_id, job)
 
     def _get_carried_arrays(self) -> dict[str, Any]:
         """Return the previous total if this device is its holder, and the snapshot that this device

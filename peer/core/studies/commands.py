@@ -13,7 +13,8 @@ from protocol.studies.study_definition import MAX_DEVICES, QUESTION, Question
 from protocol.wire import WireError
 
 from ...consent.signed_grant import SignedGrant
-from ..events import Action, Notify, Persist, Seconds, merge_persists
+from ..events import Action, Persist, Seconds, merge_persists
+from ..notifications import StudyAsked
 from ..persisted_records import KeepGrant
 from .member import Member
 from .replanning import lacks_site, replan_question
@@ -131,7 +132,7 @@ def ask(
         if question.query.kind == "discover" and member.discovery is not None:
             actions += cancel(member, now, member.discovery)
         actions += log.append(signed, now, snapshot or log.snapshot)
-    return [*actions, Notify("study.asked", {"study": log.card.name, "number": number})]
+    return [*actions, StudyAsked(log.card.name, number)]
 
 
 def find_repeat(member: Member, question: Question) -> int | None:

@@ -27,7 +27,8 @@ from protocol.studies.study_definition import QUESTION, STUDY, Question, StudyCa
 from protocol.wire import WireError, decode
 
 from ...text.formatting import escape_unprintable
-from ..events import Action, ExtensionCommand, LinkId, Notify, Persist, Seconds, Trained
+from ..events import Action, ExtensionCommand, LinkId, Persist, Seconds, Trained
+from ..notifications import CommandRejected, StudyChanged, StudyOffered
 from ..overlay.connection_table import Link
 from ..persisted_records import Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
@@ -35,6 +36,7 @@ from ..release_rule.coordinator import LedgerCoordinator
 from .analyst import Analyst
 from .circuit_router import Channel, Circuit, CircuitRouter
 from .commands import COMMANDS, CommandRefused, replan_outdated
+from .jobs import AnswerQuestion, DeleteStudyRows, ReadStudyRows
 from .member import Member
 from .question_revisions import (
     announce_revision,
@@ -69,6 +71,7 @@ class Studies(Extension):
     """
 
     name = STUDIES
+    jobs = (ReadStudyRows, AnswerQuestion, DeleteStudyRows)
     messages = (StudyOffer, StudyState, StudyReport, StudyAsk, StudyAnswer, StudySpellings, Cells)
 
     def __init__(self, context: NodeContext, saved: Saved, ledger: LedgerCoordinator) -> None:
@@ -254,7 +257,7 @@ class Studies(Extension):
                 } - {self.context.me}
             return COMMANDS[command.verb](member, now, **arguments)
         except CommandRefused as error:
-            return [Notify("command.refused", {"reason": str(error)})]
+            return [CommandRejected(str(error))]
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
         return self.members[result.task].on_job_done(result, now)
@@ -379,7 +382,7 @@ class Studies(Extension):
         self._sent.get(log.analyst, {}).pop((log.id, StudyReport), None)
         return [
             Persist((StoreValue(NAMESPACE, log.id.hex(), None),)),
-            Notify("study.changed", {"study": log.card.name}),
+            StudyChanged(log.card.name),
         ]
 
     def _find_study(self, study: bytes, channel: Channel) -> Member | None:
@@ -422,9 +425,7 @@ class Studies(Extension):
         ):
             return []
         self._register(log := StudyLog(StudyRecord(signed), {}))
-        offered = Notify(
-            "study.offered", {"study": card.name, "analyst": self.context.view.name(author)}
-        )
+        offered = StudyOffered(card.name, self.context.view.name(author))
         return log.persist() + ([] if author == self.context.me else [offered])
 
     def _add_question(self, signed: bytes, channel: Channel, now: Seconds) -> list[Action]:

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from protocol.cards.tasks import DEFAULT_MIN_ROWS
 from protocol.membership.identity import PeerId
@@ -21,6 +21,7 @@ from ..events import Action, Seconds, Train, Trained
 from ..privacy_budgets import ROUNDING, BudgetExceeded
 from ..protocol_extension import NodeContext
 from ..secagg.sum_runner import SumRunner
+from .jobs import DeleteStudyRows, ReadStudyRows, StudyFile, StudyViewTaken
 from .query_session import QuerySession
 from .release_groups import find_release_group, list_group_members
 from .star_sum_runner import StarSumRunner
@@ -114,20 +115,14 @@ class Member:
         """
         return next(filter(self.log.is_discovery, self.state.queue), None)
 
-    def describe_dataset(self) -> dict[str, Any]:
-        """Return the study definition, data file and column mapping that the worker process needs
-        to read this device's rows.
-        """
+    def describe_file(self) -> StudyFile | None:
+        """Return the file from which the trainer reads this device's rows, if it has enrolled."""
         enrolment = self.log.record.enrolment
-        settings: dict[str, Any] = {"card": self.log.card.encode()}
-        if enrolment is not None:
-            settings |= {
-                "source": enrolment.source,
-                "map": enrolment.mapping,
-                "dataset": enrolment.dataset_id,
-                "origin": enrolment.origin,
-            }
-        return settings
+        if enrolment is None:
+            return None
+        return StudyFile(
+            enrolment.source, enrolment.mapping, enrolment.dataset_id, enrolment.origin
+        )
 
     # Events
 
@@ -184,7 +179,7 @@ class Member:
         actions = self.interrupt("the owner changed the consent", now)
         if not self.has_data and self.log.record.enrolment is not None:
             self.log.record.enrolment = None
-            actions.append(Train(self.log.id, "studies.delete"))
+            actions.append(Train(self.log.id, DeleteStudyRows()))
             if (dataset := self.ledger.datasets.by_scope.get(self.log.id)) is not None and len(
                 dataset.record.scopes
             ) == 1:
@@ -202,9 +197,9 @@ class Member:
         return actions
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
-        if result.job == "studies.read":
+        if isinstance(result.job, ReadStudyRows):
             self._reads -= 1
-            self._view = result.facts.get("view")
+            self._view = result.result.view if isinstance(result.result, StudyViewTaken) else None
             self.read_error = result.error
             self.is_dirty = True
             self._retry_at = now + self._retry_delay_s
@@ -245,7 +240,7 @@ class Member:
 
     def _start_read(self) -> Train:
         self._reads += 1
-        return Train(self.log.id, "studies.read", {}, self.describe_dataset())
+        return Train(self.log.id, ReadStudyRows(self.log.card.encode(), self.describe_file()))
 
     def _get_ledger_status(self, readiness: str | None, is_forming: bool) -> Status:
         if not self.has_data:

@@ -4,7 +4,7 @@ sums, and pays for noisy ones.
 
 from __future__ import annotations
 
-from typing import Any, Protocol
+from typing import Protocol
 
 import numpy as np
 
@@ -16,12 +16,14 @@ from protocol.studies.messages import Attempt
 from ...learning.secagg.multi_step_algorithm import Step
 from ...privacy.mechanism import GaussianMechanism
 from ..egress import Consent
-from ..events import Action, Notify, Persist, Seconds, Trained, merge_persists
+from ..events import Action, Persist, Seconds, Trained, merge_persists
+from ..notifications import StudyInterrupted
 from ..privacy_budgets import BudgetExceeded
 from ..protocol_extension import NodeContext
 from ..release_rule.coordinator import LedgerCoordinator
 from ..secagg.sum_runner import SumRunner
 from ..secagg.trainer_jobs import Failed, Finished, StepJobs
+from .jobs import AnswerQuestion, QuestionAnswered, StudyFile
 from .star_sum_runner import StarSumRunner
 from .stored_state import Checkpoint, StudyLog
 
@@ -38,7 +40,7 @@ class SessionOwner(Protocol):
     @property
     def consent(self) -> Consent: ...
 
-    def describe_dataset(self) -> dict[str, Any]: ...
+    def describe_file(self) -> StudyFile | None: ...
 
     def get_cost(self, number: int) -> float: ...
 
@@ -80,16 +82,14 @@ class QuerySession:
 
     def on_ready(self, now: Seconds) -> list[Action]:
         log, members = self._log, self.attempt.members
-        settings = self._member.describe_dataset() | self._assign_role()
-        settings |= {
-            "question": log.questions[self.attempt.number].encode(),
-            "devices": len(members),
-            "peer": self._context.me,
-        }
+        role, key = self._assign_role()
+        copy = None
+        view = None
+        keep: list[str] = []
         actions: list[Action] = []
         version = self.id if log.is_discovery(self.attempt.number) else self.attempt.basis or b""
         if self._enrolment is not None:
-            settings["copy"] = self._enrolment.origin if log.card.epsilon else version.hex()
+            copy = self._enrolment.origin if log.card.epsilon else version.hex()
         if version == self.id:
             if self._enrolment is not None and not log.card.epsilon:
                 if (committed := self._member.commit_permit(self.attempt)) is None:
@@ -97,7 +97,7 @@ class QuerySession:
                     return self.on_abort(
                         refusal or "the release rule no longer permits this cohort", now
                     )
-                settings["view"], actions = committed
+                view, actions = committed
                 actions.append(
                     Persist(
                         self._context.gate.budgets.mark_exact(
@@ -111,9 +111,22 @@ class QuerySession:
                 if key == log.record.version
             }
             log.record.versions[version] = members
-            settings["keep"] = [key.hex() for key in log.record.versions]
+            keep = [kept.hex() for kept in log.record.versions]
             actions += log.persist()
-        self.jobs = StepJobs(log.id, "studies.step", self.id, settings)
+        job = AnswerQuestion(
+            session=self.id,
+            card=log.card.encode(),
+            file=self._member.describe_file(),
+            question=log.questions[self.attempt.number].encode(),
+            devices=len(members),
+            peer=self._context.me,
+            role=role,
+            key=key,
+            copy=copy,
+            view=view,
+            keep=keep,
+        )
+        self.jobs = StepJobs(log.id, job)
         return [*actions, self.jobs.start()]
 
     def on_total(self, total: FixedPointVector, now: Seconds) -> list[Action]:
@@ -128,8 +141,8 @@ class QuerySession:
         if self.is_over:
             return []
         self.failure = reason
-        facts = {"study": self._log.card.name, "number": self.attempt.number, "reason": reason}
-        return [*self._close(now), Notify("study.interrupted", facts)]
+        notice = StudyInterrupted(self._log.card.name, self.attempt.number, reason)
+        return [*self._close(now), notice]
 
     def check_egress(self, peer: PeerId, masked_input: bytes, now: Seconds) -> Refusal | None:
         denial = self._context.gate.release_payload(
@@ -143,10 +156,10 @@ class QuerySession:
                 return self._contribute(step, now)
             case Failed(reason):
                 return self.on_abort(reason, now)
-            case Finished(_, facts):
+            case Finished(_, QuestionAnswered(answer, error)):
                 log, actions = self._log, self._close(now)
                 if (
-                    "answer" in facts
+                    answer is not None
                     and log.is_discovery(self.attempt.number)
                     and log.analyst == self._context.me
                 ):
@@ -155,16 +168,16 @@ class QuerySession:
                 log.entries[self.attempt.number].held_back = self.attempt.held_back or ()
                 actions += log.finish(
                     self.attempt.number,
-                    facts.get("answer"),
-                    facts.get("error"),
+                    answer,
+                    error,
                     self.attempt.members,
                     is_computed=True,
                 )
                 return merge_persists(actions)
         return []
 
-    def _assign_role(self) -> dict[str, Any]:
-        """Return this device's party index (`role`) and key for the multi-party protocol that hides
+    def _assign_role(self) -> tuple[int, bytes]:
+        """Return this device's party index and key for the multi-party protocol that hides
         small counts in a query's answer.
 
         The querying device is the last party. Only parties 0 and 1 get a key, which they share.
@@ -180,7 +193,7 @@ class QuerySession:
             )
         else:
             key = b""
-        return {"role": role, "key": key}
+        return role, key
 
     def _contribute(self, step: Step, now: Seconds) -> list[Action]:
         card, enrolment = self._log.card, self._enrolment

@@ -15,7 +15,8 @@ from protocol.studies.study_definition import Question, StudyCard
 from protocol.wire import decode
 
 from ...consent.grants import Grant
-from ..events import Action, Notify, Persist, TaskId
+from ..events import Action, Persist, TaskId
+from ..notifications import StudyChanged
 from ..persisted_records import StoreValue
 
 NAMESPACE: Final = "studies"
@@ -241,5 +242,5 @@ class StudyLog:
     def _store(self, key: str, value: msgspec.Struct) -> list[Action]:
         return [
             Persist((StoreValue(NAMESPACE, key, msgspec.msgpack.encode(value)),)),
-            Notify("study.changed", {"study": self.card.name}),
+            StudyChanged(self.card.name),
         ]

@@ -31,8 +31,9 @@ from protocol.messages import Message
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.wire import OutOfBounds, WireError
 
-from ..events import Action, ExtensionCommand, Notify, Persist, Seconds, TaskId, merge_persists
+from ..events import Action, ExtensionCommand, Persist, Seconds, TaskId, merge_persists
 from ..exchange_coordinator import ExchangeCoordinator
+from ..notifications import CommandRejected, TaskChanged, TaskRevised
 from ..overlay.connection_table import Link
 from ..overlay.peer_versions import MemberVersions
 from ..owner_commands import OwnerCommands
@@ -174,7 +175,7 @@ class TaskLifecycle(Extension):
             forwarded = self._send_notices(
                 [link for link in self.links.values() if link is not source], cards
             )
-        changes = [Notify("task.changed", {"id": task.hex()}) for task in sorted(tasks)]
+        changes = [TaskChanged(task.hex()) for task in sorted(tasks)]
         return merge_persists(
             [
                 *adopted,
@@ -406,7 +407,7 @@ class TaskLifecycle(Extension):
                 is_unable = self.is_declined(
                     participation.original_id.hex(), participation.task.author.hex()
                 )
-            if is_unable or participation.facts:
+            if is_unable or participation.opened is not None:
                 actions += self._excuse(participation, is_unable or not participation.has_rows, now)
         for participation in list(self._tasks.values()):
             actions += self._announce_file_state(participation, now)
@@ -424,7 +425,7 @@ class TaskLifecycle(Extension):
             return []
         if self.context.gate.paused_since is not None or participation.denial is not None:
             return []
-        if is_accepted and not is_unreadable and not participation.facts:
+        if is_accepted and not is_unreadable and participation.opened is None:
             return []  # The file has not been read since the restart.
         return self._add_notices(
             [self._sign(participation, now, is_unreadable=is_unreadable or None)], None, now
@@ -613,7 +614,7 @@ class TaskLifecycle(Extension):
         return [
             Persist(tuple(records)),
             *actions,
-            Notify("task.revised", {"task": new.task.name, "id": new.task_id.hex()}),
+            TaskRevised(new.task.name, new.task_id.hex()),
         ]
 
     def _update_flags(self) -> None:
@@ -647,4 +648,4 @@ class TaskLifecycle(Extension):
 
 
 def _refuse(reason: str) -> list[Action]:
-    return [Notify("command.refused", {"reason": reason})]
+    return [CommandRejected(reason)]

@@ -22,11 +22,21 @@ from protocol.tensors import Arrays
 from ...consent.grants import DenialReason
 from ...learning.local_statistics import StateRefused, validate
 from ..events import Action, Notify, Persist, TaskId, Train, Trained
+from ..jobs import JobFailed, LoadRows, RowsOpened, ScoreModel
 from ..model_state import Part, TaskContext
 from ..model_state.gossip_average import EPOCH_S
 from ..model_state.iterative_statistics import IterativeStatistics
 from ..model_state.stored_statistics import StoredStatistics
 from ..model_state.weights import WeightsPart
+from ..notifications import (
+    EpochBegan,
+    GroupTotalFetched,
+    ResultFetched,
+    ResultPublished,
+    TaskFailed,
+    TaskForgotten,
+    TaskOpened,
+)
 from ..persisted_records import Saved
 from ..secagg.statistics import SecureStatistics
 from .consent_text import has_exact_unlearning
@@ -134,7 +144,8 @@ class Participation:
         )
         self.exchanges = self.scoring.past[-1].exchanges if self.scoring.past else 0
         self.bytes_sent = self.bytes_received = 0
-        self.facts: dict[str, Any] = {}
+        self.opened: RowsOpened | None = None
+        """The description of this device's rows, once the trainer has read them."""
         self.problem: str | None = None
         self.problem_next: str | None = None
         self._fault_notice: Notify | None = None
@@ -189,7 +200,7 @@ class Participation:
         if self.decision != "accepted" or self._is_opening or self.denial is not None:
             return []
         self._is_opening = True
-        return [Train(self.task_id, "open")]
+        return [Train(self.task_id, LoadRows())]
 
     def leave(self, now: float, *, erase: bool) -> None:
         self.decision = "left"
@@ -226,14 +237,12 @@ class Participation:
     def stop(self, error: Exception) -> None:
         """Stop contributing because of a fault in this task, until its data is loaded again."""
         self._withdraw()
-        self.facts = {}
+        self.opened = None
         self._fetch_at = 0.0
         exception = type(error).__name__
         self.problem = f"This task has stopped because of a fault: {error} ({exception})."
         self.problem_next = "check its data, then chinwag stop and chinwag start"
-        self._fault_notice = self._notify(
-            "task.failed", error=self.problem, next=self.problem_next, exception=exception
-        )
+        self._fault_notice = TaskFailed(self.task.name, self.problem, self.problem_next, exception)
 
     def _withdraw(self) -> None:
         self.drop_request()
@@ -280,12 +289,26 @@ class Participation:
         return weights is not None and weights.run.revision > 0 and not weights.run.follows_epochs
 
     @property
+    def n_train_rows(self) -> int:
+        return 0 if self.opened is None else self.opened.train_rows
+
+    @property
+    def origin(self) -> str | None:
+        """The id of the privacy budget of this device's rows, once they are read."""
+        return None if self.opened is None else self.opened.origin
+
+    @property
+    def view(self) -> str | None:
+        """The id of this device's rows in their snapshot, if one is stored."""
+        return None if self.opened is None else self.opened.view
+
+    @property
     def has_rows(self) -> bool:
         if self.task.epsilon is not None:
             # A device without rows adds noise like any other. Staying out would show that no row
             # meets the task's filter.
-            return "train_rows" in self.facts
-        return int(self.facts.get("train_rows", 0)) >= self.task.thresholds.min_rows
+            return self.opened is not None
+        return self.n_train_rows >= self.task.thresholds.min_rows
 
     @property
     def would_contribute(self) -> bool:
@@ -303,7 +326,7 @@ class Participation:
             return False
         awaits_file = self.file_problem is not None and not self.task.has_private_sums
         is_resuming = (
-            not self.facts
+            self.opened is None
             and (self.problem is None or awaits_file)
             and self.statistics.is_taking_part
         )
@@ -364,7 +387,7 @@ class Participation:
         self.epoch_partners.clear()
         return [
             Persist(tuple(records)),
-            self._notify("epoch.began", epoch=epoch.number, by=epoch.starter.hex()),
+            EpochBegan(self.task.name, epoch=epoch.number, by=epoch.starter.hex()),
         ]
 
     def on_departure(self, now: float) -> None:
@@ -463,18 +486,19 @@ class Participation:
         """
         is_wanted = self.decision == "accepted" and self.denial is None
         match event.job:
-            case "open":
+            case LoadRows():
                 self._is_opening = False
                 return self._on_data_loaded(event, now) if is_wanted else []
-            case "score":
+            case ScoreModel():
                 return self._on_scored(event, now, is_wanted=is_wanted)
-        if is_wanted and event.error is not None:
-            self.problem, self.problem_next = event.error, event.facts.get("next")
+        if is_wanted and isinstance(event.result, JobFailed):
+            self.problem = event.result.error
+            self.problem_next = event.result.next
         arrays = event.arrays if is_wanted and event.error is None else None
         records = [
             record
             for part in self.parts.values()
-            if part.job == event.job
+            if part.job is type(event.job)
             for record in part.on_job_done(arrays, now)
         ]
         return [Persist(tuple(records))] if records else []
@@ -482,48 +506,43 @@ class Participation:
     def _on_data_loaded(self, event: Trained, now: float) -> list[Action]:
         # A file that cannot be used is read again from time to time, which must not repeat the same
         # notification.
-        if event.error is not None:
-            is_known = self.problem == event.error
-            self.file_problem = event.error
-            self.problem = event.error
-            self.problem_next = event.facts.get("next")
-            if is_known:
-                return []
-            return [self._notify("task.failed", error=event.error, next=self.problem_next)]
+        result = event.result
+        if isinstance(result, JobFailed):
+            is_known = self.problem == result.error
+            self.file_problem = result.error
+            self.problem = result.error
+            self.problem_next = result.next
+            return [] if is_known else [TaskFailed(self.task.name, result.error, result.next)]
+        assert isinstance(result, RowsOpened)
         earlier_problem = self.file_problem
-        self.file_problem = event.facts.get("file_problem")
+        self.file_problem = result.file_problem
         is_unchanged = (
-            self.problem is None
-            and self.statistics.is_taking_part
-            and self.facts.get("view") == event.facts.get("view")
+            self.problem is None and self.statistics.is_taking_part and self.view == result.view
         )
         if self.file_problem is None:
-            return self._adopt_rows(event, now)
-        actions = [] if is_unchanged else self._adopt_rows(event, now)
+            return self._adopt_rows(result, event.arrays, now)
+        actions = [] if is_unchanged else self._adopt_rows(result, event.arrays, now)
         if earlier_problem is None:
-            actions.append(self._notify("task.failed", error=self.file_problem, next=None))
+            actions.append(TaskFailed(self.task.name, self.file_problem, next=None))
         return actions
 
-    def _adopt_rows(self, event: Trained, now: float) -> list[Action]:
+    def _adopt_rows(self, opened: RowsOpened, arrays: Arrays, now: float) -> list[Action]:
         self.problem = None
-        self.facts = dict(event.facts)
+        self.opened = opened
         self.scoring.is_due = True
-        notice = self._notify(
-            "task.opened",
-            **{k: v for k, v in self.facts.items() if isinstance(v, int | float | str)},
-        )
+        notice = TaskOpened(self.task.name, opened)
         if not self.has_rows:
             self._withdraw()
             return [notice]
-        rows = int(self.facts["train_rows"])
+        rows = opened.train_rows
         if self.gossip_weights is not None:
             # Gossip weights each device's model by its rows, which count with their sample weights.
-            rows = max(round(float(event.arrays["rows"])), 1)
+            rows = max(round(float(arrays["rows"])), 1)
         records: list[Any] = []
-        if self._removed_rows.has_lost_rows(event.arrays):
+        if self._removed_rows.has_lost_rows(arrays):
             records += self._forget_removed_rows()
-        records += self._removed_rows.remember(event.arrays)
-        own = drop_row_fingerprints(event.arrays)
+        records += self._removed_rows.remember(arrays)
+        own = drop_row_fingerprints(arrays)
         for part in self.parts.values():
             records += part.on_data_loaded(own, rows, now)
         return [Persist(tuple(records)), notice] if records else [notice]
@@ -547,7 +566,7 @@ class Participation:
         if not is_wanted:
             self.scoring.end()
             return []
-        actions = self.scoring.on_scored(event, self.exchanges, self.facts, now)
+        actions = self.scoring.on_scored(event, self.exchanges, self.opened, now)
         if (scores := self.scoring.take_evaluation()) is not None:
             for part in self.parts.values():
                 part.on_scored(*scores)
@@ -568,7 +587,12 @@ class Participation:
 
     @stops_on_fault
     def _start_due_work(self, partners: int, now: float) -> list[Action]:
-        if self.decision != "accepted" or self.denial is not None or not self.facts or self.problem:
+        if (
+            self.decision != "accepted"
+            or self.denial is not None
+            or self.opened is None
+            or self.problem
+        ):
             return []
         if self.restart_at is None and self._needs_refit:
             # Another peer's epoch cancels the request even if it does not start from step 0.
@@ -603,11 +627,10 @@ class Participation:
             return []
         if result is None:
             return []
-        facts = {"peers": result.facts["peers"], "is_settled": result.facts["is_settled"]}
-        return [
-            Persist((result,)),
-            self._notify("result.published", epoch=result.epoch.number, **facts),
-        ]
+        notice = ResultPublished(
+            self.task.name, result.epoch.number, result.facts["peers"], result.facts["is_settled"]
+        )
+        return [Persist((result,)), notice]
 
     @property
     def _is_score_wanted(self) -> bool:
@@ -627,17 +650,12 @@ class Participation:
         epoch = model.epoch if "evaluation" in self.parts else None
         self.scoring.begin(now, epoch)
         arrays = _flatten_parts(model.arrays)
-        settings = (
-            {"is_evaluated": True} if epoch is not None and self.statistics.is_taking_part else {}
-        )
-        if (
-            self._model.result is not None
-            and self._model.result.facts["is_settled"]
-            and self.scoring.may_explain(now)
-        ):
-            settings["is_explained"] = True
+        is_evaluated = epoch is not None and self.statistics.is_taking_part
+        result = self._model.result
+        is_settled = result is not None and bool(result.facts["is_settled"])
+        job = ScoreModel(is_evaluated, is_explained=is_settled and self.scoring.may_explain(now))
         published: list[Action] = [Persist(model.records)] if model.records else []
-        return [*published, Train(self.task_id, "score", arrays, settings)]
+        return [*published, Train(self.task_id, job, arrays)]
 
     def due_part(self, now: float) -> Part | None:
         """Return the highest-priority component of the task's state (such as statistics or weights)
@@ -660,7 +678,7 @@ class Participation:
         waits = [part.rounds.due for part in self.parts.values() if part.wants_exchange]
         if self.statistics.is_taking_part and self.statistics.begins_epochs and partners:
             waits.append(self.statistics.began + EPOCH_S)
-        if self._is_score_wanted and self.facts and not self.problem:
+        if self._is_score_wanted and self.opened is not None and not self.problem:
             waits.append(self.scoring.not_before)
         waits += [w for w in (self.restart_at, self._fetch_at) if w]
         return min(waits, default=None)
@@ -678,7 +696,7 @@ class Participation:
         if (
             self.decision != "accepted"
             or self.denial is not None
-            or not self.facts
+            or self.opened is None
             or now < self._fetch_at
         ):
             return False
@@ -736,7 +754,7 @@ class Participation:
         if records:
             return [
                 Persist(tuple(records)),
-                self._notify("result.fetched", epoch=epoch.number, part=part),
+                ResultFetched(self.task.name, epoch=epoch.number, part=part),
             ]
         return []
 
@@ -747,7 +765,7 @@ class Participation:
         if records:
             return [
                 Persist(tuple(records)),
-                self._notify("total.fetched", epoch=epoch.number, group=group),
+                GroupTotalFetched(self.task.name, epoch=epoch.number, group=group),
             ]
         return []
 
@@ -770,7 +788,7 @@ class Participation:
             # Any device's new card raises the epoch. Only a neighbour's index shows that it holds
             # this device's withdrawal.
             return []
-        return [self._notify("task.forgotten")] if self.unlearning.observe_epoch(epoch) else []
+        return [TaskForgotten(self.task.name)] if self.unlearning.observe_epoch(epoch) else []
 
     # Status
 
@@ -786,9 +804,6 @@ class Participation:
         values.
         """
         return describe(self.task_id, self.task) | {"decision": self.decision}
-
-    def _notify(self, kind: str, **facts: Mapping[str, Any] | Any) -> Notify:
-        return Notify(kind, {"task": self.task.name, **facts})
 
 
 def _flatten_parts(model: Mapping[str, Arrays]) -> Arrays:

@@ -39,12 +39,12 @@ def find_state(participation: Participation, partners: int, now: float) -> TaskS
         return TaskState(
             "failed", Wait.from_error(participation.problem, participation.problem_next)
         )
-    if not participation.facts:
+    if participation.opened is None:
         return TaskState("preparing", Wait(WaitCause.READING))
     if participation.has_ended(now):
         return TaskState("ended", Wait(WaitCause.EXPIRED))
     if not participation.has_rows:
-        progress = Progress(participation.facts.get("train_rows", 0), thresholds.min_rows)
+        progress = Progress(participation.n_train_rows, thresholds.min_rows)
         return TaskState("listening", Wait(WaitCause.FEW_ROWS, progress=progress))
     if participation.task.uses_ledger:
         # Offline devices stay in the model, and the release rule knows whether any are needed.
@@ -79,20 +79,20 @@ def describe_status(participation: Participation, in_doubt: int) -> dict[str, An
     with an unknown outcome.
     """
     task = participation.task
-    facts = participation.facts
+    opened = participation.opened
     scoring = participation.scoring
     status = {
         "id": participation.task_id.hex(),
         "name": task.name,
         "model": task.model,
-        "rows": facts.get("train_rows"),
-        "test_rows": facts.get("test_rows"),
+        "rows": None if opened is None else opened.train_rows,
+        "test_rows": None if opened is None else opened.test_rows,
         "epoch": participation.statistics.number,
         "exchanges": participation.exchanges,
         "bytes_sent": participation.bytes_sent,
         "bytes_received": participation.bytes_received,
-        "metric": facts.get("metric"),
-        "alone": facts.get("alone"),
+        "metric": None if opened is None else opened.metric,
+        "alone": None if opened is None else opened.alone,
         "now": scoring.now,
         "history": scoring.curve(),
         "in_doubt": in_doubt,
@@ -100,7 +100,7 @@ def describe_status(participation: Participation, in_doubt: int) -> dict[str, An
         "alarm": scoring.alarm,
         "evaluation": None,
         **_describe_result(participation),
-        **scoring.describe_metrics(facts),
+        **scoring.describe_metrics(opened),
     }
     if task.cluster:
         status["cluster"] = task.cluster

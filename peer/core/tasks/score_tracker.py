@@ -7,16 +7,21 @@ The trainer computes the scores, for a model supplied by `participation.py`.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from statistics import median
 from typing import Any, Final
+
+import msgspec
 
 from protocol.cards.tasks import Task
 from protocol.exchange import Epoch
 from protocol.tensors import Arrays
 
 from ...learning.measurement_units import split_unit_suffix
-from ..events import Action, Notify, Persist, Seconds, TaskId, Trained
+from ...learning.model_diagnostics import ErrorMetrics
+from ..events import Action, Persist, Seconds, TaskId, Trained
+from ..jobs import JobFailed, ModelScored, RowsOpened, ScoreModel
+from ..notifications import ScoreFell, ScoreRecorded, TaskFailed
 from ..persisted_records import AddScore, KeepResult
 from .score_history import ScoreHistory
 
@@ -46,6 +51,10 @@ MAX_SCORES: Final = 1000
 MAX_SHOWN: Final = 60
 """Number of recent scores in status output, chosen to fit a terminal column."""
 
+NO_SCORES: Final = ModelScored(now=None)
+
+NO_ERROR_METRICS: Final[ErrorMetrics] = {"error": None, "recall": None}
+
 
 class ScoreTracker:
     """Tracks one task's held-out scores and decides when to score again."""
@@ -63,7 +72,7 @@ class ScoreTracker:
         self.now: float | None = self.past[-1].now if self.past else None
         self.alarm: str | None = None
         """User-facing warning that the score has dropped, if it has."""
-        self._detail: Mapping[str, Any] = {}
+        self._detail = NO_SCORES
         """Additional metrics from the last scoring job, and the most recent feature importances."""
         self._explained_at = -math.inf
         self.is_due = True
@@ -108,43 +117,43 @@ class ScoreTracker:
         self._is_under_way = False
 
     def on_scored(
-        self, event: Trained, exchanges: int, facts: Mapping[str, Any], now: float
+        self, event: Trained, exchanges: int, opened: RowsOpened | None, now: float
     ) -> list[Action]:
         """Record a model's test score from a finished evaluation job, and return the resulting
         database writes and notifications.
 
-        `exchanges` counts the averaging steps so far. `facts` holds the number of test rows and the
-        score of the local-only model.
+        `exchanges` counts the averaging steps so far. `opened` holds the number of test rows and
+        the score of the local-only model.
         """
         self._is_under_way = False
-        if event.error is not None:
+        scored = event.result
+        if isinstance(scored, JobFailed):
+            self._pending_evaluation = None
             if self._epoch is not None and self._task.has_private_sums:
-                self._pending_evaluation = (self._epoch, {})
-            else:
-                self._pending_evaluation = None
-            return [self._notify("task.failed", error=event.error)]
-        if event.facts["now"] is None:
+                self._pending_evaluation = self._epoch, {}
+            return [TaskFailed(self._task.name, scored.error)]
+        assert isinstance(event.job, ScoreModel)
+        assert isinstance(scored, ModelScored)
+        if scored.now is None:
             # This device has no labels for the first of several targets.
-            self.now, self._detail = None, event.facts
+            self.now = None
+            self._detail = scored
             return []
-        current = float(event.facts["now"])
-        alarm = self._update_alarm(current, int(facts.get("test_rows", 0)))
+        current = float(scored.now)
+        alone = None if opened is None else opened.alone
+        alarm = self._update_alarm(current, 0 if opened is None else opened.test_rows)
         # Secure aggregation needs an input from every member, even one without scores.
         if self._epoch is not None and (event.arrays or self._task.has_private_sums):
             self._pending_evaluation = self._epoch, event.arrays
         self.now = current
-        self._detail = {
-            **self._detail,
-            **{name: value for name, value in event.facts.items() if name != "now"},
-        }
+        if not event.job.is_explained:
+            scored = msgspec.structs.replace(scored, importance=self._detail.importance)
+        self._detail = scored
         score = AddScore(self._task_id, Seconds(now), exchanges, current)
         self.past = [*self.past, score][-MAX_SCORES:]
-        history = self.history.record_scores(facts.get("alone"), current, now)
-        return [
-            Persist((score, history)),
-            self._notify("score", now=current, alone=facts.get("alone"), exchanges=exchanges),
-            *alarm,
-        ]
+        history = self.history.record_scores(alone, current, now)
+        notice = ScoreRecorded(self._task.name, current, alone, exchanges)
+        return [Persist((score, history)), notice, *alarm]
 
     def take_evaluation(self) -> tuple[Epoch, Arrays] | None:
         """Remove and return the local evaluation statistics that await sharing, with the identifier
@@ -157,31 +166,36 @@ class ScoreTracker:
         """Delete all scores when the owner erases the task."""
         self.past.clear()
         self.history.forget()
-        self.now, self.alarm, self._detail = None, None, {}
+        self.now = None
+        self.alarm = None
+        self._detail = NO_SCORES
 
     def curve(self) -> list[list[float]]:
         """Return recent [time, exchange count, score] points for status output."""
         return [[s.at, s.exchanges, s.now] for s in self.past[-MAX_SHOWN:]]
 
-    def describe_metrics(self, facts: Mapping[str, Any]) -> dict[str, Any]:
+    def describe_metrics(self, opened: RowsOpened | None) -> dict[str, Any]:
         """Return the typical error, recall, feature importances and score history for local display
         only.
 
-        `facts` describes the local dataset.
+        `opened` describes the local dataset.
         """
-        alone, now = facts.get("detail") or {}, self._detail.get("detail") or {}
+        alone = NO_ERROR_METRICS
+        if opened is not None and opened.detail is not None:
+            alone = opened.detail
+        now = self._detail.detail or NO_ERROR_METRICS
         errors = {
-            "alone": alone.get("error"),
-            "now": now.get("error"),
+            "alone": alone["error"],
+            "now": now["error"],
             "unit": split_unit_suffix(self._task.target.name)[1] or None,
         }
         return {
             "typical_error": errors if errors["now"] is not None else None,
-            "recall_alone": alone.get("recall"),
-            "recall": now.get("recall"),
-            "importance": self._detail.get("importance"),
-            "assessment": self._detail.get("assessment"),
-            **({"submodels": self._detail.get("submodels")} if self._task.has_submodels else {}),
+            "recall_alone": alone["recall"],
+            "recall": now["recall"],
+            "importance": self._detail.importance,
+            "assessment": self._detail.assessment,
+            **({"submodels": self._detail.submodels} if self._task.has_submodels else {}),
             "history_alone": [list(point) for point in self.history.alone],
             "history_now": [list(point) for point in self.history.now],
             "joined": self.history.joined,
@@ -200,10 +214,7 @@ class ScoreTracker:
         if self.alarm is not None:
             return []
         self.alarm = f"the score on this device's own rows fell from {reference:.3f} to {score:.3f}: check whether its data has changed"
-        return [self._notify("score.fell", usual=reference, now=score, rows=rows)]
-
-    def _notify(self, kind: str, **facts: Any) -> Notify:
-        return Notify(kind, {"task": self._task.name, **facts})
+        return [ScoreFell(self._task.name, usual=reference, now=score, rows=rows)]
 
 
 def compute_reference_score(scores: list[float]) -> float | None:

@@ -29,12 +29,14 @@ from ...consent.signed_grant import SignedGrant
 from ...consent.vertical_disclosures import derive_vertical_record
 from ...text.user_messages import describe_message
 from ..egress import Consent
-from ..events import Action, ExtensionCommand, LinkId, Notify, Persist, Seconds, Trained
+from ..events import Action, ExtensionCommand, LinkId, Persist, Seconds, Trained
 from ..forwarding.missing_links import LinkDiagnosis
+from ..notifications import VerticalChanged, VerticalOffered
 from ..overlay.connection_table import Link
 from ..persisted_records import KeepGrant, Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
-from .message_routing import Run, RunTable, get_consent
+from .jobs import AdvanceRun, CloseParty, StartPrediction, StartTraining
+from .message_routing import FinishedRun, Run, RunTable, get_consent
 from .stored_state import LocalOffer, TableSettings, VerticalTask, VerticalTerms
 from .task_summary import describe_task
 
@@ -60,6 +62,7 @@ class VerticalCoordinator(Extension):
     """
 
     name = VERTICAL
+    jobs = (AdvanceRun,)
     messages = (TableOffer, VerticalCard, VerticalConsent, VerticalRequest, VerticalReply)
 
     def __init__(self, context: NodeContext, saved: Saved) -> None:
@@ -77,7 +80,7 @@ class VerticalCoordinator(Extension):
         }
         self.offers: dict[PeerId, TableOffer] = {}
         """The offers received since this node started."""
-        self.predictions: dict[str, Trained | None] = {}
+        self.predictions: dict[str, FinishedRun | None] = {}
         """The result of each requested prediction, or None while it runs. The requester removes its
         entry.
         """
@@ -100,7 +103,7 @@ class VerticalCoordinator(Extension):
         match message:
             case TableOffer() if message != self.offers.get(link.peer):
                 self.offers[link.peer] = message
-                return [Notify("vertical.offered", {"name": self.context.view.name(link.peer)})]
+                return [VerticalOffered(self.context.view.name(link.peer))]
             case VerticalCard() if message.id not in self.tasks:
                 return self._on_card(link, link.peer, message)
             case VerticalConsent() if (
@@ -149,7 +152,7 @@ class VerticalCoordinator(Extension):
             self._sent.get(link.id, {}).pop(task.id, None)
             return [
                 Persist((StoreValue(TASKS, task.id.hex(), None),)),
-                Notify("vertical.changed", {"task": task.card.name, "decision": "left"}),
+                VerticalChanged(task.card.name, "left"),
             ]
         if not task.is_lead and consent.state == "left" and task.decision != "left":
             task.decision = "left"
@@ -249,7 +252,7 @@ class VerticalCoordinator(Extension):
         task.report.pop("request", None)
         if erase:
             task.report = {"is_erased": True}
-        return self._save(task) + self._runs.start(task, "close", now, erase=erase)
+        return self._save(task) + self._runs.start(task, CloseParty(erase), now)
 
     def _move_tables(self, now: Seconds, sources: Mapping[str, str]) -> list[Action]:
         """Point the offers and tasks that read a key of `sources` at the corresponding file. This
@@ -274,14 +277,14 @@ class VerticalCoordinator(Extension):
         self, now: Seconds, task: VerticalTask, run_id: str, table: TableSettings
     ) -> list[Action]:
         self.predictions[run_id] = None
-        return self._runs.start(task, "predict", now, run_id, rows=msgspec.to_builtins(table))
+        return self._runs.start(task, StartPrediction(table), now, run_id)
 
     def _save(self, task: VerticalTask, *records: KeepGrant | StoreValue) -> list[Action]:
         self.tasks[task.id] = task
         record = StoreValue(TASKS, task.id.hex(), msgspec.msgpack.encode(task))
         return [
             Persist((record, *records)),
-            Notify("vertical.changed", {"task": task.card.name, "decision": task.decision}),
+            VerticalChanged(task.card.name, task.decision),
         ]
 
     # Jobs and timers
@@ -289,22 +292,24 @@ class VerticalCoordinator(Extension):
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
         return self._runs.on_job_done(result, now)
 
-    def _on_run_finished(self, run: Run, result: Trained, now: Seconds) -> list[Action]:
-        task, status = run.task, result.facts.get("status")
+    def _on_run_finished(self, run: Run, result: FinishedRun, now: Seconds) -> list[Action]:
+        task = run.task
+        outcome = result.outcome
+        status = outcome.status
         if run.id in self.predictions:
             self.predictions[run.id] = result
-        if run.verb == "predict" or task.decision != "accepted":
+        if run.kind is StartPrediction or task.decision != "accepted":
             return []
         before = msgspec.msgpack.encode(task)
-        task.report |= result.facts.get("report", {})
-        if run.verb == "train" and (
+        task.report |= outcome.report
+        if run.kind is StartTraining and (
             status in TRANSIENT_STATUSES or run.revisions != task.revisions
         ):
             self._retry_at[task.id] = now + RETRY_S
         elif status not in TRANSIENT_STATUSES:
-            message = result.error or result.facts.get("error")
+            message = outcome.error
             if message or run.request is None or run.request.step in ("open", *SCORE_STEPS):
-                remedy = result.facts.get("next")
+                remedy = outcome.next
                 task.error = (str(message), remedy and str(remedy)) if message else None
                 task.remedy_details = describe_message(remedy)
             task.is_training_due = False
@@ -324,7 +329,7 @@ class VerticalCoordinator(Extension):
                 and self._get_progress(task) is None
             )
             if is_due and set(self._get_states(task).values()) == {"accepted"}:
-                actions += self._runs.start(task, "train", now)
+                actions += self._runs.start(task, StartTraining(), now)
         return actions
 
     def next_deadline(self) -> float | None:
@@ -438,7 +443,7 @@ class VerticalCoordinator(Extension):
             (
                 run.progress
                 for run in self._runs.active.values()
-                if run.task is task and run.verb == "train"
+                if run.task is task and run.kind is StartTraining
             ),
             None,
         )

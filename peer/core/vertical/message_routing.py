@@ -11,10 +11,11 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final, NamedTuple
 
 import msgspec
 
+from protocol.tensors import Arrays
 from protocol.vertical import (
     ALIGNMENT_STEPS,
     PRODUCT_STEPS,
@@ -27,9 +28,23 @@ from protocol.wire import WireError
 from ...consent.disclosure_kinds import ROW_SCORES
 from ...consent.grants import Grant
 from ..egress import Consent
-from ..events import Action, Notify, Persist, Seconds, Train, Trained
+from ..events import Action, Persist, Seconds, Train, Trained
+from ..jobs import JobFailed
+from ..notifications import VerticalProgress
 from ..overlay.connection_table import Link
 from ..protocol_extension import Extension
+from .jobs import (
+    AdvanceRun,
+    CloseParty,
+    PartnerCalled,
+    ResumeRun,
+    RunEnded,
+    RunProgressed,
+    RunStart,
+    StartAnswer,
+    StartPrediction,
+    StartTraining,
+)
 from .stored_state import VerticalTask
 
 HEARTBEAT_S: Final = 1.0
@@ -68,7 +83,7 @@ class Run:
 
     id: str
     task: VerticalTask
-    verb: str
+    kind: type[RunStart]
     revisions: dict[int, int]
     """The consent revisions at the start of the run."""
     link: Link | None = None
@@ -78,6 +93,13 @@ class Run:
     due: float = math.inf
     """The time of the lead's timeout or of the partner's next heartbeat."""
     progress: tuple[str, float] = ("starting", 0.0)
+
+
+class FinishedRun(NamedTuple):
+    """The outcome of a run, and the arrays of a prediction."""
+
+    outcome: RunEnded
+    arrays: Arrays
 
 
 def get_consent(task: VerticalTask, step: str = "") -> Consent:
@@ -102,7 +124,7 @@ class RunTable:
     """
 
     def __init__(
-        self, extension: Extension, on_finished: Callable[[Run, Trained, Seconds], list[Action]]
+        self, extension: Extension, on_finished: Callable[[Run, FinishedRun, Seconds], list[Action]]
     ) -> None:
         self._extension = extension
         self._context = extension.context
@@ -112,15 +134,12 @@ class RunTable:
     def start(
         self,
         task: VerticalTask,
-        verb: str,
+        command: StartTraining | StartPrediction | CloseParty,
         now: Seconds,
         run_id: str | None = None,
-        **arguments: Any,
     ) -> list[Action]:
-        """Return the actions that start an operation on a vertical learning task. `verb` is
-        "train", "predict" or "close".
-        """
-        return self._submit(self._add(task, verb, run_id), now, verb=verb, **arguments)
+        """Return the actions that start an operation on a vertical learning task."""
+        return self._submit(self._add(task, type(command), run_id), command, now)
 
     def on_request(
         self, link: Link, task: VerticalTask | None, request: VerticalRequest, now: Seconds
@@ -135,7 +154,7 @@ class RunTable:
             or sum(run.task.peers[0] == link.peer for run in self.active.values()) >= MAX_REQUESTS
         ):
             raise WireError("a repeated request, or too many at once")
-        run = self._add(task, "answer")
+        run = self._add(task, StartAnswer)
         run.link, run.request, run.due = link, request, now + HEARTBEAT_S
         return self._expect_payload(run, request.size, now)
 
@@ -169,29 +188,31 @@ class RunTable:
                 del self.active[run.id]
         return actions
 
-    def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
-        run, facts = self.active[result.job.rpartition(".")[2]], result.facts
-        if "call" in facts:
-            return self._send_request(run, now, **facts["call"])
-        if "progress" in facts:
-            before, run.progress = run.progress, tuple(facts["progress"])
-            is_abandoned = run.verb != "predict" and (
-                run.task.decision != "accepted" or (run.verb == "answer" and run.link is None)
-            )
-            actions = self._submit(run, now, status="interrupted" if is_abandoned else "ok")
-            if run.verb == "train" and (before[0], int(20 * before[1])) != (
-                run.progress[0],
-                int(20 * run.progress[1]),
-            ):
-                actions.append(
-                    Notify(
-                        "vertical.progress",
-                        {"task": run.task.card.name, "per_cent": round(100 * run.progress[1])},
-                    )
-                )
-            return actions
-        actions = self._finish(run, facts.get("status", "failed"), facts.get("payload", b""), now)
-        return self._on_finished(run, result, now) + actions
+    def on_job_done(self, event: Trained, now: Seconds) -> list[Action]:
+        assert isinstance(event.job, AdvanceRun)
+        run = self.active[event.job.run]
+        result = event.result
+        if isinstance(result, PartnerCalled):
+            return self._send_request(run, result, now)
+        if isinstance(result, RunProgressed):
+            return self._on_progress(run, result, now)
+        if isinstance(result, JobFailed):
+            result = RunEnded("failed", result.error, result.next)
+        assert isinstance(result, RunEnded)
+        actions = self._finish(run, result.status, result.payload, now)
+        return self._on_finished(run, FinishedRun(result, event.arrays), now) + actions
+
+    def _on_progress(self, run: Run, progress: RunProgressed, now: Seconds) -> list[Action]:
+        stage, fraction = run.progress
+        run.progress = (progress.stage, progress.fraction)
+        is_abandoned = run.kind is not StartPrediction and (
+            run.task.decision != "accepted" or (run.kind is StartAnswer and run.link is None)
+        )
+        actions = self._submit(run, ResumeRun("interrupted" if is_abandoned else "ok"), now)
+        has_advanced = stage != progress.stage or int(20 * fraction) != int(20 * progress.fraction)
+        if run.kind is StartTraining and has_advanced:
+            actions.append(VerticalProgress(run.task.card.name, round(100 * progress.fraction)))
+        return actions
 
     def advance(self, now: Seconds) -> list[Action]:
         """Time out vertical learning requests that other parties have not answered, and send
@@ -210,9 +231,9 @@ class RunTable:
                 )
         return actions
 
-    def _add(self, task: VerticalTask, verb: str, run_id: str | None = None) -> Run:
+    def _add(self, task: VerticalTask, kind: type[RunStart], run_id: str | None = None) -> Run:
         run = Run(
-            run_id or self._context.random.randbytes(8).hex(), task, verb, dict(task.revisions)
+            run_id or self._context.random.randbytes(8).hex(), task, kind, dict(task.revisions)
         )
         self.active[run.id] = run
         return run
@@ -227,18 +248,15 @@ class RunTable:
             None,
         )
 
-    def _submit(self, run: Run, now: Seconds, **settings: Any) -> list[Action]:
-        """Return the worker job for the next step of a vertical learning computation.
-
-        The job's name includes the computation's id, so that even a crash can be matched to it.
-        """
+    def _submit(self, run: Run, command: RunStart | ResumeRun, now: Seconds) -> list[Action]:
+        """Return the worker job for the next step of a vertical learning computation."""
         names = [self._context.view.name(peer) for peer in run.task.peers]
-        settings |= {"task": msgspec.msgpack.encode(run.task), "names": names, "now": now}
-        return [Train(run.task.id, f"vertical.run.{run.id}", {}, settings)]
+        job = AdvanceRun(run.id, command, msgspec.msgpack.encode(run.task), names, now)
+        return [Train(run.task.id, job)]
 
     def _resume(self, run: Run, status: str, now: Seconds, payload: bytes = b"") -> list[Action]:
         run.link, run.request, run.missing_bytes, run.due = None, None, 0, math.inf
-        return self._submit(run, now, status=status, payload=payload)
+        return self._submit(run, ResumeRun(status, payload), now)
 
     def _expect_payload(self, run: Run, size: int, now: Seconds) -> list[Action]:
         assert run.link is not None
@@ -256,32 +274,22 @@ class RunTable:
             is not None
         ):
             return self._finish(run, "no-consent", b"", now)
-        return self._submit(
-            run, now, verb="answer", request=run.request.encode(), payload=bytes(run.incoming)
-        )
+        return self._submit(run, StartAnswer(run.request.encode(), bytes(run.incoming)), now)
 
-    def _send_request(
-        self,
-        run: Run,
-        now: Seconds,
-        *,
-        party: int,
-        step: str,
-        batch: int,
-        number: int,
-        payload: bytes,
-    ) -> list[Action]:
-        link = self._extension.link_to(run.task.peers[party])
+    def _send_request(self, run: Run, call: PartnerCalled, now: Seconds) -> list[Action]:
+        link = self._extension.link_to(run.task.peers[call.party])
         if link is None:
             return self._resume(run, "offline", now)
+        xid = self._context.random.randbytes(16)
         request = VerticalRequest(
-            self._context.random.randbytes(16), run.task.id, step, batch, number, len(payload)
+            xid, run.task.id, call.step, call.batch, call.number, len(call.payload)
         )
-        run.link, run.request = link, request
-        run.due = now + (PROBE_TIMEOUT_S if (run.verb, step) == ("predict", "open") else TIMEOUT_S)
-        return self._release(run.task, link, step, request, payload, now) or self._resume(
-            run, "withheld", now
-        )
+        run.link = link
+        run.request = request
+        is_probe = run.kind is StartPrediction and call.step == "open"
+        run.due = now + (PROBE_TIMEOUT_S if is_probe else TIMEOUT_S)
+        actions = self._release(run.task, link, call.step, request, call.payload, now)
+        return actions or self._resume(run, "withheld", now)
 
     def _finish(self, run: Run, status: str, payload: bytes, now: Seconds) -> list[Action]:
         """End a vertical learning computation and, if another party requested it, send that party

@@ -20,6 +20,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from protocol.cards.tasks import Task
 from protocol.secagg.masking import FixedPointVector, fractional_bits, hash_arrays
@@ -29,8 +30,9 @@ from ..encoded_dataset import Rows
 from ..local_statistics import StateRefused, compute_statistics, secagg_layout, validate
 from ..stats.standardization import convert_units, decode_column_sums, encode_column_sums
 from ..stats.sufficient_statistics import MOMENTS, Floats
-from .multi_step_algorithm import Algorithm, JobOutput, Step, StepFailed
+from .multi_step_algorithm import Algorithm, Step, StepFailed
 from .total_checks import check_total
+from .training_plan import CarryPlan
 
 TOTAL: Final = "carried/total"
 """The name of a carried total among a job's arrays. The bits of its scaling precede the sum of the
@@ -53,19 +55,13 @@ TOO_LARGE: Final = "a sum over this device's rows is too large for secure aggreg
 
 
 def update_carried_total(
-    task: Task, rows: Rows, settings: Mapping[str, Any], arrays: Arrays
-) -> Algorithm[JobOutput]:
+    task: Task, rows: Rows, plan: CarryPlan, arrays: Arrays
+) -> Algorithm[Arrays]:
     """Replace the members' snapshots in a carried total, and return the model's statistics together
     with the new total.
 
-    Parameters
-    ----------
-    settings : mapping
-        `devices` counts the snapshots in the new total. `is_from_zero` is true if there is no
-        previous total.
-    arrays : mapping
-        `TOTAL` if this device is the holder, and `SNAPSHOT` if the previous total lists this
-        device.
+    `arrays` holds `TOTAL` if this device is the holder, and `SNAPSHOT` if the previous total lists
+    this device.
     """
     manifest = secagg_layout(task, "statistics")
     column_sums = encode_column_sums(task, rows)
@@ -74,14 +70,14 @@ def update_carried_total(
     offset = _build_offset(first_size + _count_limbs(task), scaling_size, arrays)
 
     first_input = np.concatenate([np.zeros(scaling_size, np.int64), column_sums])
-    if settings["is_from_zero"]:
+    if plan.is_from_zero:
         # Without a previous total, the words of its scaling are free. The first one counts the
         # members that support single words. Release 0.4 leaves it at zero and ignores the count.
         # All members see the same count, so they choose the same encoding.
         first_input[0] = 1
     first_total = yield Step(first_input + offset[:first_size])
     total_weight, moments = decode_column_sums(task, first_total[scaling_size:])
-    if settings["is_from_zero"]:
+    if plan.is_from_zero:
         scaling = moments
     else:
         scaling = first_total[:scaling_size].view(np.float64).reshape(moments.shape)
@@ -91,23 +87,23 @@ def update_carried_total(
     local = compute_statistics(task, rows, {MOMENTS: scaling})
     values = np.concatenate([np.ravel(local[spec.name]) for spec in manifest.tensors])
     point = hash_arrays({MOMENTS: scaling})
-    if settings["is_from_zero"] and first_total[0] == settings["devices"]:
+    if plan.is_from_zero and first_total[0] == plan.devices:
         second_total = yield from _sum_single_words(values, total_weight, column_sums, point)
     else:
         limbs = encode_limbs(values)
         snapshot = np.concatenate([column_sums, limbs])
         second_total = yield Step(limbs + offset[first_size:], point, keep={SNAPSHOT: snapshot})
 
-    mean = decode_limbs(second_total) / settings["devices"]
+    mean = decode_limbs(second_total) / plan.devices
     statistics: Arrays = {
         **local,
         **{spec.name: mean[start:end].reshape(spec.shape) for spec, start, end in manifest.pieces},
-        "starter": np.array(1.0 / settings["devices"]),
+        "starter": np.array(1.0 / plan.devices),
     }
     try:
         # The check comes first, because a change of units can magnify rounding errors.
         check_total(task, statistics, moments)
-        if task.may_have_groups and not settings["is_from_zero"]:
+        if task.may_have_groups and not plan.is_from_zero:
             # The models that can have groups are those whose statistics can change units. The
             # others are defined by their scaling.
             statistics = convert_units(task, statistics, moments)
@@ -117,7 +113,7 @@ def update_carried_total(
     total = np.concatenate(
         [scaling.ravel().view(np.int64), first_total[scaling_size:], second_total]
     )
-    return {TOTAL: total, **{f"statistics/{name}": array for name, array in statistics.items()}}, {}
+    return {TOTAL: total, **{f"statistics/{name}": array for name, array in statistics.items()}}
 
 
 def _sum_single_words(
@@ -139,7 +135,7 @@ def _sum_single_words(
     return convert_to_limbs(total, n_bits)
 
 
-def subtract_snapshot(task: Task, arrays: Mapping[str, Any]) -> Algorithm[None]:
+def subtract_snapshot(task: Task, arrays: Mapping[str, NDArray[Any]]) -> Algorithm[None]:
     """Take part in an update of a carried total with an empty snapshot, which removes this device
     from it. This needs no rows.
 
@@ -163,7 +159,9 @@ def _count_limbs(task: Task) -> int:
     return len(LIMB_UNITS) * n_values
 
 
-def _build_offset(size: int, scaling_size: int, arrays: Mapping[str, Any]) -> FixedPointVector:
+def _build_offset(
+    size: int, scaling_size: int, arrays: Mapping[str, NDArray[Any]]
+) -> FixedPointVector:
     """Return the vector that a member adds to its new snapshot: the previous total if it is the
     holder, minus its standing snapshot.
     """

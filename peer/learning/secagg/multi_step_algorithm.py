@@ -14,16 +14,16 @@ vector must follow from earlier totals, bit-identically on every machine.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from dataclasses import field, replace
 from itertools import accumulate
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 import numpy as np
+from numpy.typing import ArrayLike
 
 from protocol.light_dataclasses import dataclass
 from protocol.secagg.masking import NO_POINT, FixedPointVector
-from protocol.tensors import Arrays
 
 MAX_RUNS: Final = 16
 """Default number of unfinished algorithms that a trainer keeps. It is not told about aborted
@@ -86,9 +86,6 @@ class Step:
 
 R = TypeVar("R")
 Algorithm = Generator[Step, FixedPointVector, R]
-
-JobOutput = tuple[dict[str, Any], dict[str, Any]]
-"""The result of a trainer job: arrays and JSON facts."""
 
 
 def sum_arrays(
@@ -159,48 +156,39 @@ def run_locally(algorithms: Sequence[Algorithm[R]]) -> list[R]:
         total = np.sum([step.values for step in steps], axis=0, dtype=np.int64)
 
 
-class AlgorithmRuns:
+class AlgorithmRuns(Generic[R]):
     """Keeps the state of each running multi-step secure aggregation algorithm while it waits for
     the next sum from the network.
     """
 
     def __init__(self, max_runs: int = MAX_RUNS) -> None:
         self._max_runs = max_runs
-        self._runs: dict[bytes, Algorithm[JobOutput]] = {}
+        self._runs: dict[bytes, Algorithm[R]] = {}
 
-    def advance(
-        self, settings: Mapping[str, Any], arrays: Arrays, start: Callable[[], Algorithm[JobOutput]]
-    ) -> JobOutput:
-        """Resume a multi-step algorithm with the result of its latest secure sum.
-
-        Return this device's input to the next sum, the final result or an error. `settings`
-        identifies the run and its step number. At step 0, `start` is called to create the
-        algorithm.
+    def start(self, session: bytes, algorithm: Algorithm[R]) -> Step | R:
+        """Run a new algorithm up to its first sum. Return its input to that, or else its result.
+        Raises StepFailed.
         """
-        session, is_first = settings["session"], settings["step"] == 0
+        return self._advance(session, algorithm, None)
+
+    def resume(self, session: bytes, total: ArrayLike) -> Step | R:
+        """Pass an algorithm the total of its latest sum. Return its next input, or else its result.
+        Raises StepFailed.
+        """
+        algorithm = self._runs.pop(session, None)
+        if algorithm is None:
+            raise StepFailed("the trainer restarted")
+        return self._advance(session, algorithm, np.asarray(total, dtype=np.int64))
+
+    def _advance(
+        self, session: bytes, algorithm: Algorithm[R], total: FixedPointVector | None
+    ) -> Step | R:
         try:
-            algorithm = start() if is_first else self._runs.pop(session, None)
-            if algorithm is None:
-                raise StepFailed("the trainer restarted")
-            if is_first:
-                step = next(algorithm)
-            else:
-                step = algorithm.send(np.asarray(arrays["total"], dtype=np.int64))
+            step = next(algorithm) if total is None else algorithm.send(total)
         except StopIteration as stop:
-            result, facts = stop.value
-            return result, {"session": session, "result": facts}
-        except StepFailed as error:
-            return {}, {"session": session, "failure": str(error)}
+            result: R = stop.value
+            return result
         self._runs[session] = algorithm
         if len(self._runs) > self._max_runs:
             del self._runs[next(iter(self._runs))]
-        fields = {
-            "point": step.point,
-            "part": step.part,
-            "progress": dict(step.progress),
-            "rho": step.rho,
-            "is_replayable": step.is_replayable,
-            "tolerates_dropouts": step.tolerates_dropouts,
-            "is_within_group": step.is_within_group,
-        }
-        return {"values": step.values, **step.keep}, {"session": session, "step": fields}
+        return step

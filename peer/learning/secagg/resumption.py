@@ -9,7 +9,7 @@ them on through a further sum therefore discloses nothing new and needs no messa
 from __future__ import annotations
 
 import zlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple, TypeVar
 
@@ -20,6 +20,7 @@ from protocol.tensors import Arrays
 
 from ..models.base import CohortInfo
 from .multi_step_algorithm import Algorithm, Interrupted, Step, StepFailed
+from .training_plan import ResumePoint
 
 TOTALS: Final = "resume/totals"
 """The name of the completed totals among a job's arrays, in the format of `join_totals`."""
@@ -72,17 +73,16 @@ def split_totals(joined: FixedPointVector) -> list[FixedPointVector]:
 
 
 def resume(
-    algorithm: Algorithm[R], cohort: CohortInfo, settings: Mapping[str, int], arrays: Arrays
+    algorithm: Algorithm[R], cohort: CohortInfo, point: ResumePoint, arrays: Arrays
 ) -> Algorithm[R]:
     """Run an algorithm, skipping the steps whose totals a member still holds from a run on the same
     rows.
 
-    `settings` holds this device's `since` and `began` (see `_Claim`), and `arrays[TOTALS]` its
-    totals.
+    `arrays[TOTALS]` holds this device's totals.
     """
     joined = np.asarray(arrays[TOTALS], np.int64)
     compressed = _compress(joined)
-    own = _Claim(settings["since"], settings["began"], len(split_totals(joined)), len(compressed))
+    own = _Claim(point.since, point.began, len(split_totals(joined)), len(compressed))
     slots = np.zeros((cohort.size, len(own)), np.int64)
     slots[cohort.position] = own
     summed = yield Step(slots.ravel(), is_replayable=False)

@@ -11,9 +11,7 @@ A family replaces this sequence by implementing `Kind.train`.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
 
 import numpy as np
 
@@ -36,44 +34,37 @@ from .leave_one_site_out import train_and_validate
 from .multi_step_algorithm import (
     Algorithm,
     Interrupted,
-    JobOutput,
     Step,
     StepFailed,
     tolerate_dropouts,
 )
 from .resumption import finish_early, resume
 from .total_checks import check_total
+from .training_plan import TrainingPlan
 
 
 def run_training_job(
-    task: Task, rows: Rows, settings: Mapping[str, Any], arrays: Arrays
-) -> Algorithm[JobOutput]:
+    task: Task, rows: Rows, plan: TrainingPlan, arrays: Arrays
+) -> Algorithm[Arrays]:
     """Train a task's model by secure aggregation, with differential privacy if the task has an
     epsilon.
 
     `arrays` holds the job's input: a carried total, the totals of an interrupted run, or the
     committed statistics of a 0.2.0 task. Return the model's arrays under names such as
-    "weights/coef", and empty metadata.
+    "weights/coef".
     """
-    cohort = CohortInfo(settings["size"], settings["index"], settings.get("is_protected", False))
-    if "groups" in settings:
-        cohort = cohort._replace(
-            groups=settings["groups"],
-            group_size=settings["group_size"],
-            may_cluster=settings["may_cluster"],
-        )
-    if "carry" in settings:
-        return (yield from update_carried_total(task, rows, settings["carry"], arrays))
+    cohort = plan.cohort
+    if plan.carry is not None:
+        return (yield from update_carried_total(task, rows, plan.carry, arrays))
     algorithm = train(task, rows, cohort)
     if task.is_validated:
-        algorithm = train_and_validate(
-            train, task, rows, cohort, None if settings.get("is_interrupted") else settings["peer"]
-        )
+        peer = None if plan.is_interrupted else plan.peer
+        algorithm = train_and_validate(train, task, rows, cohort, peer)
     if task.epsilon is not None:
-        parts = yield from train_privately(task, rows, cohort, settings["spent"])
-    elif "resume" in settings:
-        parts = yield from resume(algorithm, cohort, settings["resume"], arrays)
-    elif settings.get("is_interrupted"):
+        parts = yield from train_privately(task, rows, cohort, plan.spent)
+    elif plan.resume is not None:
+        parts = yield from resume(algorithm, cohort, plan.resume, arrays)
+    elif plan.is_interrupted:
         parts = finish_early(algorithm, arrays)
     elif task.is_validated:
         parts = yield from algorithm
@@ -81,7 +72,7 @@ def run_training_job(
         parts = yield from train(task, rows, cohort, arrays or None)
     return {
         f"{part}/{name}": array for part, named in parts.items() for name, array in named.items()
-    }, {}
+    }
 
 
 def train(

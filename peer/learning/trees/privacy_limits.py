@@ -7,6 +7,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+import msgspec
+from msgspec import Struct
+
 from protocol.cards.tasks import Task
 from protocol.cards.tree_settings import TreeSettings, resolve_tree_settings
 from protocol.model_registry import KINDS
@@ -17,6 +20,16 @@ from .binning import AUTO_BINS
 TREE_ADVICE: Final = (
     "Boosted trees often predict tables better, but their totals can reveal single rows"
 )
+
+
+class TreeLimits(Struct, frozen=True, kw_only=True):
+    """The owner's privacy limits on boosted trees: the fewest rows per leaf, the most bins per
+    column and the greatest depth.
+    """
+
+    min_leaf: int
+    max_bins: int
+    max_depth: int
 
 
 def suggest_tree_model(card: Mapping[str, Any]) -> str | None:
@@ -55,20 +68,16 @@ def describe_bins(task: Task) -> str:
     return f"{resolve_tree_settings(task).bins} bins"
 
 
-def find_exceeded_limits(
-    settings: TreeSettings, min_leaf: int | None, max_bins: int | None, max_depth: int | None
-) -> dict[str, int]:
+def find_exceeded_limits(settings: TreeSettings, limits: TreeLimits) -> dict[str, int]:
     """Check the leaf size, bin count and depth of boosted trees against the device owner's privacy
-    limits.
-
-    Return {setting name: limit} for each violation. A limit of None is not checked.
+    limits, and return {setting name: limit} for each violation.
     """
-    limits = {
-        "min_leaf": max(settings.min_leaf, min_leaf or 0),
-        "bins": min(settings.bins, max_bins or settings.bins),
-        "depth": min(settings.depth, max_depth or settings.depth),
+    allowed = {
+        "min_leaf": max(settings.min_leaf, limits.min_leaf),
+        "bins": min(settings.bins, limits.max_bins),
+        "depth": min(settings.depth, limits.max_depth),
     }
-    return {name: limit for name, limit in limits.items() if limit != getattr(settings, name)}
+    return {name: limit for name, limit in allowed.items() if limit != getattr(settings, name)}
 
 
 def format_options(settings: Mapping[str, int]) -> str:
@@ -76,20 +85,16 @@ def format_options(settings: Mapping[str, int]) -> str:
     return " ".join(f"--{name.replace('_', '-')} {value}" for name, value in settings.items())
 
 
-def check_tree_limits(
-    task: Task, min_leaf: int | None, max_bins: int | None, max_depth: int | None
-) -> None:
+def check_tree_limits(task: Task, limits: TreeLimits) -> None:
     """Raise DataError if a boosted-tree task uses smaller leaves, more bins or deeper trees than
     this device's privacy limits allow.
-
-    None means no limit.
     """
     if not _sums_histograms(task):
         return
     settings = resolve_tree_settings(task)
     if task.setting("auto_bins", False):  # The devices agree on a number within all their limits.
-        max_bins = None
-    if exceeded := find_exceeded_limits(settings, min_leaf, max_bins, max_depth):
+        limits = msgspec.structs.replace(limits, max_bins=settings.bins)
+    if exceeded := find_exceeded_limits(settings, limits):
         details = ", ".join(
             f"{name} {getattr(settings, name)} (the limit is {limit})"
             for name, limit in exceeded.items()

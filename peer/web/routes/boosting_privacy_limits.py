@@ -43,7 +43,7 @@ class TreeLimits(ResponseModel, frozen=True):
 def routes(daemon: Daemon) -> list[Route]:
     async def get_limits(request: Request) -> Mapping[str, Any]:
         """Return this device's limits on boosted trees."""
-        return daemon.sources.load_tree_limits()
+        return msgspec.structs.asdict(daemon.sources.load_tree_limits())
 
     async def set_limits(request: Request) -> Mapping[str, Any]:
         """Save this device's limits on boosted trees. They are checked whenever a task reads its
@@ -67,6 +67,6 @@ def enforce_tree_limits(daemon: Daemon, task: Task) -> None:
     limits.
     """
     try:
-        check_tree_limits(task, **daemon.sources.load_tree_limits())
+        check_tree_limits(task, daemon.sources.load_tree_limits())
     except DataError as error:
         raise ControlError(error.sentence, error.next, Exit.REFUSED) from None

@@ -16,6 +16,7 @@ from ...home.config import load_config
 from ...learning.forecasting.report import ForecastReport, SeriesKind
 from ...local_api.api_client import ControlError, Exit
 from ...tabular.mapping.column_names import KIND_KEY_SUFFIX
+from ...worker.requests import ProposeForecast
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
@@ -178,15 +179,18 @@ def routes(daemon: Daemon) -> list[Route]:
 
     async def propose(request: Request) -> Mapping[str, Any]:
         """Propose a forecast task for a column of the default dataset. Nothing is created."""
+        from ...tabular.series import forecast_proposal
+
         choices = await read_json_body(request, ForecastChoices)
         source = load_config(daemon.home).rows.source
         if source is None:
             raise ControlError(
                 "This device has no default dataset.", "chinwag init --data FILE", Exit.SCHEMA
             )
-        return await daemon.read_file(
-            "forecasts.propose", {"source": source, "choices": msgspec.structs.asdict(choices)}
+        job = ProposeForecast(
+            source, forecast_proposal.ForecastChoices(**msgspec.structs.asdict(choices))
         )
+        return (await daemon.read_file(job)).to_json()
 
     return [
         json_route(

@@ -16,6 +16,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...core.model_jobs import ExportModel, PredictFile
 from ...home.uploads import PendingUpload
 from ...learning.model_plugins import list_all_kinds
 from ...local_api.api_client import ControlError, Exit, check_task_supported
@@ -158,16 +159,9 @@ def routes(daemon: Daemon) -> list[Route]:
         count = _describe_count(daemon, request)
         with TemporaryDirectory(prefix="chinwag-") as folder:
             path = Path(folder) / "model"
-            _, result = await run_model_job(
-                daemon,
-                request,
-                "export",
-                format=query.format,
-                target=query.target,
-                out=str(path),
-                count=count,
-            )
-            return await send_file(path, BINARY, result)
+            job = ExportModel(query.format, str(path), count, target=query.target)
+            _, result = await run_model_job(daemon, request, job)
+            return await send_file(path, BINARY, result.to_json())
 
     async def predict_file(request: Request) -> Response:
         """Return the uploaded table as CSV with predictions appended, and delete the upload.
@@ -180,13 +174,10 @@ def routes(daemon: Daemon) -> list[Route]:
         async with receive_file(daemon, request) as source:
             path = Path(f"{source}.csv")
             _, result = await run_model_job(
-                daemon, request, "predict", source=source, map=mapping, out=str(path)
+                daemon, request, PredictFile(source, mapping, str(path))
             )
-            return await send_file(
-                path,
-                "text/csv",
-                result | {"notes": [get_plain_text(note) for note in result["notes"][:MAX_NOTES]]},
-            )
+            notes = [get_plain_text(note) for note in result.notes[:MAX_NOTES]]
+            return await send_file(path, "text/csv", result.to_json() | {"notes": notes})
 
     return [
         json_route("GET", "/models", list_families, ModelFamilies, command=None),

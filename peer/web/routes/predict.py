@@ -11,6 +11,8 @@ from msgspec import UNSET, UnsetType
 from starlette.requests import Request
 from starlette.routing import Route
 
+from ...core.jobs import R_co
+from ...core.model_jobs import DescribeForm, ModelQuery, PredictRow
 from ...learning.embeddings import parse_embedding
 from ...local_api.api_client import Exit
 from ..auth import RequestRefused
@@ -98,14 +100,14 @@ class Answers(ResponseModel, frozen=True):
 
 
 async def run_model_job(
-    daemon: Daemon, request: Request, job: str, **settings: Any
-) -> tuple[Mapping[str, Any], dict[str, Any]]:
+    daemon: Daemon, request: Request, query: ModelQuery[R_co]
+) -> tuple[Mapping[str, Any], R_co]:
     """Run a worker job, such as a prediction, on the model of the task in the request URL.
 
     Return the task's summary and the job's result. Raises a 409 error if there is no model yet.
     """
     task, card = resolve_task(daemon, request)
-    result = await daemon.ask_model(task, job, **settings)
+    result = await daemon.ask_model(task, query)
     if result is None:
         raise RequestRefused(
             409,
@@ -113,7 +115,7 @@ async def run_model_job(
             "chinwag status",
             Exit.FAILED,
         )
-    return card, dict(result)
+    return card, result
 
 
 async def _encode_text(daemon: Daemon, request: Request, values: Values) -> Values:
@@ -133,8 +135,9 @@ async def _encode_text(daemon: Daemon, request: Request, values: Values) -> Valu
 def routes(daemon: Daemon) -> list[Route]:
     async def get_form(request: Request) -> Mapping[str, Any]:
         """Describe a model's input fields and their typical values on this device."""
-        card, result = await run_model_job(daemon, request, "form")
-        return {name: card[name] for name in ("id", "name", "about", "target", "classes")} | result
+        card, result = await run_model_job(daemon, request, DescribeForm())
+        summary = {name: card[name] for name in ("id", "name", "about", "target", "classes")}
+        return summary | result.to_json()
 
     async def predict(request: Request) -> Mapping[str, Any]:
         """Predict one row without storing it."""
@@ -144,7 +147,8 @@ def routes(daemon: Daemon) -> list[Route]:
         cells = {
             name: str(value) if isinstance(value, int) else value for name, value in values.items()
         }
-        return (await run_model_job(daemon, request, "ask", values=cells))[1]
+        _, result = await run_model_job(daemon, request, PredictRow(cells))
+        return result.to_json()
 
     return [
         json_route("GET", "/predict/{id}", get_form, Form, command=None),

@@ -33,6 +33,13 @@ from ...consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
 from ...core.events import ExtensionCommand, Seconds
 from ...core.studies.commands import find_repeat
 from ...core.studies.coordinator import Studies
+from ...core.studies.jobs import (
+    InferStudyColumns,
+    PreviewStudy,
+    RegisterStudyFile,
+    StudyFile,
+    UnitsUnknown,
+)
 from ...core.studies.stored_state import Enrolment
 from ...daemon.dataset_catalog import list_study_columns
 from ...expressions.errors import StudyError, require_per_site
@@ -306,15 +313,9 @@ class StudyApi:
                 "choose another name",
                 Exit.USAGE,
             )
-        settings = {
-            "source": self._choose_source(params.source),
-            "columns": terms.columns,
-            "person": terms.unit,
-        }
-        columns = [
-            decode(StudyColumn, column)
-            for column in (await self._daemon.read_file("studies.columns", settings))["columns"]
-        ]
+        job = InferStudyColumns(self._choose_source(params.source), terms.columns, terms.unit)
+        inferred = await self._daemon.read_file(job)
+        columns = [decode(StudyColumn, column) for column in inferred.columns]
         with _convert_study_errors(), convert_wire_errors("study"):
             card = build_card(terms, columns, identity.network, identity.peer, os.urandom(16))
             signed = sign_card(STUDY, card.encode(), identity.key)
@@ -354,34 +355,29 @@ class StudyApi:
         source = self._choose_source(params.source)
         mapping = self._complete_mapping(study, source, params.map)
         spellings = study.log.record.spellings if study.analyst is None else {}
-        settings = {
-            "card": study.log.card.encode(),
-            "source": source,
-            "map": mapping,
-            "spellings": spellings,
-        }
-        report = await self._daemon.read_file("studies.preview", settings)
-        if "units" in report:
+        job = PreviewStudy(study.log.card.encode(), StudyFile(source, mapping), spellings)
+        report = await self._daemon.read_file(job)
+        if isinstance(report, UnitsUnknown):
             return {
                 "source": source,
                 "rows": 0,
                 "notes": [],
                 "map": mapping,
                 "unmatched": [],
-                **report,
+                **report.to_json(),
             }
         notes = [
             *describe_saved_mapping(mapping, params.map),
-            *report["notes"],
-            *_warn_of_few_rows(study.log.card, report["rows"]),
+            *report.notes,
+            *_warn_of_few_rows(study.log.card, report.rows),
         ]
         return {
             "source": source,
-            "rows": report["rows"],
+            "rows": report.rows,
             "notes": notes,
             "map": mapping,
-            "unmatched": report["unmatched"],
-            "unconfirmed_units": report["unconfirmed_units"],
+            "unmatched": report.unmatched,
+            "unconfirmed_units": report.unconfirmed_units,
         }
 
     async def accept(self, request: Request) -> schemas.StudyAccepted:
@@ -392,28 +388,27 @@ class StudyApi:
         source = self._choose_source(params.source)
         mapping = self._complete_mapping(study, source, params.map)
         report = await self._daemon.read_file(
-            "studies.check",
-            {"card": log.card.encode(), "study": log.id, "source": source, "map": mapping},
+            RegisterStudyFile(log.card.encode(), log.id, StudyFile(source, mapping))
         )
-        warnings = _warn_of_few_rows(log.card, report["rows"])
-        few_rows = report["rows"] if warnings else 0
+        warnings = _warn_of_few_rows(log.card, report.rows)
+        few_rows = report.rows if warnings else 0
         enrolment = Enrolment(
             source,
             mapping,
-            report["origin"],
-            report["label"],
+            report.origin,
+            report.label,
             params.review,
-            report["dataset"],
+            report.dataset,
             few_rows=few_rows,
         )
         self._daemon.datasets.remember_mapping(
-            source, params.map | mapping | report.get("units", {}), list_study_columns(log.card)
+            source, params.map | mapping | report.units, list_study_columns(log.card)
         )
         disclosure = study.disclosure + [OPTIONAL_WARNING] * (
             params.optional and not log.card.epsilon and not log.card.is_per_site
         )
         disclosure += warnings
-        spellings = report["spellings"] if study.analyst is not None else None
+        spellings = report.spellings if study.analyst is not None else None
         if spellings:
             disclosure.append(SPELLINGS_NOTE.format(min_cell=log.card.min_cell))
         await self._submit(
@@ -424,13 +419,13 @@ class StudyApi:
             disclosure=disclosure,
             spellings=spellings,
         )
-        notes = [*describe_saved_mapping(mapping, params.map), *report["notes"], *warnings]
+        notes = [*describe_saved_mapping(mapping, params.map), *report.notes, *warnings]
         problem = study.member.find_budget_problem(study.member.get_unspent())
         if problem:
             statement = f"The dataset's budget does not cover the whole study. {problem}"
             notes.append(add_hint(statement, f"To raise it: {problem.next}"))
         summary = msgspec.structs.replace(study.describe(), notes=notes)
-        return schemas.StudyAccepted(**msgspec.structs.asdict(summary), rows=report["rows"])
+        return schemas.StudyAccepted(**msgspec.structs.asdict(summary), rows=report.rows)
 
     async def leave(self, request: Request) -> schemas.StudySummary:
         """Decline or leave an analytics study, and delete the snapshot of local data that was taken

@@ -25,6 +25,7 @@ from ...core.tasks.summary import check_size, describe
 from ...drafting.revision import Revision, warn_of_older_members
 from ...local_api.api_client import ControlError, Exit, check_task_supported
 from ...text.formatting import join_names
+from ...worker.requests import ProposeCategories
 from ..requests import RequestModel
 from ..responses import ResponseModel, TaskNamed
 from ..responses.tasks import ProposedValues
@@ -275,14 +276,11 @@ class LifecycleEndpoints:
             raise ControlError(
                 "This device has no rows yet.", "chinwag init --data FILE", Exit.SCHEMA
             )
-        settings = {
-            "card": self._daemon.node.card(task),
-            "source": table.source,
-            "map": dict(table.map),
-        }
-        return await self._daemon.read_file(
-            f"{NOTICES}.compare", msgspec.to_builtins(params) | settings
+        card = self._daemon.node.card(task)
+        job = ProposeCategories(
+            card, table.source, dict(table.map), params.is_forced, params.with_preview
         )
+        return (await self._daemon.read_file(job)).to_json()
 
     async def propose(self, request: Request) -> TaskNamed:
         """Add classes and categories to a task definition on all devices, and return the id of the

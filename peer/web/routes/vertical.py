@@ -25,6 +25,7 @@ from protocol.wire import WireError
 
 from ...core.events import ExtensionCommand
 from ...core.vertical.coordinator import VerticalCoordinator
+from ...core.vertical.jobs import CheckTable, InspectTable, WritePredictions
 from ...core.vertical.stored_state import TableSettings, VerticalTask, VerticalTerms
 from ...core.vertical.task_builder import TableInspection, build_offer, build_task
 from ...core.vertical.task_summary import OFFER_DISCLOSURE
@@ -461,20 +462,15 @@ class VerticalApi:
             result = await self._predict(
                 task, PredictionRows(source, probabilities=bool(task.table.classes))
             )
-            settings = {
-                "source": source,
-                "join_on": task.table.join_on,
-                "result": f"{source}.json",
-                "out": f"{source}.csv",
-            }
+            job = WritePredictions(source, task.table.join_on, f"{source}.json", f"{source}.csv")
             with _translate_errors():
                 await asyncio.to_thread(
-                    Path(settings["result"]).write_bytes, msgspec.json.encode(result, enc_hook=str)
+                    Path(job.predictions).write_bytes, msgspec.json.encode(result, enc_hook=str)
                 )
-            written = await self._daemon.read_file("vertical.write", settings)
+            written = await self._daemon.read_file(job)
             notes = [get_plain_text(note) for note in result["notes"][-MAX_NOTES:]]
-            summary = {"rows": written["rows"], "joint_rows": result["joint_rows"], "notes": notes}
-            return await send_file(Path(settings["out"]), "text/csv", summary)
+            summary = {"rows": written.rows, "joint_rows": result["joint_rows"], "notes": notes}
+            return await send_file(Path(job.out), "text/csv", summary)
 
     async def _predict(self, task: VerticalTask, body: PredictionRows) -> dict[str, Any]:
         if not task.report.get("batches"):
@@ -490,8 +486,9 @@ class VerticalApi:
                 await asyncio.sleep(POLL_S)
         finally:
             coordinator.predictions.pop(run_id, None)
-        if message := result.error or result.facts.get("error"):
-            raise ControlError(message, result.facts.get("next"), Exit.SCHEMA)
+        outcome = result.outcome
+        if outcome.error:
+            raise ControlError(outcome.error, outcome.next, Exit.SCHEMA)
         outputs = result.arrays["outputs"].tolist()
         columns, rows = await asyncio.to_thread(
             _tabulate, task, outputs, result.arrays["is_joint"].tolist(), body.probabilities
@@ -502,7 +499,8 @@ class VerticalApi:
             "rows": rows,
             "joint_rows": joint_rows,
             "classes": task.table.classes,
-            **result.facts,
+            "notes": outcome.notes,
+            "next": outcome.next,
         }
 
     @asynccontextmanager
@@ -572,20 +570,11 @@ class VerticalApi:
     async def _inspect(
         self, body: JoinedTable, join: JoinRule, target: str | None = None, model: str | None = None
     ) -> TableInspection:
-        table = msgspec.to_builtins(
-            TableSettings(body.source, body.join_on, body.timezone, body.duplicates, target=target)
+        table = TableSettings(
+            body.source, body.join_on, body.timezone, body.duplicates, target=target
         )
-        settings = {
-            "table": table,
-            "join": join.encode(),
-            "model": model,
-            "drop": body.drop,
-            "kinds": body.kinds,
-        }
-        facts = await self._daemon.read_file(
-            "vertical.inspect", settings | {"home": str(self._daemon.home.path)}
-        )
-        return msgspec.convert(facts, TableInspection)
+        job = InspectTable(table, join.encode(), model, body.drop, body.kinds)
+        return (await self._daemon.read_file(job)).inspection
 
     async def _replace_source(
         self, task: VerticalTask, body: VerticalSource
@@ -595,13 +584,8 @@ class VerticalApi:
         """
         if body.apply_to(task.table) == task.table:
             return None
-        settings = {
-            "table": msgspec.to_builtins(body.apply_to(task.table)),
-            "join": task.card.join.encode(),
-        }
-        return msgspec.convert(
-            await self._daemon.read_file("vertical.check", settings), TableSettings
-        )
+        job = CheckTable(body.apply_to(task.table), task.card.join.encode())
+        return (await self._daemon.read_file(job)).table
 
     async def _submit(self, verb: str, task: VerticalTask, **arguments: Any) -> dict[str, Any]:
         await submit_command(

@@ -1,28 +1,22 @@
 """The trainer's jobs for the release rule, which compare a dataset with the rows that it has
 released.
-
-job             input                                 output
-ledger.compare  view, releases, scopes, min_rows,     related, or else the fields of a
-                in_use, idle, retired, is_per_site    `Comparison` with has_copy,
-                                                      has_current_copy, forgettable and the
-                                                      log's progress
-ledger.delete   scopes
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from dataclasses import asdict
+from collections.abc import Collection
 from pathlib import Path
-from typing import Any
+
+import msgspec
 
 from protocol.release_rule.comparison import Comparison
-from protocol.tensors import Arrays
 
+from ...core.jobs import JobDone, JobResult
+from ...core.release_rule.jobs import CompareRows, DeleteCopies, RelatedScopes, RowsCompared
 from ...learning.errors import DataError
 from ...learning.secagg.table_cell_hashes import Cells
 from ..dataset_snapshots import REREAD_ADVICE, SnapshotStore, View, get_store
-from ..last_reads import get_last_reads
+from ..last_reads import LastReads, get_last_reads
 from .history_checkpoints import HistoryTracker, read_released_rows, track_history
 from .log_progress import find_log_progress
 from .release_history import Release
@@ -30,78 +24,80 @@ from .row_comparison import RowComparison
 from .series_cells import align_readings
 
 
-def run_job(
-    job: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays
-) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Run a job that compares or deletes the dataset snapshots in the peer's home folder, and
-    return ({}, its report).
+def run_in_home(job: CompareRows | DeleteCopies, home: str) -> JobResult:
+    """Run a job on the dataset snapshots in the peer's home folder."""
+    folder = str(Path(home, "snapshots"))
+    if isinstance(job, CompareRows):
+        job = keep_last_reads(job, get_last_reads(folder))
+    return run_ledger_job(get_store(folder), job)
+
+
+def keep_last_reads(job: CompareRows, last_reads: LastReads) -> CompareRows:
+    """Count the views on which tasks may fall back as in use.
+
+    After a restart, a task whose file is unusable needs its last rows before the core knows their
+    view.
     """
-    folder = str(Path(settings["home"], "snapshots"))
-    if job == "ledger.compare":
-        # After a restart, a task whose file is unusable needs its last rows before the core knows
-        # their view.
-        last_views = get_last_reads(folder).list_views(excluded=settings["retired"])
-        settings = {**settings, "in_use": [*settings["in_use"], *last_views]}
-    return {}, run_ledger_job(get_store(folder), job, settings)
+    in_use = [*job.in_use, *last_reads.list_views(excluded=job.retired)]
+    return msgspec.structs.replace(job, in_use=in_use)
 
 
-def run_ledger_job(store: SnapshotStore, job: str, settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Run one of the jobs.
+def run_ledger_job(store: SnapshotStore, job: CompareRows | DeleteCopies) -> JobResult:
+    """Run a job on a store of snapshots. Raises DataError."""
+    if isinstance(job, CompareRows):
+        return compare_rows(store, job)
+    snapshots = {view.snapshot for view in store.views.values() if view.scope in job.scopes}
+    store.delete_copies(snapshots & store.copies)
+    return JobDone()
 
-    "ledger.compare" reports how a dataset differs from its previously aggregated rows, and raises
-    DataError if its snapshot is missing. "ledger.delete" deletes the dataset's stored copies.
+
+def compare_rows(store: SnapshotStore, job: CompareRows) -> RowsCompared | RelatedScopes:
+    """Report how a dataset differs from its previously aggregated rows. Raises DataError if its
+    snapshot is missing.
     """
-    scopes = list(settings["scopes"])
-    if job == "ledger.delete":
-        store.delete_copies(
-            {view.snapshot for view in store.views.values() if view.scope in scopes} & store.copies
-        )
-        return {}
-    current = store.views.get(settings["view"])
+    scopes = list(job.scopes)
+    current = store.views.get(job.view)
     if current is None:
         raise DataError("The snapshot of the rows is missing.", REREAD_ADVICE)
-    min_rows = settings["min_rows"]
-    releases = [Release(*fields) for fields in settings["releases"]]
+    min_rows = job.min_rows
+    releases = [Release(*fields) for fields in job.releases]
     if related := find_related_scopes(store, current, scopes, min_rows, is_new=not releases):
-        return {"related": related}
+        return RelatedScopes(related)
     tracker = track_history(store, scopes, releases, current, min_rows)
     rows = RowComparison(store, tracker.history, current, min_rows)
-    comparison = rows.compare(is_per_site=settings["is_per_site"])
-    kept = _select_copies(tracker, settings)
-    _prune(store, tracker, current, kept, settings)
+    comparison = rows.compare(is_per_site=job.is_per_site)
+    kept = _select_copies(tracker, job)
+    _prune(store, tracker, current, kept, job)
     if _offers_deleted_copy(store, comparison, current):
-        comparison = rows.compare(is_per_site=settings["is_per_site"])
-    report = asdict(comparison)
-    if (
-        comparison.site is not None
-        and comparison.site.needs_all
-        and not store.is_unsplit(current.scope)
-    ):
+        comparison = rows.compare(is_per_site=job.is_per_site)
+    needs_all = comparison.site is not None and comparison.site.needs_all
+    must_reload = needs_all and not store.is_unsplit(current.scope)
+    if must_reload:
         store.mark_unsplit(current.scope)
-        report["must_reload"] = True
     last = tracker.history.find_last(current.scope)
+    progress = None
     if last is not None and not comparison.equal:
         progress = find_log_progress(last.view, current)
-        report["progress"] = None if progress is None else list(progress)
     forgettable = tracker.included.difference(each.release for each in tracker.history.remembered)
-    report["forgettable"] = [release.number for release in releases if release in forgettable]
-    return report | {
-        "has_copy": not kept.isdisjoint(store.copies),
-        "has_current_copy": current.snapshot in store.copies,
-    }
+    return RowsCompared(
+        comparison=comparison,
+        has_copy=not kept.isdisjoint(store.copies),
+        has_current_copy=current.snapshot in store.copies,
+        forgettable=[release.number for release in releases if release in forgettable],
+        progress=progress,
+        must_reload=must_reload,
+    )
 
 
-def _select_copies(tracker: HistoryTracker, settings: Mapping[str, Any]) -> set[str]:
+def _select_copies(tracker: HistoryTracker, job: CompareRows) -> set[str]:
     """Return the snapshots on which a task or study may have to fall back: the last released one,
     and the last of each active scope.
     """
     protected = [
-        each.view
-        for each in tracker.history.remembered
-        if each.release.version or settings["is_per_site"]
+        each.view for each in tracker.history.remembered if each.release.version or job.is_per_site
     ]
     last_by_scope = {
-        view.scope: view.snapshot for view in protected if view.scope not in settings["retired"]
+        view.scope: view.snapshot for view in protected if view.scope not in job.retired
     }
     return {*last_by_scope.values(), *(view.snapshot for view in protected[-1:])}
 
@@ -123,20 +119,20 @@ def _prune(
     tracker: HistoryTracker,
     current: View,
     kept: set[str],
-    settings: Mapping[str, Any],
+    job: CompareRows,
 ) -> None:
     """Delete the views and copies that can no longer enter an aggregate, and that the history does
     not need.
     """
-    scopes = set(settings["scopes"])
-    for scope, view_id in settings["idle"].items():
+    scopes = set(job.scopes)
+    for scope, view_id in job.idle.items():
         store.opened[scope] = [key for key in store.opened.get(scope, ()) if key != view_id]
     opened = store.opened.setdefault(current.scope, [current.id])
     if current.id in opened:
         del opened[: opened.index(current.id)]
     live = {
         current.id,
-        *settings["in_use"],
+        *job.in_use,
         *(key for keys in store.opened.values() for key in keys),
     }
     needed = live | tracker.needed_views

@@ -36,7 +36,7 @@ ABSENT_DEVICE_MUTANTS = (
     Mutant(
         "sends-single-words-to-older-members",
         TOTALS,
-        'first_total[0] == settings["devices"]',
+        "first_total[0] == plan.devices",
         "first_total[0] > 1",
         ("20.1.6",),
     ),

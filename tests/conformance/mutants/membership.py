@@ -716,7 +716,8 @@ TASK_CARDS = (
         "peer/core/signed_document_sync.py",
         "self._table.add(record, task, Saved())",
         'self._table.add(KeepTask(task_id, card, "accepted"), task, Saved())\n'
-        '        self._table.supported[task_id].facts = {"train_rows": 4}',
+        "        from .jobs import RowsOpened\n"
+        "        self._table.supported[task_id].opened = RowsOpened(rows=4, train_rows=4, test_rows=0)",
         ("7.2.1",),
     ),
     Mutant(

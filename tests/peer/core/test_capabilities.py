@@ -4,6 +4,7 @@ import msgpack
 import pytest
 
 from peer.core import events as ev
+from peer.core.notifications import FrameRefused
 from protocol import capabilities
 from protocol.capabilities import NAMED_CAPABILITIES, pack_capabilities, unpack_capabilities
 from protocol.frames import message_frame
@@ -23,11 +24,7 @@ def later(monkeypatch):
 def list_refusals(peer, frame_type, payload):
     data = bytes([frame_type]) + len(payload).to_bytes(3) + payload
     actions = peer.node.handle(ev.Received(1, data), peer.now)
-    return [
-        action.facts["reason"]
-        for action in actions
-        if isinstance(action, ev.Notify) and action.kind == "frame.refused"
-    ]
+    return [action.reason for action in actions if isinstance(action, FrameRefused)]
 
 
 def test_all_capabilities_fit_into_thirty_entries(later):

@@ -16,6 +16,7 @@ import pytest
 
 from peer.core import events as ev
 from peer.core.events import LinkId, Seconds, TaskId
+from peer.core.jobs import JobFailed, LoadRows
 from peer.core.node import HOUSEKEEPING_S
 from peer.demo.digits import build_logistic_regression
 from peer.learning.encoded_dataset import Rows
@@ -773,7 +774,7 @@ def test_failed_reload_leaves_no_overdue_scoring_timer() -> None:
     participation = host.node._tasks[group.task]
     group.run(5.0, lambda: participation.scoring.now is not None)
     participation.scoring.is_due = True
-    host.feed(ev.Trained(group.task, "open", error="The file is missing."))
+    host.feed(ev.Trained(group.task, LoadRows(), JobFailed("The file is missing.")))
     later = Seconds(participation.scoring.not_before + 1.0)
     host.node.handle(ev.Tick(), later)
     assert host.node.next_deadline() > later

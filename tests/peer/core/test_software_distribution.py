@@ -7,7 +7,8 @@ import pytest
 
 from peer import __version__
 from peer.core import events as ev
-from peer.core.software_distribution import RETRY_S, Releases
+from peer.core.jobs import RowsOpened
+from peer.core.software_distribution import RETRY_S, ReadWheelPart, ReleaseJob, Releases
 from peer.daemon.software_updater import UpdateAgent
 from peer.software_updates.bundles import import_bundle
 from peer.software_updates.cache import ReleaseCache
@@ -33,11 +34,11 @@ class Fleet(Group):
             host.trainer.run = lambda job, now, k=k: self.run_job(k, job)
             self.start(host)
 
-    def run_job(self, k, job):
-        if not job.job.startswith("releases."):
-            return ev.Trained(job.task, job.job, facts={"train_rows": 0})
-        self.jobs.append((k, job.job, job.settings.get("offset")))
-        return asyncio.run(self.agents[k].run_job(job))
+    def run_job(self, k, request):
+        if not isinstance(request.job, ReleaseJob):
+            return request.answer(RowsOpened(rows=0, train_rows=0, test_rows=0))
+        self.jobs.append((k, request.job))
+        return request.answer(asyncio.run(self.agents[k].run_job(request.job)))
 
     def settle(self):
         """Let the agents poll until the transfer can have finished, and return their states."""
@@ -61,11 +62,11 @@ def fleet(tmp_path, monkeypatch):
 def test_download_resumes_and_reaches_only_devices_with_the_key(fleet):
     fleet.receiver.write_part(fleet.wheel, 0, fleet.source.read_part(fleet.wheel.digest, 0))
     assert fleet.settle() == ["ready", "ready", "off"]
-    assert [offset for _, job, offset in fleet.jobs if job == "releases.read"] == [
+    assert [job.offset for _, job in fleet.jobs if isinstance(job, ReadWheelPart)] == [
         PART_BYTES,
         2 * PART_BYTES,
     ]
-    assert {k for k, _, _ in fleet.jobs} == {0, 1}
+    assert {k for k, _ in fleet.jobs} == {0, 1}
     [member] = (
         fleet.hosts[0]
         .node.extensions.get(Releases)
@@ -79,7 +80,7 @@ def test_altered_wheel_is_discarded_and_requested_again_later(fleet):
     file.write_bytes(file.read_bytes()[::-1])
     assert fleet.settle()[1] == "downloading"
     assert fleet.receiver.count_stored(fleet.wheel) == 0
-    assert sum(job == "releases.read" for _, job, _ in fleet.jobs) == 3
+    assert sum(isinstance(job, ReadWheelPart) for _, job in fleet.jobs) == 3
     file.write_bytes(file.read_bytes()[::-1])
     fleet.run(RETRY_S)
     assert fleet.settle()[1] == "ready"

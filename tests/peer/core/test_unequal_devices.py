@@ -4,6 +4,7 @@ import numpy as np
 import pytest
 
 from peer.core import events as ev
+from peer.core.jobs import ComputeStatistics
 from peer.core.model_state.disagreement import MAX_EXTRA_EXCHANGES, Disagreement
 from peer.core.model_state.weights import FULL_RATE_EXCHANGES
 from peer.learning.encoded_dataset import Rows
@@ -43,7 +44,7 @@ def test_outlying_row_does_not_make_a_regression_diverge(model):
     world = World((PeerPlan("a", rows),), test, model)
     simulation = Simulation(world, 1)
     task = simulation.task
-    statistics = simulation.hosts[0].trainer.run(ev.Train(b"", "step"), 0.0).arrays
+    statistics = simulation.hosts[0].trainer.run(ev.Train(b"", ComputeStatistics()), 0.0).arrays
     weights = gossip_sgd.initial_weights(task)
     control = gossip_sgd.zero_control_variate(task)
     for update in range(30):

@@ -18,7 +18,6 @@ from peer.core.events import (
     Disconnect,
     Event,
     LinkId,
-    Notify,
     Persist,
     PublishToBroker,
     Received,
@@ -29,6 +28,8 @@ from peer.core.events import (
     Train,
     Trained,
 )
+from peer.core.jobs import ComputeStatistics, JobDone
+from peer.core.notifications import SharingPaused, TaskAccepted
 from peer.core.persisted_records import KeepSequence
 from peer.daemon.core_event_loop import Driver, MonotonicWallClock
 from peer.home.store import StoreFull
@@ -79,7 +80,7 @@ class DriverHarness:
             commit=self.commit,
             writer=ThreadPoolExecutor(1),
             train=self.train,
-            publish=lambda kind, facts: self.calls.append(("notify", kind)),
+            publish=lambda notice: self.calls.append(("notify", notice.kind)),
             on_persisted=lambda records: self.calls.append(("kept", records)),
             on_prediction=lambda said: self.calls.append(("tell", said.topic)),
             clock=self.clock,
@@ -93,7 +94,7 @@ class DriverHarness:
 
     async def train(self, job: Train) -> Trained:
         self.calls.append(("train", job.job))
-        return Trained(job.task, job.job, facts={"rows": 3})
+        return job.answer(JobDone())
 
     def send(self, link: LinkId, data: bytes) -> None:
         self.calls.append(("send", data))
@@ -148,7 +149,7 @@ def test_actions_execute_in_order() -> None:
         Send(LINK, b"a"),
         Persist(RECORD),
         Send(LINK, b"b"),
-        Notify("x.y", {}),
+        SharingPaused(),
         AllowJoins(None),
         AllowJoins(Seconds(9.0)),
         PublishToBroker(TaskId(b""), "home/heating", b"{}"),
@@ -170,7 +171,7 @@ def test_actions_execute_in_order() -> None:
         ("commit", RECORD),
         ("kept", RECORD),
         ("send", b"b"),
-        ("notify", "x.y"),
+        ("notify", "sharing.paused"),
         ("door", False),
         ("door", True),
         ("tell", "home/heating"),
@@ -207,7 +208,7 @@ def test_persist_blocks_later_actions_and_events() -> None:
 def test_cancellation_finishes_only_current_event() -> None:
     async def run_scenario() -> None:
         core = ScriptedCore(
-            lambda event: [Persist(RECORD), Send(LINK, b"done"), Persist(RECORD), Notify("x.y", {})]
+            lambda event: [Persist(RECORD), Send(LINK, b"done"), Persist(RECORD), SharingPaused()]
         )
         harness = DriverHarness(core)
         running = asyncio.create_task(harness.driver.run())
@@ -274,9 +275,7 @@ def test_core_exception_stops_peer_and_logs_traceback(caplog: pytest.LogCaptureF
 def test_command_returns_after_its_actions_complete() -> None:
     async def run_scenario() -> None:
         harness = DriverHarness(
-            ScriptedCore(
-                lambda event: [Persist(RECORD), Notify("task.accepted", {"task": "digits"})]
-            )
+            ScriptedCore(lambda event: [Persist(RECORD), TaskAccepted("digits")])
         )
         running = asyncio.create_task(harness.driver.run())
         calls = await harness.driver.submit(HELLO)
@@ -289,12 +288,14 @@ def test_command_returns_after_its_actions_complete() -> None:
 
 def test_job_result_returns_as_event() -> None:
     async def run_scenario() -> None:
-        core = ScriptedCore(lambda event: [Train(TASK, "open")] if event is HELLO else [])
+        core = ScriptedCore(
+            lambda event: [Train(TASK, ComputeStatistics())] if event is HELLO else []
+        )
         harness = DriverHarness(core)
         running = asyncio.create_task(harness.driver.run())
         harness.driver.enqueue(HELLO)
         await wait_until(lambda: len(core.events) == 2)
-        assert core.events[1] == Trained(TASK, "open", facts={"rows": 3})
+        assert core.events[1] == Trained(TASK, ComputeStatistics(), JobDone())
         running.cancel()
 
     asyncio.run(run_scenario())

@@ -16,7 +16,7 @@ from peer.home import datasets
 from peer.home.config import Config, Home, PeerTable
 from peer.privacy.accounting import epsilon_to_rho
 from peer.tabular.io.file_validation import source_id
-from peer.worker.dataset_registration import run_job
+from peer.worker.jobs import JobRunner
 
 
 class KilledError(Exception):
@@ -50,8 +50,8 @@ def test_budgets_of_a_moved_link_are_merged_despite_a_kill(
         count_write()
         write_atomic(path, content)
 
-    async def run_in_trainer(job, settings):
-        return run_job(job, b"", {**settings, "home": str(tmp_path)}, {})[1]
+    async def run_in_trainer(job):
+        return JobRunner(str(tmp_path)).run(job, b"", {})[1]
 
     async def submit(event):
         count_write()

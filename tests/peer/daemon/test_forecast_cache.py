@@ -16,7 +16,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from peer.core.events import TaskId, Trained
+from peer.core.events import TaskId
+from peer.core.jobs import JobFailed
 from peer.daemon.data_watcher import DataFileWatcher
 from peer.daemon.forecast_cache import ForecastCache, ForecastInputs
 from peer.learning.errors import DataError
@@ -28,6 +29,7 @@ from peer.tabular.series.readings import read_readings
 from peer.worker import forecast_jobs, forecast_reports, live_logs
 from peer.worker.dataset_registration import register_source
 from peer.worker.remembered_headers import restore_header
+from peer.worker.requests import ComputeForecast
 from protocol.cards.forecasts import HOUR_S, Forecast
 from protocol.cards.task_drafts import NO_TARGET, draft_task
 
@@ -138,21 +140,16 @@ class Logger:
         self.flush()
 
     def restart(self, _=None):
-        inputs = ForecastInputs(
-            {"card": b"", "source": self.source, "map": {}, "home": str(self.home)}, {}
-        )
+        inputs = ForecastInputs(ComputeForecast(b"", self.source, {}), {})
         self.cache = ForecastCache(lambda task: inputs, self.run_job, DataFileWatcher().observe)
 
     async def run_job(self, job):
         self.n_full_reads += 1
         try:
-            return Trained(
-                job.task,
-                job.job,
-                *forecast_jobs.run_job(job.job, job.task, job.settings, job.arrays),
-            )
+            arrays, result = forecast_jobs.compute_forecast(job.job, job.arrays, str(self.home))
+            return job.answer(result, arrays)
         except DataError as error:
-            return Trained(job.task, job.job, error=error.sentence)
+            return job.answer(JobFailed(error.sentence))
 
     def serve(self):
         return asyncio.run(self.cache.get(TASK_ID))

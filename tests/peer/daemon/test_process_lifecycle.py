@@ -12,7 +12,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -39,6 +39,7 @@ from peer.learning.fitted_models import Model
 from peer.learning.models import fit
 from peer.local_api.api_client import Control, ControlError, Exit
 from peer.peer_process import create_daemon
+from peer.worker.requests import OpenRows
 from protocol.cards.tasks import Task
 from protocol.membership.identity import Identity, found_network, issue_leaf, key_from_seed
 from protocol.signed_envelopes import open_card
@@ -302,14 +303,12 @@ def test_data_is_read_once_on_accept_and_again_on_change(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("peer.daemon.runtime.POLL_S", 0.05)
-    jobs: list[str] = []
+    jobs: list[type] = []
     run = Trainer.run
 
-    async def counted(
-        trainer: Trainer, job: Train, settings: Mapping[str, Any] | None = None
-    ) -> Trained:
-        jobs.append(job.job)
-        return await run(trainer, job, settings)
+    async def counted(trainer: Trainer, job: Train) -> Trained:
+        jobs.append(type(job.job))
+        return await run(trainer, job)
 
     monkeypatch.setattr(Trainer, "run", counted)
     rows = make_rows(tmp_path / "rows.csv", 0.0)
@@ -319,10 +318,10 @@ def test_data_is_read_once_on_accept_and_again_on_change(
             task = (await post(pi, "/tasks", TASK))["id"]
             await post(pi, f"/tasks/{task}/accept", {"source": str(rows)})
             before = await until(pi, lambda s: s["tasks"][0]["now"] is not None)
-            assert jobs.count("open") == 1
+            assert jobs.count(OpenRows) == 1
             rows.write_text(rows.read_text() + "25,1100,no\n" * 60)
             await until(pi, lambda s: s["tasks"][0]["rows"] > before["tasks"][0]["rows"])
-            assert jobs.count("open") == 2
+            assert jobs.count(OpenRows) == 2
 
     asyncio.run(run_scenario())
 

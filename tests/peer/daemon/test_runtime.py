@@ -9,11 +9,12 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from peer.core.events import RowsChanged, TaskId, Train, Trained
+from peer.core.jobs import LoadRows, RowsOpened, ScoreModel
 from peer.daemon.core_event_loop import MonotonicWallClock
 from peer.daemon.data_sources import DataSources
 from peer.daemon.data_watcher import MAX_DEBOUNCE_S, DataFileWatcher
 from peer.daemon.runtime import PeerRuntime
-from peer.daemon.trainer import OUT_OF_MEMORY_FACTS
+from peer.daemon.trainer import OUT_OF_MEMORY
 from peer.home.config import Config, Home, PeerTable, TaskTable
 
 TASK = TaskId(b"\x01" * 32)
@@ -23,7 +24,7 @@ class OutOfMemoryTrainer:
     """A fake trainer whose jobs all run out of memory."""
 
     async def run(self, job: Train) -> Trained:
-        return Trained(job.task, job.job, facts=OUT_OF_MEMORY_FACTS, error="full")
+        return job.answer(OUT_OF_MEMORY)
 
 
 def test_out_of_memory_job_schedules_reload(tmp_path: Path) -> None:
@@ -36,7 +37,7 @@ def test_out_of_memory_job_schedules_reload(tmp_path: Path) -> None:
         "",
     )
     runtime._trainer, runtime._watch = OutOfMemoryTrainer(), DataFileWatcher(lambda: now[0])  # type: ignore[assignment]
-    assert asyncio.run(runtime._train(Train(TASK, "score"))).error == "full"
+    assert asyncio.run(runtime._train(Train(TASK, ScoreModel()))).result == OUT_OF_MEMORY
     assert runtime._watch.poll({TASK: TaskTable()}) == []
     now[0] = MAX_DEBOUNCE_S
     assert runtime._watch.poll({TASK: TaskTable()}) == [RowsChanged(TASK)]
@@ -53,11 +54,11 @@ def test_queued_load_of_a_superseded_revision_is_skipped(tmp_path):
         await asyncio.sleep(0)
         superseded.add(b"second")
         loaded.append(job.task)
-        return Trained(job.task, job.job)
+        return job.answer(RowsOpened(rows=1, train_rows=1, test_rows=0))
 
     async def load_all():
         await asyncio.gather(
-            *(runtime._train(Train(task, "open")) for task in (b"first", b"second", b"third"))
+            *(runtime._train(Train(task, LoadRows())) for task in (b"first", b"second", b"third"))
         )
 
     runtime.node, runtime._run_open_job = (

@@ -14,27 +14,40 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import msgpack
 import numpy as np
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from peer.core.events import TaskId, Train, Trained
+from peer.core.jobs import ComputeStatistics, RowsOpened, ScoreModel, TrainSecurely, UpdateWeights
+from peer.core.model_jobs import Prediction, RowPredicted
+from peer.core.release_rule.jobs import RowsCompared
+from peer.core.vertical.jobs import TableChecked
+from peer.core.vertical.stored_state import TableSettings
 from peer.daemon import trainer as module
-from peer.daemon.trainer import (
-    JOB_LIMIT_S,
+from peer.daemon import trainer_pipe
+from peer.daemon.trainer import JOB_LIMIT_S, Trainer, serve_jobs
+from peer.daemon.trainer_pipe import (
     LENGTHS,
     MAX_BODY_BYTES,
     MAX_HEADER_BYTES,
+    JobHeader,
     PipeError,
-    Trainer,
     pack,
     parse_lengths,
-    serve_jobs,
     unpack,
 )
+from peer.learning.models.base import CohortInfo
+from peer.learning.secagg.training_plan import CarryPlan, TrainingPlan
 from peer.learning.training import gossip_sgd
+from peer.learning.trees.privacy_limits import TreeLimits
+from peer.worker.requests import OpenRows
 from protocol.cards.tasks import Column, Target, Task, Thresholds
+from protocol.release_rule.comparison import Comparison, LocalRuleOutcome
 from protocol.signed_envelopes import card_id, sign_card
+
+from ..worker.job_builders import build_open_job
 
 TASK = Task(
     name="pumps",
@@ -70,9 +83,9 @@ def rows(tmp_path: Path) -> str:
     return str(path)
 
 
-def make_open_job(source: str | None, **more: Any) -> Train:
-    settings = {"card": CARD, "source": source, "map": {}, "test": None, "holdout": 0.2, "seed": 7}
-    return Train(ID, "open", {}, settings | more)
+def make_open_job(source: str, card: bytes = CARD, **more: Any) -> Train:
+    settings = {"source": source, "map": {}, "test": None, "holdout": 0.2, "seed": 7}
+    return Train(ID, build_open_job(card, **settings | more))
 
 
 def add_prefix(prefix: str, arrays: Any) -> dict[str, Any]:
@@ -82,7 +95,7 @@ def add_prefix(prefix: str, arrays: Any) -> dict[str, Any]:
 def make_score_job(opened: Trained) -> Train:
     return Train(
         ID,
-        "score",
+        ScoreModel(),
         add_prefix("statistics/", opened.arrays)
         | add_prefix("weights/", gossip_sgd.initial_weights(TASK)),
     )
@@ -103,8 +116,8 @@ def test_open_train_and_score_jobs(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
         assert opened.error is None
-        assert (opened.task, opened.job) == (ID, "open")
-        facts = dict(opened.facts)
+        assert (opened.task, type(opened.job)) == (ID, OpenRows)
+        facts = opened.result.to_json()
         assert facts.pop("alone") >= 0.9
         assert (len(facts.pop("origin")), facts.pop("origin_label")) == (16, "rows.csv")
         assert facts == {
@@ -126,17 +139,16 @@ def test_open_train_and_score_jobs(rows):
         for number in range(5):
             job = Train(
                 ID,
-                "train",
+                UpdateWeights(seed=number, round=number),
                 statistics | weights | add_prefix("control/", gossip_sgd.initial_weights(TASK)),
-                {"seed": number},
             )
-            trained = await trainer.run(job, {"round": number})
+            trained = await trainer.run(job)
             assert trained.error is None
             weights = dict(trained.arrays)
         assert set(weights) == {"weights/coef", "weights/intercept"}
-        scored = await trainer.run(Train(ID, "score", statistics | weights, {"is_explained": True}))
-        assert scored.facts["now"] >= 0.9
-        assert sum(scored.facts["importance"].values()) == pytest.approx(1.0)
+        scored = await trainer.run(Train(ID, ScoreModel(is_explained=True), statistics | weights))
+        assert scored.result.now >= 0.9
+        assert sum(scored.result.importance.values()) == pytest.approx(1.0)
 
     with_trainer(use)
 
@@ -165,8 +177,8 @@ def test_test_file_replaces_holdout(rows, tmp_path):
     extra.write_text("temp,rpm,fault\n50,1000,no\n70,1300,yes\n")
 
     async def use(trainer: Trainer) -> None:
-        facts = (await trainer.run(make_open_job(rows, test=str(extra)))).facts
-        assert (facts["train_rows"], facts["test_rows"], facts["alone"]) == (100, 2, 1.0)
+        opened = (await trainer.run(make_open_job(rows, test=str(extra)))).result
+        assert (opened.train_rows, opened.test_rows, opened.alone) == (100, 2, 1.0)
 
     with_trainer(use)
 
@@ -177,7 +189,7 @@ def test_too_few_training_rows_add_note(rows):
 
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows, card=card))
-        assert opened.facts["notes"] == [
+        assert opened.result.notes == [
             "The task needs 81 training rows, so this device only predicts until it has that many."
         ]
 
@@ -187,9 +199,9 @@ def test_too_few_training_rows_add_note(rows):
 def test_zero_holdout_adds_note(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows, holdout=0.0))
-        assert opened.facts["test_rows"] == 0
-        assert "held out" in opened.facts["notes"][0]
-        assert (await trainer.run(make_score_job(opened))).facts["now"] == pytest.approx(0.5)
+        assert opened.result.test_rows == 0
+        assert "held out" in opened.result.notes[0]
+        assert (await trainer.run(make_score_job(opened))).result.now == pytest.approx(0.5)
 
     with_trainer(use)
 
@@ -218,7 +230,7 @@ def test_worker_opens_bundled_dataset():
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job("sklearn:iris", card=card))
         assert opened.error is None
-        assert opened.facts["alone"] > 0.8
+        assert opened.result.alone > 0.8
 
     with_trainer(use)
 
@@ -231,11 +243,14 @@ def test_unusable_data_returns_error_and_fix(tmp_path):
         refused = await trainer.run(make_open_job(str(path)))
         assert refused.error is not None
         assert "no column temp" in refused.error
-        assert refused.facts == {"next": "chinwag data map pumps temp=Temp_C", "exit": 6}
+        assert (refused.result.next, refused.result.exit) == (
+            "chinwag data map pumps temp=Temp_C",
+            6,
+        )
         assert refused.arrays == {}
-        nothing = await trainer.run(make_open_job(None))
-        assert nothing.facts["next"] == "chinwag task accept pumps --data FILE"
-        unopened = await trainer.run(Train(ID, "train", {}, {"seed": 1, "round": 0}))
+        nothing = await trainer.run(make_open_job(""))
+        assert nothing.result.next == "chinwag task accept pumps --data FILE"
+        unopened = await trainer.run(Train(ID, UpdateWeights(seed=1, round=0)))
         assert "not been opened" in (unopened.error or "")
 
     with_trainer(use)
@@ -249,15 +264,15 @@ def test_empty_average_and_internal_error_return_messages(rows):
             await trainer.run(
                 Train(
                     ID,
-                    "score",
+                    ScoreModel(),
                     add_prefix("statistics/", empty)
                     | add_prefix("weights/", gossip_sgd.initial_weights(TASK)),
                 )
             )
         ).error == ("No row has come into the average yet.")
-        fault = await trainer.run(Train(ID, "score", add_prefix("statistics/", opened.arrays)))
+        fault = await trainer.run(Train(ID, ScoreModel(), add_prefix("statistics/", opened.arrays)))
         assert "bug in Chinwag" in (fault.error or "")
-        assert fault.facts["exit"] == 1
+        assert fault.result.exit == 1
         assert (await trainer.run(make_score_job(opened))).error is None
 
     with_trainer(use)
@@ -292,7 +307,8 @@ def test_file_missing_after_restart_is_reported(rows):
         os.kill(trainer._process.pid, getattr(signal, "SIGKILL", signal.SIGTERM))
         Path(rows).unlink()
         scored = await trainer.run(make_score_job(opened))
-        assert scored.job == "score"
+        assert scored.job == ScoreModel()
+        assert scored.result.is_file_unusable
         assert "no file" in (scored.error or "")
 
     with_trainer(use)
@@ -313,7 +329,7 @@ def test_repeated_crash_reports_last_stderr_line(tmp_path, monkeypatch, rows):
         failed = await trainer.run(make_open_job(rows))
         assert (
             failed.error
-            == "The trainer crashed twice during the job 'open' (exit 3: no memory left)."
+            == "The trainer crashed twice during the job OpenRows (exit 3: no memory left)."
         )
         assert (tmp_path / "starts").read_text().count("started") == 2
 
@@ -331,7 +347,7 @@ def test_out_of_memory_exit_is_recognized(tmp_path, monkeypatch, rows, end):
     async def use(trainer: Trainer) -> None:
         failed = await trainer.run(make_open_job(rows))
         assert failed.error == "This device does not have enough free memory for the task's rows."
-        assert failed.facts["is_memory_short"]
+        assert failed.result.is_memory_short
 
     with_trainer(use)
 
@@ -365,7 +381,7 @@ def test_timed_out_job_does_not_block_next(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
         stopped = await trainer.run(make_score_job(opened))
-        assert stopped.error == "The job 'score' took more than 0 s and was stopped."
+        assert stopped.error == "The job ScoreModel took more than 0 s and was stopped."
         zero = {
             f"{part}/{n}": a
             for part in ("weights", "control")
@@ -374,14 +390,13 @@ def test_timed_out_job_does_not_block_next(rows):
         trained = await trainer.run(
             Train(
                 ID,
-                "train",
+                UpdateWeights(seed=1, round=0),
                 add_prefix("statistics/", opened.arrays) | zero,
-                {"seed": 1, "round": 0},
             )
         )
         assert trained.error is None
 
-    with_trainer(use, limit_s={**JOB_LIMIT_S, "score": 0.0})
+    with_trainer(use, limit_s={**JOB_LIMIT_S, ScoreModel: 0.0})
 
 
 def test_cancelled_job_response_does_not_reach_next_job(rows):
@@ -392,7 +407,7 @@ def test_cancelled_job_response_does_not_reach_next_job(rows):
         pending.cancel()
         await asyncio.gather(pending, return_exceptions=True)
         assert pending.cancelled()
-        assert (await trainer.run(make_open_job(rows))).facts["rows"] == 100
+        assert (await trainer.run(make_open_job(rows))).result.rows == 100
 
     with_trainer(use)
 
@@ -428,7 +443,7 @@ def test_concurrent_jobs_get_their_own_results(rows):
             make_score_job(opened),
         ]
         answers = await asyncio.gather(*(trainer.run(j) for j in jobs))
-        assert [a.job for a in answers] == ["open", "score", "open", "score"]
+        assert [answer.job for answer in answers] == [request.job for request in jobs]
         assert [a.error is None for a in answers] == [True, True, False, True]
 
     with_trainer(use)
@@ -469,12 +484,10 @@ def start_worker() -> subprocess.Popen[bytes]:
     )
 
 
-def send_request(worker: subprocess.Popen[bytes], job: Train) -> dict[str, Any]:
+def send_request(worker: subprocess.Popen[bytes], job: Train) -> object:
     assert worker.stdin is not None
     assert worker.stdout is not None
-    worker.stdin.write(
-        pack({"job": job.job, "task": job.task, "settings": dict(job.settings)}, job.arrays)
-    )
+    worker.stdin.write(pack(JobHeader(job.task, job.job), job.arrays))
     worker.stdin.flush()
     head, body = parse_lengths(worker.stdout.read(LENGTHS.size))
     header, _ = unpack(worker.stdout.read(head), worker.stdout.read(body))
@@ -484,9 +497,9 @@ def send_request(worker: subprocess.Popen[bytes], job: Train) -> dict[str, Any]:
 @pytest.mark.skipif(os.name == "nt", reason="Windows delivers Ctrl-C differently")
 def test_worker_ignores_sigint_and_exits_on_eof(rows):
     worker = start_worker()
-    assert send_request(worker, make_open_job(rows))["error"] is None
+    assert isinstance(send_request(worker, make_open_job(rows)), RowsOpened)
     worker.send_signal(signal.SIGINT)
-    assert send_request(worker, make_open_job(rows))["error"] is None
+    assert isinstance(send_request(worker, make_open_job(rows)), RowsOpened)
     assert worker.communicate(timeout=60) == (b"", b"")
     assert worker.returncode == 0
 
@@ -500,7 +513,7 @@ def test_worker_prints_do_not_corrupt_pipe(rows):
     )
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(p for p in sys.path if p)}
     job = make_open_job(rows)
-    message = pack({"job": job.job, "task": job.task, "settings": dict(job.settings)}, {})
+    message = pack(JobHeader(job.task, job.job), {})
     done = subprocess.run(
         [sys.executable, "-c", code],
         input=message,
@@ -509,12 +522,9 @@ def test_worker_prints_do_not_corrupt_pipe(rows):
         check=True,
     )
     head, _ = parse_lengths(done.stdout[: LENGTHS.size])
-    assert (
-        unpack(done.stdout[LENGTHS.size : LENGTHS.size + head], done.stdout[LENGTHS.size + head :])[
-            0
-        ]["error"]
-        is None
-    )
+    end = LENGTHS.size + head
+    result, _ = unpack(done.stdout[LENGTHS.size : end], done.stdout[end:])
+    assert isinstance(result, RowsOpened)
     assert done.stderr.strip() == b"chatter"
 
 
@@ -527,7 +537,7 @@ def test_opening_file_does_not_import_scikit_learn(rows):
     )
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(p for p in sys.path if p)}
     job = make_open_job(rows)
-    message = pack({"job": job.job, "task": job.task, "settings": dict(job.settings)}, {})
+    message = pack(JobHeader(job.task, job.job), {})
     done = subprocess.run(
         [sys.executable, "-c", code],
         input=message,
@@ -565,6 +575,51 @@ def test_oversized_length_is_rejected_before_reading(sizes):
         serve_jobs(io.BytesIO(LENGTHS.pack(*sizes) + b"rest"), io.BytesIO())
 
 
+@pytest.mark.parametrize(
+    "record",
+    [
+        TrainSecurely(
+            session=b"s",
+            view=None,
+            plan=TrainingPlan(CohortInfo(3, 1), b"p", 0.5, CarryPlan(3, True)),
+        ),
+        RowsCompared(
+            comparison=Comparison(copies={b"1": "view"}, site=LocalRuleOutcome(None)),
+            has_copy=True,
+            has_current_copy=False,
+        ),
+        TableChecked(TableSettings("rows.csv", "id", classes=("no", "yes"))),
+        RowPredicted("shared", Prediction("yes", {"no": 0.25, "yes": 0.75})),
+    ],
+)
+def test_nested_records_keep_their_types(record):
+    restored, _ = unpack(pack(record, {})[LENGTHS.size :], b"")
+    assert repr(restored) == repr(record)
+
+
+@pytest.mark.parametrize(
+    ("module_name", "name"),
+    [
+        ("fractions", "Fraction"),
+        ("peer.daemon.trainer", "Trainer"),
+        ("peer.daemon.trainer", "main"),
+    ],
+)
+def test_only_records_of_chinwag_are_restored(module_name, name):
+    record = msgpack.ExtType(trainer_pipe.RECORD_CODE, msgpack.packb([module_name, name, {}]))
+    with pytest.raises(PipeError, match="is not a record"):
+        unpack(msgpack.packb([record, []]), b"")
+
+
+def test_rows_cannot_be_opened_without_each_tree_limit():
+    with pytest.raises(TypeError, match="tree_limits"):
+        OpenRows(card=CARD, settings={"source": "rows.csv"})
+    with pytest.raises(TypeError, match="max_depth"):
+        TreeLimits(min_leaf=1, max_bins=255)
+    with pytest.raises(TypeError, match="positional"):
+        TreeLimits(1, 255, 16)
+
+
 def test_body_size_mismatch_is_rejected():
     message = pack({}, {"a": np.zeros(4)})
     head, _ = parse_lengths(message[: LENGTHS.size])
@@ -575,14 +630,14 @@ def test_body_size_mismatch_is_rejected():
 
 
 def test_oversized_message_is_not_packed(monkeypatch):
-    monkeypatch.setattr(module, "MAX_BODY_BYTES", 100)
+    monkeypatch.setattr(trainer_pipe, "MAX_BODY_BYTES", 100)
     with pytest.raises(PipeError):
         pack({}, {"a": np.zeros(20)})
 
 
 def test_worker_exits_quietly_on_truncated_message():
     for arrays in ({}, {"a": np.zeros(4)}):
-        message = pack({"job": "open", "task": ID, "settings": {}}, arrays)
+        message = pack(JobHeader(ID, ScoreModel()), arrays)
         for cut in (0, 5, LENGTHS.size, LENGTHS.size + 3, len(message) - 1):
             sink = io.BytesIO()
             serve_jobs(io.BytesIO(message[:cut]), sink)
@@ -596,7 +651,7 @@ def test_idle_worker_exits_and_the_next_job_reloads_the_rows(rows, monkeypatch):
         trainer = Trainer()
         opened = await trainer.run(make_open_job(rows))
         assert await asyncio.wait_for(trainer._process.wait(), 60) is not None
-        again = await trainer.run(Train(ID, "step"))
+        again = await trainer.run(Train(ID, ComputeStatistics()))
         await trainer.close()
         assert again.arrays["sums"] == pytest.approx(opened.arrays["sums"])
 

@@ -11,16 +11,19 @@ from random import Random
 import numpy as np
 
 from peer.analytics.queries.query_builder import build_card, build_discovery, build_question
-from peer.core.events import ExtensionCommand, RowsChanged, Train, Trained
+from peer.core.events import ExtensionCommand, RowsChanged, Train
+from peer.core.jobs import JobFailed, LoadRows, NextStep
 from peer.core.studies.coordinator import Studies
+from peer.core.studies.jobs import PreviewStudy, RegisterStudyFile, StudyFile
 from peer.core.studies.stored_state import Enrolment
 from peer.privacy.mechanism import UNIT
-from peer.worker.extension_jobs import run_extension_job
 from peer.worker.jobs import JobRunner
 from protocol.cards.task_drafts import replace_task
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.studies.study_definition import STUDY
 from scenarios.upkeep.secagg_test_network import Consortium
+
+from ..worker.job_builders import build_open_job
 
 
 @dataclass
@@ -42,20 +45,20 @@ class Worker:
         self.settings = settings
         self.transcript = Transcript()
         self._replayed = replayed
-        self._runner = JobRunner()
+        self._runner = JobRunner(settings.get("home"))
 
-    def run(self, job, now=0.0):
-        run_job = run_extension_job if "." in job.job else self._runner.run
+    def run(self, request, now=0.0):
+        job = request.job
+        if isinstance(job, LoadRows):
+            job = build_open_job(**self.settings)
         try:
-            arrays, facts = run_job(
-                job.job, job.task, {**job.settings, **self.settings}, job.arrays
-            )
+            arrays, result = self._runner.run(job, request.task, request.arrays)
         except Exception as error:
-            self.transcript.errors.append(f"{job.job}: {error!r}")
-            return Trained(job.task, job.job, error=str(error))
-        if facts.get("step", {}).get("rho"):
+            self.transcript.errors.append(f"{type(job).__name__}: {error!r}")
+            return request.answer(JobFailed(str(error)))
+        if isinstance(result, NextStep) and result.rho:
             arrays["values"] = self._replay(arrays["values"])
-        return Trained(job.task, job.job, arrays, facts)
+        return request.answer(result, arrays)
 
     def _replay(self, values):
         if self._replayed is not None and len(self.transcript.sums) < len(self._replayed.sums):
@@ -142,16 +145,18 @@ def run_study(options, columns, questions, folder, others, source, replayed=None
     command(analyst, "create", card=signed)
     for device, own in zip(world.devices, sources, strict=True):
         # Standing consent accepts a study after the same two jobs.
-        settings = {"card": card.encode(), "source": own, "map": {}, "spellings": {}}
-        report = device.trainer.run(Train(study_id, "studies.check", {}, settings))
-        preview = device.trainer.run(Train(study_id, "studies.preview", {}, settings))
-        if report.error is None and not preview.facts["has_doubtful_labels"]:
+        file = StudyFile(own, {})
+        report = device.trainer.run(
+            Train(study_id, RegisterStudyFile(card.encode(), study_id, file))
+        )
+        preview = device.trainer.run(Train(study_id, PreviewStudy(card.encode(), file, {})))
+        if report.error is None and not preview.result.has_doubtful_labels:
             enrolment = Enrolment(
                 own,
                 {},
-                report.facts["origin"],
-                report.facts["label"],
-                dataset=report.facts["dataset"],
+                report.result.origin,
+                report.result.label,
+                dataset=report.result.dataset,
             )
             command(
                 device,

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import peer.web
-from peer.daemon.trainer import LENGTHS, pack, unpack
+from peer.daemon.trainer_pipe import LENGTHS, pack, unpack
 from peer.local_api.api_client import ControlError, Exit, parse_error_response
 from peer.status.controls import describe_step
 from peer.tabular.preview import inspect_source

@@ -389,7 +389,7 @@ def test_quota_and_stored_answers_survive_a_restart(split_table):
     table.train(VerticalTerms("3/day"))
     first = table.predict(slice(5))
     assert first.arrays["is_joint"].tolist() == [1, 1, 1, 0, 0]
-    assert "quota of lab" in first.facts["notes"][0]
+    assert "quota of lab" in first.outcome.notes[0]
     table.write(1, x2=table.X[:, 0])
     simulation.restart(simulation.partners[0])
     simulation.run()
@@ -404,7 +404,7 @@ def test_approval_covers_exactly_the_requested_rows(split_table):
     table = split_table()
     partner = table.simulation.partners[0]
     table.train(VerticalTerms("ask"))
-    assert "chinwag task answer" in table.predict(slice(2)).facts["next"]
+    assert "chinwag task answer" in table.predict(slice(2)).outcome.next
     request = partner.status["report"]["request"]
     assert request["examples"] == ["patient-0000", "patient-0001"]
     table.simulation.command(partner, "approve", digest=request["digest"])
@@ -419,12 +419,12 @@ def test_prediction_falls_back_on_the_local_model(split_table):
     table.train(OPEN)
     assert table.predict([0, 1, 1]).arrays["is_joint"].tolist() == [0, 1, 1]
     simulation.feed(partner, ev.PauseSharing())
-    assert table.predict([1]).facts["notes"] == ["lab has paused sharing or left the task."]
+    assert table.predict([1]).outcome.notes == ["lab has paused sharing or left the task."]
     simulation.feed(partner, ev.ResumeSharing())
     partner.is_asleep, started = True, simulation.now
     result = table.predict()
     assert simulation.now - started < 5
-    assert result.facts["notes"] == ["lab is offline."]
+    assert result.outcome.notes == ["lab is offline."]
     assert (np.unique(table.y)[result.arrays["outputs"].argmax(axis=1)] == table.y).mean() > 0.65
 
 

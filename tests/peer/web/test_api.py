@@ -9,7 +9,7 @@ import json
 import os
 import stat
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -32,6 +32,8 @@ from peer.core.events import (
     SetGrant,
     TaskId,
 )
+from peer.core.jobs import RowsOpened
+from peer.core.notifications import CommandRejected
 from peer.daemon.core_event_loop import MonotonicWallClock
 from peer.daemon.event_stream import EventRing
 from peer.home.audit_log import read_audit_log
@@ -56,6 +58,11 @@ TASK = {
 }
 NOON = 1_790_000_000.0
 LAPTOP, NAS = "11" * 32, "22" * 32
+
+
+OPENED = RowsOpened(
+    rows=3, train_rows=2, test_rows=1, missing=0, origin="o", origin_label="all.csv", notes=[]
+)
 
 
 class Stub:
@@ -146,12 +153,12 @@ class Stub:
     ) -> TaskTable:
         return TaskTable(source=source or self.source, map=mapping or {})
 
-    async def try_rows(self, task: TaskId, table: TaskTable) -> Mapping[str, Any]:
+    async def try_rows(self, task: TaskId, table: TaskTable) -> RowsOpened:
         if table.source == "bad.csv":
             raise ControlError(
                 "The file has no column 'temp'.", "chinwag data map digits temp=Temp_C", Exit.SCHEMA
             )
-        return {"rows": 3}
+        return OPENED
 
     def keep_table(self, task: TaskId, name: str, table: TaskTable) -> None:
         self.kept.append(table)
@@ -494,7 +501,7 @@ def test_accept_saves_settings_and_notifies_core(tmp_path: Path) -> None:
         task = "ab" * 32
         assert control.post(
             f"/tasks/{task}/accept", {"source": "good.csv", "map": {"temp": "T"}}
-        ) == {"id": task, "report": {"rows": 3}}
+        ) == {"id": task, "report": OPENED.to_json()}
         assert stub.kept == [TaskTable(source="good.csv", map={"temp": "T"})]
         assert stub.asked == [AcceptTask(TaskId(bytes.fromhex(task)))]
         stub.known[0]["decision"] = "accepted"
@@ -582,9 +589,7 @@ def test_ambiguous_or_refused_revocation_returns_error(tmp_path: Path) -> None:
             == Exit.USAGE
         )
         assert stub.asked == []
-        stub.answer = (
-            Notify("command.refused", {"reason": "this device did not invite that one"}),
-        )
+        stub.answer = (CommandRejected("this device did not invite that one"),)
         error = expect_error(lambda: control.post("/revocations", {"peer": "laptop"}))
         assert (error.sentence, error.exit) == (
             "This device did not invite that one.",

@@ -8,11 +8,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from peer.core.release_rule.jobs import DeleteCopies, RelatedScopes
 from peer.learning.errors import DataError
 from peer.learning.secagg.table_cell_hashes import Cells
 from peer.tabular.io.table import read_table
 from peer.worker.dataset_snapshots import SnapshotFolder
-from peer.worker.release_rule.jobs import run_ledger_job
+from peer.worker.release_rule.jobs import compare_rows, run_ledger_job
+
+from .job_builders import build_comparison
 
 TABLE = np.random.default_rng(0).random((1700, 3))
 A, B = b"a" * 32, b"b" * 32
@@ -33,17 +36,8 @@ class Device:
 
         np.savetxt(self.folder / name, table, delimiter=",")
         _, self.view = self.store.open(scope, {"source": str(self.folder / name)}, read)
-        settings = {
-            "view": self.view,
-            "scopes": scopes,
-            "min_rows": 20,
-            "releases": self.releases,
-            "in_use": [],
-            "idle": {},
-        }
-        return run_ledger_job(
-            self.store, "ledger.compare", settings | {"retired": [], "is_per_site": False}
-        )
+        result = compare_rows(self.store, build_comparison(self.view, scopes, self.releases))
+        return result if isinstance(result, RelatedScopes) else result.comparison
 
     def release(self, table, version, *, is_correction=False):
         self.compare(table)
@@ -60,7 +54,7 @@ def device(tmp_path):
 @pytest.mark.parametrize("scope", [A, B])
 def test_order_name_and_unread_columns_do_not_change_a_snapshot(device, scope):
     report = device.compare(TABLE[49::-1] + np.array([0, 0, 1]), scope, name="export.csv")
-    assert (list(report["unchanged"]), report["is_fresh"]) == ([b"1"], False)
+    assert (list(report.unchanged), report.is_fresh) == ([b"1"], False)
 
 
 @pytest.mark.parametrize(
@@ -74,13 +68,13 @@ def test_order_name_and_unread_columns_do_not_change_a_snapshot(device, scope):
     ],
 )
 def test_freshness_needs_enough_unreleased_rows(device, table, is_fresh):
-    assert device.compare(table)["is_fresh"] is is_fresh
+    assert device.compare(table).is_fresh is is_fresh
 
 
 def test_repeated_values_of_coarse_columns_count_as_new_rows(tmp_path):
     device = Device(tmp_path)
     device.release(TABLE[:50].round(), b"1")
-    assert [device.compare(TABLE[:count].round())["is_fresh"] for count in (69, 70)] == [
+    assert [device.compare(TABLE[:count].round()).is_fresh for count in (69, 70)] == [
         False,
         True,
     ]
@@ -90,22 +84,24 @@ def test_old_files_concatenated_are_not_fresh_after_a_checkpoint_and_a_restart(d
     for k in range(1, 41):
         device.release(TABLE[40 * k : 40 * k + 50], b"%d" % (k + 1))
     device.restart()
-    assert not device.compare(TABLE[:1650])["is_fresh"]
+    assert not device.compare(TABLE[:1650]).is_fresh
     assert len(device.store.views) < 15
     assert len(list(device.folder.glob("snapshots/*/*.csv"))) == 2
 
 
 def test_rows_are_recognized_in_another_file_and_other_rows_are_not(device):
-    assert "related" not in device.compare(TABLE[100:150], B, name="other.csv", scopes=[B])
-    assert device.compare(TABLE[10:60], B, (1, 2), name="upload.csv", scopes=[B]) == {
-        "related": [A]
-    }
+    assert not isinstance(
+        device.compare(TABLE[100:150], B, name="other.csv", scopes=[B]), RelatedScopes
+    )
+    assert device.compare(TABLE[10:60], B, (1, 2), name="upload.csv", scopes=[B]) == RelatedScopes(
+        [A]
+    )
 
 
 def test_another_task_reads_its_own_columns_from_the_copy(device):
-    view = device.compare(TABLE[:55], B, (1, 2))["copies"][b"1"]
+    view = device.compare(TABLE[:55], B, (1, 2)).copies[b"1"]
     assert np.array_equal(device.store.load(view), TABLE[:50])
-    run_ledger_job(device.store, "ledger.delete", {"scopes": [A, B]})
+    run_ledger_job(device.store, DeleteCopies([A, B]))
     device.restart()
     device.compare(TABLE[:55], B, (1, 2))
     assert not any(map(Path.is_dir, device.folder.glob("snapshots/*")))
@@ -116,13 +112,13 @@ def test_another_task_reads_its_own_columns_from_the_copy(device):
 def test_version_is_not_offered_for_columns_in_which_it_was_not_fresh(device):
     changed = TABLE[:50] + np.array([0, 1, 0])
     device.release(changed, b"2")
-    assert list(device.compare(changed, B, (0, 2))["unchanged"]) == [b"1"]
+    assert list(device.compare(changed, B, (0, 2)).unchanged) == [b"1"]
 
 
 def test_corrections_must_leave_most_of_the_fresh_rows(device):
-    assert list(device.compare(TABLE[15:200])["correctable"]) == [b"1"]
+    assert list(device.compare(TABLE[15:200]).correctable) == [b"1"]
     device.release(TABLE[15:200], b"1", is_correction=True)
-    assert [list(device.compare(TABLE[first:200])["correctable"]) for first in (24, 25)] == [
+    assert [list(device.compare(TABLE[first:200]).correctable) for first in (24, 25)] == [
         [b"1"],
         [],
     ]
@@ -131,14 +127,14 @@ def test_corrections_must_leave_most_of_the_fresh_rows(device):
 def test_deleting_the_folder_does_not_make_rows_fresh(device):
     shutil.rmtree(device.folder / "snapshots")
     device.restart()
-    assert not device.compare(TABLE[:51])["is_fresh"]
-    assert device.compare(TABLE[:80])["is_fresh"]
+    assert not device.compare(TABLE[:51]).is_fresh
+    assert device.compare(TABLE[:80]).is_fresh
 
 
 def test_damaged_copy_is_not_used(device):
     [copy] = device.folder.glob("snapshots/*/*.csv")
     np.savetxt(copy, TABLE[:49], delimiter=",")
-    assert device.compare(TABLE[:55], B)["copies"] == {}
+    assert device.compare(TABLE[:55], B).copies == {}
 
 
 @pytest.mark.parametrize(

@@ -6,11 +6,14 @@ import numpy as np
 import pytest
 
 from peer.core.release_rule.exposure_text import count_exposed_rows, count_smallest_group
+from peer.core.studies.jobs import ReadStudyRows, StudyFile
 from peer.worker.dataset_snapshots import get_store
-from peer.worker.release_rule.jobs import run_ledger_job
-from peer.worker.studies import run_job
+from peer.worker.release_rule.jobs import compare_rows
+from peer.worker.studies import run_study_job
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import StudyCard
+
+from .job_builders import build_comparison
 
 STUDY = b"s" * 32
 COLUMNS = (StudyColumn("protein", True), StudyColumn("died", False))
@@ -35,25 +38,14 @@ def release(tmp_path):
                 f"{protein:.5f},{died}\n" for protein, died in zip(proteins, outcomes, strict=True)
             )
         )
-        _, facts = run_job(
-            "studies.read",
-            STUDY,
-            {"home": str(tmp_path), "card": CARD.encode(), "source": str(path), "map": mapping},
-            {},
-        )
-        settings = {
-            "view": facts["view"],
-            "scopes": [STUDY],
-            "min_rows": 20,
-            "releases": releases,
-            "is_per_site": True,
-        }
+        job = ReadStudyRows(CARD.encode(), StudyFile(str(path), mapping))
+        view = run_study_job(job, STUDY, {}, str(tmp_path))[1].view
         store = get_store(str(tmp_path / "snapshots"))
-        report = run_ledger_job(
-            store, "ledger.compare", settings | {"in_use": [], "idle": {}, "retired": []}
-        )
-        change = report["site"]["change"]
-        releases.append((facts["view"], b"", report["is_fresh"], change is not None, len(releases)))
+        report = compare_rows(
+            store, build_comparison(view, [STUDY], releases, is_per_site=True)
+        ).comparison
+        change = report.site.change
+        releases.append((view, b"", report.is_fresh, change is not None, len(releases)))
         return change
 
     release(OUTCOMES, {})

@@ -12,6 +12,7 @@ from peer.tabular.series.forecast_proposal import build_columns
 from peer.tabular.series.readings import RawLog, order_log, resample_for_task
 from peer.worker import forecast_jobs, forecast_reports
 from peer.worker.forecast_reports import build_report
+from peer.worker.requests import ComputeForecast
 from protocol.cards.forecasts import DAY_S, HOUR_S, Forecast
 from protocol.cards.task_drafts import NO_TARGET, draft_task
 
@@ -124,16 +125,16 @@ def test_live_forecast_moves_on_without_new_lines(tmp_path, monkeypatch):
     ]
     path = tmp_path / "solar.csv"
     path.write_text("time,power\n" + "".join(lines))
-    settings = {"card": make_task("power"), "source": str(path), "map": {}}
+    job = ComputeForecast(make_task("power"), str(path), {})
     monkeypatch.setattr(forecast_reports, "open_built_in_task", lambda card: card)
     monkeypatch.setattr("time.time", lambda: MIDNIGHT + 20.5 * HOUR_S)
-    outputs, facts = forecast_jobs.run_job("forecasts.compute", b"", settings, {})
-    earlier = msgspec.json.decode(facts["report"], type=ForecastReport)
+    outputs, computed = forecast_jobs.compute_forecast(job, {}, None)
+    earlier = msgspec.json.decode(computed.report, type=ForecastReport)
     assert not earlier.summary.is_outdated(MIDNIGHT + 20.9 * HOUR_S)
     assert earlier.summary.is_outdated(MIDNIGHT + 21 * HOUR_S)
 
     monkeypatch.setattr("time.time", lambda: MIDNIGHT + 22.5 * HOUR_S)
-    renewed = forecast_reports.LiveForecast(settings, outputs["tail"]).renew({})
+    renewed = forecast_reports.LiveForecast(job, outputs["tail"]).renew({})
     later = msgspec.json.decode(renewed, type=ForecastReport)
     assert later.steps[0].time == earlier.steps[2].time
-    assert renewed == forecast_jobs.run_job("forecasts.compute", b"", settings, {})[1]["report"]
+    assert renewed == forecast_jobs.compute_forecast(job, {}, None)[1].report

@@ -5,18 +5,20 @@ import gzip
 import numpy as np
 import pytest
 
+from peer.core.release_rule.jobs import DeleteCopies
+from peer.core.studies.jobs import ReadStudyRows, RegisterStudyFile, StudyFile
 from peer.learning.errors import DataError
-from peer.worker import studies
 from peer.worker.dataset_snapshots import get_store
 from peer.worker.jobs import JobRunner
 from peer.worker.last_reads import get_last_reads
-from peer.worker.release_rule import jobs as ledger_jobs
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target, Thresholds
 from protocol.signed_envelopes import sign_card
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import StudyCard
 from scenarios.sim.simulator import make_member_identity
+
+from .job_builders import build_comparison, build_open_job
 
 HEADER = "flow,outside,power\n"
 LINES = [
@@ -37,7 +39,7 @@ class Device:
     def restart(self):
         get_store.cache_clear()
         get_last_reads.cache_clear()
-        self.runner = JobRunner()
+        self.runner = JobRunner(str(self.home))
 
     def open(self, task=TASK, privacy="sums", **settings):
         identity = make_member_identity(0)
@@ -53,22 +55,17 @@ class Device:
             columns, Target("power", ()), "ridge", thresholds=Thresholds(20, 3), **header, **options
         )
         defaults = {"source": str(self.log), "map": {}, "test": None, "holdout": 0.0, "seed": 1}
-        folders = {"home": str(self.home), "snapshots": str(self.home / "snapshots")}
         signed = sign_card("task", card.encode(), identity.key)
-        return self.runner.run(
-            "open", task, {"card": signed, **defaults, **folders, **settings}, {}
-        )[1]
+        return self.runner.run(build_open_job(signed, **defaults | settings), task, {})[1]
 
-    def read_study(self, job):
+    def read_study(self, *, is_first=False):
         columns = (StudyColumn("flow", True), StudyColumn("power", True))
         card = StudyCard(bytes(32), bytes(32), bytes(16), "s", "", columns, 3, 10, 1, False)
-        settings = {
-            "card": card.encode(),
-            "home": str(self.home),
-            "source": str(self.log),
-            "map": {},
-        }
-        return studies.run_job(job, TASK, settings, {})[1]
+        file = StudyFile(str(self.log), {})
+        job = ReadStudyRows(card.encode(), file)
+        if is_first:
+            job = RegisterStudyFile(card.encode(), TASK, file)
+        return self.runner.run(job, TASK, {})[1]
 
 
 @pytest.fixture
@@ -94,36 +91,30 @@ def test_unusable_log_is_replaced_by_its_last_rows_even_after_a_restart(device, 
     if content is not None:
         device.log.write_text(content)
     for _ in range(2):
-        facts = device.open()
-        assert (facts["view"], facts["train_rows"], facts["origin"]) == (
-            before["view"],
+        opened = device.open()
+        assert (opened.view, opened.train_rows, opened.origin) == (
+            before.view,
             100,
-            before["origin"],
+            before.origin,
         )
-        assert says in facts["file_problem"]
+        assert says in opened.file_problem
         assert len(list(device.home.glob("snapshots/*/*.csv"))) == 1
         device.restart()
 
     device.log.write_text(HEADER + "".join(LINES[100:130]))
-    facts = device.open()
-    assert facts["train_rows"] == 30
-    assert "file_problem" not in facts
+    opened = device.open()
+    assert opened.train_rows == 30
+    assert opened.file_problem is None
 
 
 def test_last_rows_survive_the_comparison_of_another_task_after_a_restart(device):
-    view = device.open()["view"]
+    view = device.open().view
     device.open(OTHER_TASK)
     device.log.write_text(HEADER)
     device.restart()
-    settings = {
-        "home": str(device.home),
-        "view": device.open(OTHER_TASK)["view"],
-        "scopes": [TASK, OTHER_TASK],
-        "min_rows": 20,
-    }
-    settings |= {"releases": [], "in_use": [], "idle": {}, "retired": [], "is_per_site": False}
-    ledger_jobs.run_job("ledger.compare", OTHER_TASK, settings, {})
-    assert device.open()["view"] == view
+    job = build_comparison(device.open(OTHER_TASK).view, [TASK, OTHER_TASK], [])
+    device.runner.run(job, OTHER_TASK, {})
+    assert device.open().view == view
 
 
 @pytest.mark.parametrize(
@@ -132,14 +123,14 @@ def test_last_rows_survive_the_comparison_of_another_task_after_a_restart(device
 def test_earlier_rows_never_replace_a_file_that_the_owner_chooses(device, choice):
     device.open()
     device.log.write_text(HEADER + "".join(LINES[:3]))
-    assert device.open(**choice)["train_rows"] == 3
-    assert device.open()["train_rows"] == 3
+    assert device.open(**choice).train_rows == 3
+    assert device.open().train_rows == 3
 
 
 def test_problem_of_the_file_is_reported_if_there_is_no_copy(device):
     device.open()
     device.open(OTHER_TASK, privacy="open")
-    ledger_jobs.run_job("ledger.delete", TASK, {"home": str(device.home), "scopes": [TASK]}, {})
+    device.runner.run(DeleteCopies([TASK]), TASK, {})
     device.log.write_text(HEADER + "".join(LINES[:3]))
     for task, privacy in ((TASK, "sums"), (OTHER_TASK, "open")):
         with pytest.raises(DataError, match="has shrunk to 3 usable rows, and 20 are needed"):
@@ -149,17 +140,17 @@ def test_problem_of_the_file_is_reported_if_there_is_no_copy(device):
 def test_truncated_log_is_read_with_the_accepted_header(device):
     device.open()
     device.log.write_text("".join(LINES[100:140]))
-    facts = device.open()
-    assert facts["train_rows"] == 40
+    opened = device.open()
+    assert opened.train_rows == 40
     assert (
         "meter.csv has no header, so its columns are named as before: flow, outside, power."
-        in facts["notes"]
+        in opened.notes
     )
 
     # The snapshot has no header either.
     device.log.unlink()
     device.restart()
-    assert device.open()["view"] == facts["view"]
+    assert device.open().view == opened.view
 
 
 def test_unknown_file_without_a_header_is_refused(device):
@@ -175,19 +166,19 @@ def test_pattern_keeps_rotated_files_until_the_last_header_is_gone(device):
     oldest.write_bytes(gzip.compress(device.log.read_bytes()))
     device.log.with_name("meter.csv.1").write_text("".join(LINES[100:150]))
     device.log.write_text("".join(LINES[150:155]))
-    assert device.open(source=pattern)["train_rows"] == 155
+    assert device.open(source=pattern).train_rows == 155
     oldest.unlink()
-    assert device.open(source=pattern)["train_rows"] == 55
+    assert device.open(source=pattern).train_rows == 55
 
 
 def test_study_waits_for_a_short_log_and_reads_a_headerless_one(device):
-    first = device.read_study("studies.check")
+    first = device.read_study(is_first=True)
     device.log.write_text("".join(LINES[100:103]))
     with pytest.raises(DataError, match="has shrunk to 3 usable rows"):
-        device.read_study("studies.read")
+        device.read_study()
     device.log.write_text("".join(LINES[100:140]))
-    view = device.read_study("studies.read")["view"]
-    assert (first["rows"], len(get_store(str(device.home / "snapshots")).views[view].cells)) == (
+    view = device.read_study().view
+    assert (first.rows, len(get_store(str(device.home / "snapshots")).views[view].cells)) == (
         100,
         40,
     )

@@ -7,11 +7,13 @@ import pytest
 
 from peer.worker.dataset_snapshots import SnapshotFolder
 from peer.worker.release_rule import history_checkpoints
-from peer.worker.release_rule.jobs import run_ledger_job
+from peer.worker.release_rule.jobs import compare_rows
 from peer.worker.task_snapshots import open_split
 from protocol.cards.multi_model_tasks import draft_submodels
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target, Thresholds
+
+from .job_builders import build_comparison
 
 SINGLE = b"s" * 32
 SEVERAL = b"m" * 32
@@ -50,26 +52,15 @@ class Site:
         _, self.view = open_split(
             self.store, scope, TASKS[scope], {"source": str(path), "map": {}, "holdout": 0.0}
         )
-        settings = {
-            "view": self.view,
-            "scopes": list(TASKS),
-            "min_rows": 20,
-            "releases": self.releases,
-            "in_use": [],
-            "idle": {},
-        }
-        return run_ledger_job(
-            self.store,
-            "ledger.compare",
-            settings | {"retired": [], "is_per_site": self.is_per_site},
-        )
+        job = build_comparison(self.view, list(TASKS), self.releases, is_per_site=self.is_per_site)
+        return compare_rows(self.store, job).comparison
 
     def release(self, scope, rows):
-        is_fresh = self.compare(scope, rows)["is_fresh"]
+        is_fresh = self.compare(scope, rows).is_fresh
         self.releases.append((self.view, b"", is_fresh, False, len(self.releases)))
 
     def may_release(self, scope, rows):
-        return self.compare(scope, rows)["site"]["view"] == self.view
+        return self.compare(scope, rows).site.view == self.view
 
 
 @pytest.mark.parametrize(("count", "expected"), [(120, False), (138, False), (139, True)])
@@ -132,13 +123,13 @@ def test_unlabelled_rows_that_hide_other_devices_are_not_summed_apart(
     site = Site(tmp_path, unlabelled=range(100 + labelled, 120), is_per_site=is_per_site)
     site.release(SINGLE, range(100))
     site.release(SINGLE, range(120))
-    assert site.compare(SEVERAL, range(200))["is_fresh"] is expected
+    assert site.compare(SEVERAL, range(200)).is_fresh is expected
 
 
 def test_a_task_goes_on_when_other_labels_become_the_most_frequent(tmp_path):
     site = Site(tmp_path, unlabelled=range(30, 200), is_per_site=False)
     site.release(SEVERAL, range(50))
-    assert site.compare(SEVERAL, range(70))["is_fresh"]
+    assert site.compare(SEVERAL, range(70)).is_fresh
 
 
 def test_a_first_release_counts_all_rows(tmp_path):

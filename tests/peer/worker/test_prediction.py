@@ -39,8 +39,8 @@ def test_form_has_one_field_per_source_column_with_typical_values(make_task, mak
         task, make_file("temp,ward,came,fault\n" + "\n".join(lines))
     )
     predictor = RowPredictor(task, rows)
-    temp, ward, came = predictor.describe_form(predictor.fit_model(statistics, None))["columns"]
-    assert (temp["name"], temp["kind"], temp["unit"], temp["low"], temp["high"], temp["usual"]) == (
+    temp, ward, came = predictor.describe_form(predictor.fit_model(statistics, None)).columns
+    assert (temp.name, temp.kind, temp.unit, temp.low, temp.high, temp.usual) == (
         "temp",
         "number",
         "°C",
@@ -48,11 +48,10 @@ def test_form_has_one_field_per_source_column_with_typical_values(make_task, mak
         18,
         9,
     )
-    assert temp["histogram"] == [1] * 17 + [2]
-    assert temp["is_whole"]
-    assert (ward["kind"], ward["texts"], ward["usual"]) == ("text", ["Surgery", "Birth"], "Surgery")
-    assert (came["name"], came["kind"]) == ("came", "moment")
-    assert temp.keys() == ward.keys() == came.keys()
+    assert temp.histogram == [1] * 17 + [2]
+    assert temp.is_whole
+    assert (ward.kind, ward.texts, ward.usual) == ("text", ["Surgery", "Birth"], "Surgery")
+    assert (came.name, came.kind) == ("came", "moment")
 
 
 def test_entered_row_is_encoded_like_file_row(make_task, make_file):
@@ -89,10 +88,10 @@ def test_classifier_returns_federated_and_baseline_probabilities(make_task, make
         predictor.fit_model({name: (mine[name] + others[name]) / 2 for name in mine}, None),
         {"temp": 22},
     )
-    assert (result["alone"]["answer"], result["now"]["answer"]) == ("warm", "hot")
-    assert result["alone"]["chances"]["hot"] == 0
-    assert result["now"]["chances"]["hot"] > 0.99
-    assert sum(result["now"]["chances"].values()) == pytest.approx(1)
+    assert (result.alone.answer, result.now.answer) == ("warm", "hot")
+    assert result.alone.chances["hot"] == 0
+    assert result.now.chances["hot"] > 0.99
+    assert sum(result.now.chances.values()) == pytest.approx(1)
 
 
 def test_regressor_returns_error_margin(make_task, make_file):
@@ -107,13 +106,13 @@ def test_regressor_returns_error_margin(make_task, make_file):
     )
     predictor = RowPredictor(task, rows, test)
     result = predictor.predict_values(predictor.fit_model(statistics, None), {"temp": 50})
-    assert result["now"]["answer"] == pytest.approx(100, abs=0.01)
-    assert result["now"]["margin"] == pytest.approx(8, abs=0.01)
-    assert result["alone"] is None
+    assert result.now.answer == pytest.approx(100, abs=0.01)
+    assert result.now.margin == pytest.approx(8, abs=0.01)
+    assert result.alone is None
     assert (
-        RowPredictor(task, rows, test.take(np.arange(3))).predict_values(fit(task, statistics), {})[
-            "now"
-        ]["margin"]
+        RowPredictor(task, rows, test.take(np.arange(3)))
+        .predict_values(fit(task, statistics), {})
+        .now.margin
         is None
     )
 
@@ -137,8 +136,8 @@ def test_transformer_returns_named_outputs(make_task, make_file):
     rows, statistics = make_rows_and_statistics(task, make_file("color,x\ngreen,1\nred,2\nred,3\n"))
     predictor = RowPredictor(task, rows)
     model = predictor.fit_model(statistics, None)
-    assert predictor.describe_form(model)["columns"][0]["texts"] == ["green", "red"]
-    assert predictor.predict_values(model, {"color": "red"})["now"]["made"] == {
+    assert predictor.describe_form(model).columns[0].texts == ["green", "red"]
+    assert predictor.predict_values(model, {"color": "red"}).now.made == {
         "color_green": 0,
         "color_red": 1,
     }
@@ -159,18 +158,18 @@ def test_every_model_family_predicts_entered_row(make_task, make_file, model):
     weights = fit_local_baseline(task, rows, statistics) if "weights" in task.parts else None
     predictor = RowPredictor(task, rows, rows)
     shared = predictor.fit_model(statistics, weights)
-    assert [column["name"] for column in predictor.describe_form(shared)["columns"]] == [
+    assert [column.name for column in predictor.describe_form(shared).columns] == [
         "temp",
         "rpm",
     ]
-    result = predictor.predict_values(shared, {"temp": words[1], "rpm": words[0]})["now"]
+    result = predictor.predict_values(shared, {"temp": words[1], "rpm": words[0]}).now
     if task.has_target:
-        assert result["answer"] == ("yes" if task.is_classification else pytest.approx(3, abs=0.3))
+        assert result.answer == ("yes" if task.is_classification else pytest.approx(3, abs=0.3))
     else:
         assert (
-            result["answer"] in (0, 1, 2, 3, 4, 5, 6, 7)
+            result.answer in (0, 1, 2, 3, 4, 5, 6, 7)
             if KINDS[model].does == "clusters"
-            else result["made"]
+            else result.made
         )
 
 
@@ -182,12 +181,12 @@ def test_last_complete_row_of_file_is_predicted(make_task, make_file):
     predictor = RowPredictor(task)
     model = predictor.fit_model(statistics, None)
     file = make_file("temp,gas\n1,2\n30,\n4", "log.csv")
-    assert predictor.predict_last_row(model, file, {}, is_growing=True)["now"][
-        "answer"
-    ] == pytest.approx(60, abs=0.01)
+    assert predictor.predict_last_row(model, file, {}, is_growing=True).now.answer == pytest.approx(
+        60, abs=0.01
+    )
     assert predictor.predict_last_row(
         model, make_file("temp,gas\n30,1\n4,", "now.csv"), {}, is_growing=False
-    )["now"]["answer"] == pytest.approx(8, abs=0.01)
+    ).now.answer == pytest.approx(8, abs=0.01)
     with pytest.raises(DataError):
         predictor.predict_last_row(
             model, make_file("temp,gas\n", "empty.csv"), {}, is_growing=False

@@ -14,6 +14,7 @@ from peer.tabular.series.forecast_proposal import ForecastChoices, propose_forec
 from peer.tabular.series.series_selection import Selection, select_series
 from peer.worker import forecast_jobs, forecast_reports, live_logs, series_forecasts
 from peer.worker.dataset_split import load_split
+from peer.worker.requests import ComputeForecast
 from protocol.cards.task_drafts import NO_TARGET, draft_task
 
 SENSORS = ("freezer.t", "hall.t", "plug.kwh")
@@ -85,23 +86,21 @@ def test_appended_lines_give_the_report_of_a_full_read_until_a_sensor_is_new(
     tmp_path, monkeypatch, shape
 ):
     path = write_log(tmp_path, shape, ["freezer.t", "plug.kwh"])
-    settings = {"card": propose(path, SELECTIONS[shape]), "source": str(path), "map": {}}
+    job = ComputeForecast(propose(path, SELECTIONS[shape]), str(path), {})
     monkeypatch.setattr(forecast_reports, "open_built_in_task", lambda card: card)
 
     def append(step, sensor):
         with path.open("a", encoding="utf-8") as file:
             file.write(format_lines(shape, [step], [sensor]))
-        return forecast_jobs.run_job("forecasts.compute", b"", settings, {})
+        return forecast_jobs.compute_forecast(job, {}, None)
 
-    live = series_forecasts.LiveSeriesForecasts(
-        settings, append(200, "freezer.t")[0]["series_tail"]
-    )
+    live = series_forecasts.LiveSeriesForecasts(job, append(200, "freezer.t")[0]["series_tail"])
     for step, sensor in [(200, "plug.kwh"), (201, "freezer.t"), (201, "plug.kwh")]:
-        _, facts = append(step, sensor)
-        assert live.renew({}) == facts["report"]
-    _, facts = append(202, "hall.t")
+        _, computed = append(step, sensor)
+        assert live.renew({}) == computed.report
+    _, computed = append(202, "hall.t")
     assert live.renew({}) is None
-    series = msgspec.json.decode(facts["report"])["series"]
+    series = msgspec.json.decode(computed.report)["series"]
     assert [each["summary"]["column"] for each in series] == list(SENSORS)
     assert [each["steps"][0]["forecast"] for each in series] == pytest.approx([-18, 21, 6], abs=2)
 
@@ -111,12 +110,12 @@ def test_levels_are_served_during_their_first_step_and_amounts_wait(
     tmp_path, monkeypatch, n_readings
 ):
     path = write_log(tmp_path, "wide")
-    settings = {"card": propose(path, SELECTIONS["wide"]), "source": str(path), "map": {}}
+    job = ComputeForecast(propose(path, SELECTIONS["wide"]), str(path), {})
     monkeypatch.setattr(forecast_reports, "open_built_in_task", lambda card: card)
     lines = [f"2026-02-01 10:0{minute}:00,-18,{21 + minute},3\n" for minute in range(n_readings)]
     path.write_text(HEADERS["wide"] + "".join(lines))
-    _, facts = forecast_jobs.run_job("forecasts.compute", b"", settings, {})
-    series = msgspec.json.decode(facts["report"])["series"]
+    _, computed = forecast_jobs.compute_forecast(job, {}, None)
+    series = msgspec.json.decode(computed.report)["series"]
     assert [each["steps"][0]["forecast"] for each in series] == [-18, 20 + n_readings]
 
 

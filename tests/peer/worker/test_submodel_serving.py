@@ -1,9 +1,8 @@
 """Predictions for a task with several targets, from the worker to the MQTT payload."""
 
-from types import SimpleNamespace
-
 import pytest
 
+from peer.core.model_jobs import ExportModel, PredictRow, Serving
 from peer.learning.errors import DataError
 from peer.relay.home_assistant import build_discovery_messages
 from peer.relay.prediction_publisher import _format_prediction
@@ -18,15 +17,15 @@ def test_other_targets_are_published_when_the_first_has_no_model():
     task = make_task(extra_targets=EXTRA)
     statistics = train_cohort(task, [label_site(task, k, [False, True, True]) for k in range(3)])
     predictor = MultiTargetPredictor(task, None, list(map(RowPredictor, list_target_tasks(task))))
-    facts = predictor.run_job("ask", statistics, None, {"values": {"a": 200, "b": 400, "c": 300}})
-    payload = _format_prediction(SimpleNamespace(error=None, facts=facts))
+    query = PredictRow({"a": 200, "b": 400, "c": 300})
+    payload = _format_prediction(predictor.run_job(query, Serving(), statistics, None))
     assert payload["answer"] is None
     assert {name: each["answer"] for name, each in payload["targets"].items()} == {
         "ill": "yes",
         "z": pytest.approx(-3, abs=0.01),
     }
     with pytest.raises(DataError, match="no model for 'y'"):
-        predictor.run_job("export", statistics, None, {})
+        predictor.run_job(ExportModel("json", "unused", {}), Serving(), statistics, None)
 
 
 def test_target_name_is_escaped_in_its_sensor_template():

@@ -21,6 +21,7 @@ from ....learning.secagg.resumption import (
     join_totals,
     split_totals,
 )
+from ....learning.secagg.training_plan import ResumePoint
 from ...events import TaskId
 from ...persisted_records import HoldState
 
@@ -56,10 +57,10 @@ class RunTranscript:
         )
         return [self._inputs]
 
-    def get_settings(self) -> dict[str, int]:
-        """Return the settings of `resumption.resume`. Call `enter` first."""
+    def get_resume_point(self) -> ResumePoint:
+        """Return this device's claim for `resumption.resume`. Call `enter` first."""
         assert self._inputs is not None
-        return {"since": self._inputs.epoch.number, "began": self._began}
+        return ResumePoint(self._inputs.epoch.number, self._began)
 
     def get_arrays(self) -> dict[str, FixedPointVector]:
         """Return the totals as the input of a trainer job."""

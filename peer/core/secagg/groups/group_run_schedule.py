@@ -30,7 +30,8 @@ from protocol.secagg.group_run_messages import (
 from protocol.secagg.group_run_starter import ANSWER_TIMEOUT_S, RunStarter, RunTerms
 from protocol.secagg.groups import ROOT_GROUP, are_in_group, is_in_group
 
-from ...events import Action, Notify, Seconds
+from ...events import Action, Seconds
+from ...notifications import GroupsCalled
 from ...protocol_extension import NodeContext
 from ...tasks.participation import Participation
 from ..statistics import SecureStatistics
@@ -396,7 +397,7 @@ class RunSchedule:
         self._is_forced = False
         self.starter = RunStarter(self._task, run, terms, self._context.random.randbytes, now)
         self._announce(run, CALLING, now)
-        return [Notify("groups.called", {"task": task.name, "number": run.number})]
+        return [GroupsCalled(task.name, run.number)]
 
     def _list_contributors(self) -> frozenset[bytes]:
         """Return the short ids of the current model's devices, also if one cohort trained it before

@@ -28,7 +28,8 @@ from protocol.secagg.group_run_messages import (
 )
 from protocol.wire import decode
 
-from ...events import Action, LinkId, Notify, Persist, Seconds, TaskId
+from ...events import Action, LinkId, Persist, Seconds, TaskId
+from ...notifications import GroupsFinished
 from ...overlay.connection_table import Link
 from ...persisted_records import Saved, StoreValue
 from ...protocol_extension import Extension, NodeContext
@@ -191,12 +192,11 @@ class GroupRuns(Extension):
         if not schedule.adopt_outcome(outcome):
             return []
         record = StoreValue(NAMESPACE, outcome.task.hex(), outcome.encode())
-        facts = {
-            "task": schedule.participation.task.name,
-            "number": outcome.number,
-            "devices": len(schedule.contributors),
-        }
-        return [Persist((record,)), Notify("groups.finished", facts)]
+        name = schedule.participation.task.name
+        return [
+            Persist((record,)),
+            GroupsFinished(name, outcome.number, len(schedule.contributors)),
+        ]
 
     def _schedule_flood(self, now: Seconds) -> None:
         # A random delay lets one of two neighbours go first, so that an announcement crosses most

@@ -10,14 +10,16 @@ import pytest
 
 from peer.core.events import TaskId
 from peer.core.persisted_records import Epoch, KeepResult, KeepTask
+from peer.core.studies.jobs import InferStudyColumns, PreviewStudy, StudyFile
 from peer.home.config import Home, load_identity
 from peer.home.datasets import DatasetRegistry
 from peer.home.store import Store, read_saved
 from peer.learning.local_statistics import compute_statistics
 from peer.tabular.series.forecast_proposal import build_columns
-from peer.worker import forecast_jobs, studies
+from peer.worker import forecast_jobs
 from peer.worker.dataset_split import load_split
 from peer.worker.jobs import JobRunner
+from peer.worker.requests import ComputeForecast, PreviewRows
 from protocol.cards.forecasts import HOUR_S, Forecast
 from protocol.cards.task_drafts import NO_TARGET, draft_task
 from protocol.signed_envelopes import card_id, sign_card
@@ -191,23 +193,20 @@ def test_trainer_forecasts_and_previews_a_log_that_has_lost_its_header(store_tas
     log = store_task()
     truncate_in_place(log)
     [stored] = read_saved(home).tasks.values()
-    settings = {"card": stored.card, "source": log, "map": {}, "home": str(home)}
-    report = json.loads(forecast_jobs.run_job("forecasts.compute", b"", settings, {})[1]["report"])
+    _, computed = forecast_jobs.compute_forecast(
+        ComputeForecast(stored.card, log, {}), {}, str(home)
+    )
+    report = json.loads(computed.report)
     assert report["steps"][0]["time"] == "2026-04-01T00:00:00"
-    assert JobRunner().run("preview", b"", settings, {})[1]["columns"] == ["time", "kwh"]
-    columns = studies.run_job(
-        "studies.columns", b"", settings | {"columns": ["kwh"], "person": None}, {}
-    )[1]["columns"]
+    runner = JobRunner(str(home))
+    _, previewed = runner.run(PreviewRows(stored.card, log, {}), b"", {})
+    assert previewed.preview["columns"] == ["time", "kwh"]
+    columns = runner.run(InferStudyColumns(log, ["kwh"], None), b"", {})[1].columns
     study = StudyCard(
         bytes(32), bytes(32), bytes(16), "s", "", (StudyColumn("kwh", True),), 3, 10, 1, False
     )
     assert columns == [column.encode() for column in study.columns]
-    assert (
-        studies.run_job(
-            "studies.preview", b"", settings | {"card": study.encode(), "spellings": {}}, {}
-        )[1]["rows"]
-        == 48
-    )
+    assert runner.run(PreviewStudy(study.encode(), StudyFile(log, {}), {}), b"", {})[1].rows == 48
 
 
 @pytest.mark.parametrize("is_rotated", [False, True])
@@ -228,8 +227,10 @@ def test_half_written_number_is_not_taken_for_the_latest_reading(
     assert "is incomplete and was skipped" in ran.err
 
     [stored] = read_saved(home).tasks.values()
-    settings = {"card": stored.card, "source": source, "map": {}, "home": str(home)}
-    report = json.loads(forecast_jobs.run_job("forecasts.compute", b"", settings, {})[1]["report"])
+    _, computed = forecast_jobs.compute_forecast(
+        ComputeForecast(stored.card, source, {}), {}, str(home)
+    )
+    report = json.loads(computed.report)
     assert report["summary"]["last_reading"] == "2026-03-31T23:00:00"
 
     with Path(log).open("a") as file:

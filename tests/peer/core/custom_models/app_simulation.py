@@ -7,6 +7,7 @@ import numpy as np
 
 from peer.core import events as ev
 from peer.core.custom_models.step_aggregation import StepUpdate
+from peer.core.jobs import JobDone
 from peer.learning.custom_models.weight_updates import encode_delta
 from protocol.custom_models.app_steps import unpack_step
 from protocol.custom_models.messages import CUSTOM, StepOffer
@@ -16,11 +17,9 @@ from scenarios.sim.custom_models import CustomSimulation
 
 def read_step(host, job, now):
     """Stand in for the worker process, which reads stored steps from a device's disk."""
-    start = job.settings["offset"]
-    window = host.disk.steps.get((job.task, job.settings["step"]), b"")[
-        start : start + job.settings["size"]
-    ]
-    return ev.Trained(job.task, job.job, {"window": np.frombuffer(window, np.uint8)})
+    start = job.job.offset
+    window = host.disk.steps.get((job.task, job.job.step), b"")[start : start + job.job.size]
+    return job.answer(JobDone(), {"window": np.frombuffer(window, np.uint8)})
 
 
 class AppSimulation(CustomSimulation):

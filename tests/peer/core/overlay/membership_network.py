@@ -317,7 +317,7 @@ class Network:
                         device.asked.add(other.peer)
                 case ev.Disconnect(link) if link in self._links:
                     self._disconnect(device, link)
-                case ev.Notify(kind):
+                case ev.Notify(kind=kind):
                     assert kind != "card.refused", action
                     device.notices.append(kind)
         return actions

@@ -9,6 +9,7 @@ import pytest
 from peer.consent.grants import Grant
 from peer.core import events as ev
 from peer.core import signed_document_sync
+from peer.core.jobs import RowsOpened
 from peer.core.tasks.lifecycle import TaskLifecycle
 from peer.tabular.profiling.column_types import make_one_hot_columns
 from protocol.cards.task_drafts import derive_needs
@@ -26,8 +27,8 @@ class Consortium(Group):
     def __init__(self):
         super().__init__(3, boot=0)
         for host in self.hosts:
-            host.trainer.run = lambda job, now: ev.Trained(
-                job.task, job.job, facts={"train_rows": 0}
+            host.trainer.run = lambda job, now: job.answer(
+                RowsOpened(rows=0, train_rows=0, test_rows=0)
             )
             self.start(host)
         self.run(2.0)

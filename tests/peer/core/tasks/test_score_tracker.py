@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from peer.core.events import TaskId, Trained
+from peer.core.jobs import ModelScored, RowsOpened, ScoreModel
 from peer.core.tasks.score_tracker import ScoreTracker
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
@@ -24,31 +23,38 @@ def make_tracker(target: str, *classes: str) -> ScoreTracker:
     )
 
 
-def compute_metrics(
-    tracker: ScoreTracker, facts: dict[str, Any], own: dict[str, Any], at: float = 1.0
-) -> dict[str, Any]:
-    tracker.on_scored(Trained(TASK, "score", facts=facts), 0, own, at)
+def compute_metrics(tracker, scored, own, at=1.0):
+    job = ScoreModel(is_explained=scored.importance is not None)
+    tracker.on_scored(Trained(TASK, job, scored), 0, own, at)
     return tracker.describe_metrics(own)
 
 
 @pytest.mark.parametrize(("target", "unit"), [("heat (kWh)", "kWh"), ("gas", None)])
 def test_regression_reports_typical_error_with_unit(target: str, unit: str | None) -> None:
-    own = {"alone": 0.7, "detail": {"error": 1.4, "recall": None}}
+    own = RowsOpened(
+        rows=9, train_rows=9, test_rows=0, alone=0.7, detail={"error": 1.4, "recall": None}
+    )
     tracker = make_tracker(target)
     assert tracker.describe_metrics(own)["typical_error"] is None
-    metrics = compute_metrics(tracker, {"now": 0.9, "detail": {"error": 0.6, "recall": None}}, own)
+    metrics = compute_metrics(tracker, ModelScored(0.9, {"error": 0.6, "recall": None}), own)
     assert metrics["typical_error"] == {"alone": 1.4, "now": 0.6, "unit": unit}
     assert (metrics["recall"], metrics["recall_alone"]) == (None, None)
 
 
 def test_classification_reports_recall_and_retains_importances() -> None:
-    own = {"alone": 0.8, "detail": {"error": None, "recall": {"no": 1.0, "yes": 0.5}}}
+    own = RowsOpened(
+        rows=9,
+        train_rows=9,
+        test_rows=0,
+        alone=0.8,
+        detail={"error": None, "recall": {"no": 1.0, "yes": 0.5}},
+    )
     tracker, detail = (
         make_tracker("fault", "no", "yes"),
         {"error": None, "recall": {"no": 1.0, "yes": 0.75}},
     )
-    compute_metrics(tracker, {"now": 0.9, "detail": detail, "importance": {"outside": 1.0}}, own)
-    metrics = compute_metrics(tracker, {"now": 0.8, "detail": detail}, own, at=2.0)
+    compute_metrics(tracker, ModelScored(0.9, detail, {"outside": 1.0}), own)
+    metrics = compute_metrics(tracker, ModelScored(0.8, detail), own, at=2.0)
     assert (metrics["recall_alone"], metrics["recall"]) == (
         {"no": 1.0, "yes": 0.5},
         {"no": 1.0, "yes": 0.75},
@@ -61,7 +67,7 @@ def test_classification_reports_recall_and_retains_importances() -> None:
     assert tracker.may_explain(2.0)
     assert tracker.may_explain(3.0)
     tracker.forget()
-    assert not any(tracker.describe_metrics({}).values())
+    assert not any(tracker.describe_metrics(None).values())
 
 
 def test_importances_of_trained_model_are_rate_limited() -> None:

@@ -18,6 +18,7 @@ from peer.learning.secagg.carried_statistics import (
     update_carried_total,
 )
 from peer.learning.secagg.multi_step_algorithm import StepFailed, run_locally
+from peer.learning.secagg.training_plan import CarryPlan
 
 from .test_training import LINEAR, SECURE, build_rows, build_task, split_sites
 
@@ -33,7 +34,7 @@ class Site:
 
     def update(self, *, is_from_zero, is_older=False):
         algorithm = update_carried_total(
-            self.task, self.rows, {"devices": 3, "is_from_zero": is_from_zero}, self.arrays
+            self.task, self.rows, CarryPlan(3, is_from_zero), self.arrays
         )
         first = next(algorithm)
         if is_older:
@@ -44,7 +45,7 @@ class Site:
         try:
             algorithm.send((yield second))
         except StopIteration as stop:
-            return stop.value[0]
+            return stop.value
 
 
 def start_total(task, tables, n_older=0):
@@ -109,9 +110,7 @@ def test_false_counts_and_weights_fail_the_step_or_give_a_total(changes):
     total weight.
     """
     task = build_task("ridge", **SECURE)
-    algorithm = update_carried_total(
-        task, build_rows(task), {"devices": 3, "is_from_zero": True}, {}
-    )
+    algorithm = update_carried_total(task, build_rows(task), CarryPlan(3, is_from_zero=True), {})
     first_total = next(algorithm).values.copy()
     first_total[0] = 3
     first_total[list(changes)] = list(changes.values())

@@ -9,9 +9,11 @@ from peer.analytics.validation_report import format_table, read_report
 from peer.core.tasks.consent_text import describe_disclosure
 from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics, validate
+from peer.learning.models.base import CohortInfo
 from peer.learning.secagg import leave_one_site_out
 from peer.learning.secagg.multi_step_algorithm import run_locally
 from peer.learning.secagg.training import run_training_job
+from peer.learning.secagg.training_plan import TrainingPlan
 from peer.worker.jobs import select_prefixed
 from protocol.cards.task_drafts import replace_task
 from protocol.cards.task_revisions import is_covered_by_consent
@@ -45,10 +47,10 @@ def make_validated(task, **changes):
 def train(task, sites):
     peers = list(NAMES)
     jobs = [
-        run_training_job(task, rows, {"size": len(sites), "index": k, "peer": peers[k]}, {})
+        run_training_job(task, rows, TrainingPlan(CohortInfo(len(sites), k), peers[k], 0.0), {})
         for k, rows in enumerate(sites)
     ]
-    statistics = select_prefixed("statistics/", run_locally(jobs)[0][0])
+    statistics = select_prefixed("statistics/", run_locally(jobs)[0])
     validate(task, "statistics", statistics)
     return statistics
 

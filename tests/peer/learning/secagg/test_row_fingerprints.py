@@ -24,6 +24,8 @@ from protocol.membership.identity import key_from_seed
 from protocol.secagg.masking import hash_arrays
 from protocol.signed_envelopes import sign_card
 
+from ...worker.job_builders import build_open_job
+
 TASK = b"t" * 32
 
 
@@ -95,7 +97,8 @@ def open_dataset(source: str, privacy: str) -> tuple[dict[str, Any], dict[str, A
         thresholds=limits,
     )
     card = sign_card("task", task.encode(), key_from_seed(b"k" * 32))
-    return JobRunner().run("open", TASK, {"card": card, "source": source, "holdout": 0.25}, {})
+    arrays, opened = JobRunner().run(build_open_job(card, source=source, holdout=0.25), TASK, {})
+    return arrays, opened.to_json()
 
 
 def test_secagg_task_opens_with_fingerprints_and_origin(tmp_path: Path) -> None:

@@ -12,13 +12,14 @@ from peer.learning.secagg.carried_statistics import TOTAL, update_carried_total
 from peer.learning.secagg.multi_step_algorithm import StepFailed, run_locally
 from peer.learning.secagg.total_checks import CHECKED_MODELS, check_total
 from peer.learning.secagg.training import train
+from peer.learning.secagg.training_plan import CarryPlan
 
 from .test_carried_statistics import start_total
 from .test_training import SECURE, build_rows, build_task, split_sites
 
 
 def start_carried(task, rows):
-    return update_carried_total(task, rows, {"devices": 3, "is_from_zero": True}, {})
+    return update_carried_total(task, rows, CarryPlan(3, is_from_zero=True), {})
 
 
 def start_plain(task, rows):

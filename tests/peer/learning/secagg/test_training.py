@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.core.events import Trained
+from peer.core.jobs import AlgorithmJob, JobDone
 from peer.core.secagg.trainer_jobs import Failed, StepJobs
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
@@ -22,6 +22,7 @@ from peer.learning.secagg.wide_range_sums import encode_wide, pool_moments, sum_
 from peer.learning.stats.standardization import convert_to_common_units
 from peer.learning.stats.unit_mismatch import describe_unit_mismatch
 from peer.learning.training.local_baseline import fit_local_baseline
+from peer.worker.algorithm_steps import advance_algorithm
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Settings, Target, Thresholds
 from protocol.model_registry import KINDS
@@ -201,15 +202,16 @@ def test_constant_and_empty_columns_have_no_deviation():
 def test_jobs_ignore_other_sessions_and_fail_after_a_trainer_restart():
     def algorithm():
         total = yield Step(np.array([2**62 + 1]))
-        return {"total": total}, {}
+        return {"total": total}, JobDone()
 
     def execute(runs, job):
-        return Trained(job.task, job.job, *runs.advance(job.settings, job.arrays, algorithm))
+        arrays, result = advance_algorithm(runs, job.job, job.arrays, algorithm)
+        return job.answer(result, arrays)
 
-    runs, jobs = AlgorithmRuns(), StepJobs(b"task", "job", b"session")
+    runs, jobs = AlgorithmRuns(), StepJobs(b"task", AlgorithmJob(session=b"session"))
     first = execute(runs, jobs.start())
     assert jobs.read(first).values.tolist() == [2**62 + 1]
-    assert StepJobs(b"task", "job", b"later session").read(first) is None
+    assert StepJobs(b"task", AlgorithmJob(session=b"later session")).read(first) is None
     second = jobs.resume(np.array([5]))
     assert jobs.read(execute(AlgorithmRuns(), second)) == Failed("the trainer restarted")
     assert jobs.read(execute(runs, second)).arrays["total"].tolist() == [5]

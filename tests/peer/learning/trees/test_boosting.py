@@ -18,7 +18,7 @@ from peer.learning.models.boosted import compute_gain_importance, compute_margin
 from peer.learning.secagg.multi_step_algorithm import StepFailed, run_locally
 from peer.learning.secagg.training import train
 from peer.learning.trees import forest, gradient_packing
-from peer.learning.trees.privacy_limits import check_tree_limits
+from peer.learning.trees.privacy_limits import TreeLimits, check_tree_limits
 from peer.privacy.accounting import epsilon_to_rho
 from peer.privacy.mechanism import UNIT, GaussianMechanism
 from peer.tabular.profiling.column_types import make_one_hot_columns
@@ -236,9 +236,9 @@ def test_open_and_oversized_tasks_are_refused():
 def test_consent_names_the_risk_and_limits_are_enforced():
     task = build_task(depth=5)
     assert "can reveal single rows" in describe_disclosure(task)
-    check_tree_limits(task, 20, 32, 5)
+    check_tree_limits(task, TreeLimits(min_leaf=20, max_bins=32, max_depth=5))
     with pytest.raises(DataError, match=r"depth 5 \(the limit is 3\)") as caught:
-        check_tree_limits(task, 200, 8, 3)
+        check_tree_limits(task, TreeLimits(min_leaf=200, max_bins=8, max_depth=3))
     assert caught.value.next.endswith("--min-leaf 200 --bins 8 --depth 3")
 
 

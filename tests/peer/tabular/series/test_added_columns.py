@@ -7,6 +7,7 @@ import pytest
 from peer.tabular.series.forecast_proposal import build_columns
 from peer.tabular.series.readings import read_readings
 from peer.worker import forecast_jobs, forecast_reports
+from peer.worker.requests import ComputeForecast
 from protocol.cards.forecasts import HOUR_S, Forecast
 from protocol.cards.task_drafts import NO_TARGET, draft_task
 
@@ -52,9 +53,9 @@ def test_running_forecast_follows_the_longer_lines(tmp_path, monkeypatch):
     path = tmp_path / "log.csv"
     lines = format_lines(range(600), "iso") + format_lines(range(600, 1200), "iso", ",231.2")
     path.write_text("time,power\n" + lines)
-    settings = {"card": TASK, "source": str(path), "map": {}}
-    outputs, _ = forecast_jobs.run_job("forecasts.compute", b"", settings, {})
-    live = forecast_reports.LiveForecast(settings, outputs["tail"])
+    job = ComputeForecast(TASK, str(path), {})
+    outputs, _ = forecast_jobs.compute_forecast(job, {}, None)
+    live = forecast_reports.LiveForecast(job, outputs["tail"])
     with path.open("a") as file:
         file.write(format_lines([1200], "iso", ",231.2"))
     renewed = live.renew({})

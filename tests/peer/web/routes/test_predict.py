@@ -11,6 +11,8 @@ import numpy as np
 import pytest
 
 from peer.core.events import TaskId
+from peer.core.jobs import JobResult
+from peer.core.model_jobs import ModelQuery, Serving, UseModel
 from peer.demo import peer_processes
 from peer.demo.digits import COLUMNS, TARGET, write_partitions
 from peer.local_api.api_client import Control, Exit
@@ -19,6 +21,7 @@ from peer.worker.jobs import JobRunner
 from protocol.membership.identity import key_from_seed
 from protocol.signed_envelopes import card_id, sign_card
 
+from ...worker.job_builders import build_open_job
 from ..test_api import Stub, expect_error, run_with_stub
 
 UNLEARNED = "cd" * 32
@@ -57,12 +60,12 @@ class TrainedStub(Stub):
             "source": str(self.home.path / f"{name}.csv"),
             "test": str(self.home.path / "test.csv"),
         }
-        return self.trainer.run("open", card_id(self.card), {"card": self.card, **rows}, {})[0]
+        return self.trainer.run(build_open_job(self.card, **rows), card_id(self.card), {})[0]
 
-    async def ask_model(self, task: TaskId, job: str, **settings: Any) -> Mapping[str, Any] | None:
+    async def ask_model(self, task: TaskId, query: ModelQuery) -> JobResult | None:
         if task.hex() == UNLEARNED:
             return None
-        return self.trainer.run(job, task, {"card": self.card, **settings}, self.model)[1]
+        return self.trainer.run(UseModel(self.card, Serving(), query), task, self.model)[1]
 
 
 @pytest.mark.slow

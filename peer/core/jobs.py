@@ -1,0 +1,168 @@
+"""The base classes of trainer jobs, and the jobs that read, train and score a task's model.
+
+A job is a frozen record, whose type parameter is the type of its result. Tensors travel beside both
+as named arrays. The jobs of the protocol extensions are declared in their packages, and those that
+only the daemon requests in `model_jobs.py` and `peer/worker/requests.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from ..text.user_messages import UserMessage
+
+if TYPE_CHECKING:
+    from ..learning.model_diagnostics import ErrorMetrics
+    from ..learning.secagg.training_plan import TrainingPlan
+
+
+class JobResult(Struct, frozen=True):
+    """Base class of the results of jobs."""
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the fields as JSON values."""
+        values: dict[str, Any] = msgspec.to_builtins(self, builtin_types=[UserMessage])
+        return values
+
+
+R_co = TypeVar("R_co", bound=JobResult, covariant=True)
+
+
+class Job(Struct, Generic[R_co], frozen=True):
+    """Base class of the requests to the trainer."""
+
+
+class JobDone(JobResult, frozen=True):
+    """The result of a job that returns nothing, or only arrays."""
+
+
+class JobFailed(JobResult, frozen=True):
+    """The result of any failed job, with the suggested remedy and a command's exit code."""
+
+    error: str
+    next: str | None = None
+    exit: int = 1
+    is_memory_short: bool = False
+    """True if the job ran out of memory, and may succeed later."""
+    is_file_unusable: bool = False
+    """True if a restarted trainer could not read the task's rows again."""
+
+
+class RowsOpened(JobResult, frozen=True, kw_only=True):
+    """The description of a task's rows on this device. The arrays hold their statistics, and under
+    secure aggregation also their fingerprints and the version of their file.
+    """
+
+    rows: int
+    train_rows: int
+    test_rows: int
+    missing: int | None = None
+    classes: Mapping[str, int] = {}
+    metric: str | None = None
+    alone: float | None = None
+    """The score of the local baseline, to which `detail` belongs too."""
+    detail: ErrorMetrics | None = None
+    notes: Sequence[str] = ()
+    origin: str | None = None
+    """The id of the privacy budget, which is equal for tasks that use the same table."""
+    origin_label: str | None = None
+    view: str | None = None
+    """The id of the rows in their snapshot, if one was stored."""
+    file_problem: str | None = None
+    """The reason why earlier rows stand in for the file (`peer/worker/last_reads.py`)."""
+    is_partly_labelled: bool | None = None
+    """None unless the task has several targets."""
+
+    def to_json(self) -> dict[str, Any]:
+        values = super().to_json()
+        for name in ("view", "file_problem", "is_partly_labelled"):
+            if values[name] is None:
+                del values[name]
+        return values
+
+
+class LoadRows(Job[RowsOpened], frozen=True):
+    """Read a task's rows. The core knows no files, so the daemon runs `OpenRows` for this job."""
+
+
+class ComputeStatistics(Job[JobDone], frozen=True):
+    """Return the local statistics for the iteration that starts from the job's arrays."""
+
+
+class UpdateWeights(Job[JobDone], frozen=True):
+    """Run local SGD from the arrays `statistics/…`, `weights/…` and `control/…`, and return the new
+    `weights/…`.
+    """
+
+    seed: int
+    round: int
+    steps: int | None = None
+    rate_factor: float = 1.0
+
+
+class ModelScored(JobResult, frozen=True):
+    """A model's scores on this device's test rows. `now` is None if they have no labels."""
+
+    now: float | None
+    detail: ErrorMetrics | None = None
+    importance: Mapping[str, float] | None = None
+    assessment: Mapping[str, Any] | None = None
+    submodels: Mapping[str, Any] | None = None
+
+
+class ScoreModel(Job[ModelScored], frozen=True):
+    """Score the model in the arrays `statistics/…` and `weights/…`."""
+
+    is_evaluated: bool = False
+    """True to return the evaluation statistics, which the devices pool."""
+    is_explained: bool = False
+    """True to compute the feature importances, and to look for a better model variant."""
+
+
+class NextStep(JobResult, frozen=True):
+    """The description of a `Step` (`peer/learning/secagg/multi_step_algorithm.py`). The arrays hold
+    its `values` and what it keeps.
+    """
+
+    point: bytes
+    part: str
+    progress: Mapping[str, Any]
+    rho: float | None
+    is_replayable: bool
+    tolerates_dropouts: bool
+    is_within_group: bool
+
+
+class AlgorithmFailed(JobResult, frozen=True):
+    """A multi-step algorithm cannot continue, so its session must be aborted."""
+
+    reason: str
+
+
+class AlgorithmJob(Job[NextStep | AlgorithmFailed | R_co], frozen=True, kw_only=True):
+    """Start a multi-step algorithm, or resume it with the array `total` after `step` sums."""
+
+    session: bytes
+    step: int = 0
+
+
+class TrainSecurely(AlgorithmJob[JobDone], frozen=True, kw_only=True):
+    """Train a task's model by secure aggregation. The last job returns the model's arrays."""
+
+    plan: TrainingPlan
+    view: str | None
+    """The stored rows that the release rule permits, or None for the loaded ones."""
+
+
+class ReadAppStep(Job[JobDone], frozen=True):
+    """Return up to `size` bytes of a replicated app's stored step as the array `window`, which is
+    empty if the step is no longer stored.
+    """
+
+    step: int
+    offset: int
+    size: int

@@ -1,0 +1,146 @@
+"""The trainer jobs that use a task's served model: predictions, their input form, evaluation and
+export.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from msgspec import UNSET, Struct, UnsetType
+
+from .jobs import Job, JobResult, R_co
+
+Values = Mapping[str, str | float | None]
+"""Values entered by the user, keyed by source column name."""
+
+
+class Serving(Struct, frozen=True):
+    """The model variant with which the owner predicts, and its decision rule."""
+
+    use: str = "shared"
+    class_weight: str = "none"
+    threshold: float = 0.5
+
+
+class ModelQuery(Job[R_co], frozen=True, kw_only=True):
+    """Base class of the uses of a model. `target` selects one of several targets."""
+
+    target: str | None = None
+
+
+class UseModel(Job[R_co], frozen=True):
+    """Answer a query with the model in the arrays `statistics/…` and `weights/…`."""
+
+    card: bytes
+    serving: Serving
+    query: ModelQuery[R_co]
+
+
+class FormField(Struct, frozen=True, kw_only=True):
+    """The input field of one source column, with its typical values on this device."""
+
+    name: str
+    unit: str | None = None
+    low: float | None = None
+    high: float | None = None
+    usual: float | str | None = None
+    histogram: list[int] = []
+    is_whole: bool = False
+    texts: list[str] = []
+    kind: str
+
+
+class InputForm(JobResult, frozen=True):
+    """The fields in which a row is entered."""
+
+    columns: list[FormField]
+
+
+class DescribeForm(ModelQuery[InputForm], frozen=True):
+    """Describe the model's input fields."""
+
+
+class Prediction(JobResult, frozen=True):
+    """A class with the `chances` of all classes, a number with its `margin`, or the columns that a
+    transformer has `made`.
+    """
+
+    answer: str | float | None = None
+    chances: dict[str, float | None] | None = None
+    margin: float | None = None
+    made: dict[str, float | None] | None = None
+
+
+class TargetPrediction(Struct, frozen=True):
+    """The predictions for one of several targets."""
+
+    name: str
+    now: Prediction
+    alone: Prediction | None
+
+
+class RowPredicted(JobResult, frozen=True):
+    """The predictions of the served model (`now`) and the local baseline (`alone`) for one row."""
+
+    variant: str
+    now: Prediction
+    alone: Prediction | None = None
+    notes: Sequence[str] = ()
+    targets: list[TargetPrediction] | UnsetType = UNSET
+
+
+class PredictRow(ModelQuery[RowPredicted], frozen=True):
+    """Predict a row that the user has entered."""
+
+    values: Values
+
+
+class PredictNewest(ModelQuery[RowPredicted], frozen=True):
+    """Predict the last row of a file."""
+
+    source: str
+    mapping: Mapping[str, str]
+    is_growing: bool
+
+
+class FilePredicted(JobResult, frozen=True):
+    """The number of rows that were written, and notes on how they were read."""
+
+    variant: str
+    rows: int
+    notes: list[str]
+
+
+class PredictFile(ModelQuery[FilePredicted], frozen=True):
+    """Copy the file `source` to `out`, with prediction columns appended."""
+
+    source: str
+    mapping: Mapping[str, str]
+    out: str
+
+
+class VariantsCompared(JobResult, frozen=True):
+    """The JSON report of `peer.worker.serving.ModelServer.report`."""
+
+    report: Mapping[str, Any]
+
+
+class CompareVariants(ModelQuery[VariantsCompared], frozen=True):
+    """Score all variants of the model, and compute plot data for the served one."""
+
+
+class ModelExported(JobResult, frozen=True):
+    """The model variant that was written."""
+
+    variant: str
+
+
+class ExportModel(ModelQuery[ModelExported], frozen=True):
+    """Write the served model to `out`. `count` replaces the numbers of devices and rows in its
+    model card.
+    """
+
+    format: str
+    out: str
+    count: Mapping[str, float | bool]

@@ -1,0 +1,56 @@
+"""The trainer jobs of the release rule. `peer/worker/release_rule/jobs.py` runs them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from protocol.release_rule.comparison import Comparison
+from protocol.release_rule.log_progress import LogProgress
+
+from ..jobs import Job, JobDone, JobResult, RowsOpened
+
+
+class LoadLegacyRows(Job[RowsOpened], frozen=True):
+    """Read the rows of a task of release 0.2.0 once, to migrate its history."""
+
+
+class RelatedScopes(JobResult, frozen=True):
+    """Other tasks and studies read the same rows, so their ledgers must be merged first."""
+
+    scopes: Sequence[bytes]
+
+
+class RowsCompared(JobResult, frozen=True, kw_only=True):
+    """The relation of a scope's rows to its dataset's releases, and the state of the copies."""
+
+    comparison: Comparison
+    has_copy: bool
+    has_current_copy: bool
+    forgettable: Sequence[int] = ()
+    """The numbers of the releases that the trainer's history has absorbed."""
+    progress: LogProgress | None = None
+    must_reload: bool = False
+    """True if the task must read its rows again, because it now trains on its test rows too."""
+
+
+class CompareRows(Job[RowsCompared | RelatedScopes], frozen=True, kw_only=True):
+    """Compare the rows in `view` with those that the dataset has released, and delete the views and
+    copies that no scope needs.
+    """
+
+    view: str
+    min_rows: int
+    is_per_site: bool
+    scopes: Sequence[bytes]
+    releases: Sequence[tuple[str, bytes, bool, bool, int]]
+    """The fields of each `peer.worker.release_rule.release_history.Release`."""
+    in_use: Sequence[str | None]
+    idle: Mapping[bytes, str]
+    """The last compared view of each scope that is left or frozen."""
+    retired: Sequence[bytes]
+
+
+class DeleteCopies(Job[JobDone], frozen=True):
+    """Delete the stored copies of the dataset that `scopes` read."""
+
+    scopes: Sequence[bytes]

@@ -1,0 +1,134 @@
+"""The trainer jobs of studies. `peer/worker/studies.py` runs them, and `card` is always an encoded
+`StudyCard`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from msgspec import Struct
+
+from ..jobs import AlgorithmJob, Job, JobDone, JobResult
+
+
+class StudyFile(Struct, frozen=True):
+    """The file that a study reads. An enrolment also knows the ids of its dataset and budget."""
+
+    source: str
+    mapping: Mapping[str, str]
+    dataset: str = ""
+    origin: str = ""
+
+
+class StudyColumnsInferred(JobResult, frozen=True):
+    """The encoded `StudyColumn` of each column."""
+
+    columns: list[bytes]
+
+
+class InferStudyColumns(Job[StudyColumnsInferred], frozen=True):
+    """Infer the types of the columns for a new study."""
+
+    source: str
+    columns: Sequence[str]
+    person: str | None
+
+
+class StudyPreviewed(JobResult, frozen=True):
+    """What the owner must be asked or told before accepting a study."""
+
+    rows: int
+    notes: list[str]
+    unmatched: Sequence[Mapping[str, Any]]
+    has_doubtful_labels: bool
+    unconfirmed_units: Sequence[Mapping[str, Any]]
+
+
+class UnitsUnknown(JobResult, frozen=True):
+    """The file cannot be read until the owner has answered the questions about `units`."""
+
+    units: Sequence[Mapping[str, Any]]
+    error: str
+    next: str | None
+
+
+class PreviewStudy(Job[StudyPreviewed | UnitsUnknown], frozen=True):
+    """Read a file without registering it, and compare its labels with the analyst's spellings."""
+
+    card: bytes
+    file: StudyFile
+    spellings: Mapping[str, Sequence[str]]
+
+
+class StudyFileRegistered(JobResult, frozen=True):
+    """The description of a study's file that the enrolment stores."""
+
+    rows: int
+    notes: list[str]
+    origin: str
+    dataset: str
+    label: str
+    spellings: dict[str, list[str]]
+    units: dict[str, str]
+
+
+class RegisterStudyFile(Job[StudyFileRegistered], frozen=True):
+    """Read and register the file with which the owner accepts a study."""
+
+    card: bytes
+    study: bytes
+    file: StudyFile
+
+
+class StudyViewTaken(JobResult, frozen=True):
+    """The id of the current rows of an exact study, for the ledger."""
+
+    view: str
+
+
+class ReadStudyRows(Job[StudyViewTaken | StudyFileRegistered], frozen=True):
+    """Take a snapshot of an exact study's rows, or freeze those of a private study."""
+
+    card: bytes
+    file: StudyFile | None
+
+
+class QuestionAnswered(JobResult, frozen=True):
+    """The answer as JSON, or the reason why there is none."""
+
+    answer: bytes | None = None
+    error: str | None = None
+
+
+class AnswerQuestion(AlgorithmJob[QuestionAnswered], frozen=True, kw_only=True):
+    """Answer an encoded `Question` together with the other devices."""
+
+    card: bytes
+    file: StudyFile | None
+    question: bytes
+    devices: int
+    peer: bytes
+    role: int
+    key: bytes
+    """With `role`, this device's part in the protocol that hides small counts."""
+    copy: str | None
+    """The name of the frozen rows, or None if this device contributes none."""
+    view: str | None
+    """The stored rows to freeze first, as permitted by the release rule."""
+    keep: Sequence[str]
+    """The other frozen rows that must not be deleted then."""
+
+
+class DeleteStudyRows(Job[JobDone], frozen=True):
+    """Delete a study's frozen rows."""
+
+
+StudyJob = (
+    InferStudyColumns
+    | PreviewStudy
+    | RegisterStudyFile
+    | ReadStudyRows
+    | AnswerQuestion
+    | DeleteStudyRows
+)

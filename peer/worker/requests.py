@@ -1,0 +1,205 @@
+"""The trainer jobs that name the owner's files, which only the daemon can request.
+
+The daemon imports this module, so it loads none of the code that runs the jobs. `card` is always a
+signed task definition.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, TypedDict
+
+from msgspec import Struct, field
+
+from protocol.tensors import Arrays
+
+from ..core.jobs import Job, JobDone, JobResult, RowsOpened
+from ..core.model_jobs import ModelQuery
+
+if TYPE_CHECKING:
+    from ..learning.trees.privacy_limits import TreeLimits
+    from ..tabular.series.forecast_proposal import ForecastChoices
+    from .media_review import Review
+
+JobOutput = tuple[Arrays, JobResult]
+"""The arrays and the result that a job returns."""
+
+FormatOverrides = Mapping[str, Mapping[str, str]]
+"""The owner's corrections to format inference: column types under `kinds` and value substitutions
+under `map`.
+"""
+
+
+class SnapshotSettings(TypedDict, total=False):
+    """The settings that belong to a snapshot of a dataset rather than to a task.
+
+    Views store them. A study sets only `source`, and a task that reads its snapshot supplies the
+    others, so an absent key differs from every value.
+    """
+
+    source: str
+    test: str | None
+    is_growing: bool
+    holdout: float
+    seed: int
+    plans: str | None
+    """The file that stores the splits shared by several tasks, or None to split by `seed`."""
+    split_by: str | None
+    split_time: str | None
+
+
+class ReadSettings(SnapshotSettings, total=False):
+    """The files from which a task or study reads its rows, and how it splits them."""
+
+    map: Mapping[str, str]
+    share_rare_columns: bool
+    view: str | None
+    """The id of stored rows to load instead of the files."""
+
+
+class OpenRows(Job[RowsOpened], frozen=True, kw_only=True):
+    """Read a task's rows, and keep them for its later jobs."""
+
+    card: bytes
+    settings: ReadSettings
+    tree_limits: TreeLimits
+    is_trial: bool = False
+    """True if the read validates the owner's choice, for which earlier rows never stand in."""
+
+
+class MappedTask(Struct, frozen=True):
+    """A task with the column mapping by which it reads a file."""
+
+    card: bytes
+    mapping: Mapping[str, str]
+
+
+class FileProfiled(JobResult, frozen=True):
+    """The JSON profile of `peer.tabular.preview.inspect_source`."""
+
+    profile: Mapping[str, Any]
+
+
+class ProfileFile(Job[FileProfiled], frozen=True):
+    """Infer the column types and statistics of a file, and check whether `tasks` can read it."""
+
+    source: str
+    target: str | None
+    overrides: FormatOverrides
+    require_target: bool = False
+    tasks: Mapping[str, MappedTask] = {}
+    define: Sequence[str] = ()
+    where: Sequence[str] = ()
+
+
+class RowsPreviewed(JobResult, frozen=True):
+    """The JSON preview of `peer.tabular.preview.preview`, with the `unmatched` values."""
+
+    preview: Mapping[str, Any]
+
+
+class PreviewRows(Job[RowsPreviewed], frozen=True):
+    """Show three rows of a file as a task would encode them."""
+
+    card: bytes
+    source: str
+    mapping: Mapping[str, str]
+
+
+class CategoriesProposed(JobResult, frozen=True):
+    """The fields of a `peer.tabular.mapping.category_proposals.Proposal`, and a preview of the rows
+    once it is adopted.
+    """
+
+    classes: list[str] = field(default_factory=list)
+    categories: dict[str, list[str]] = field(default_factory=dict)
+    doubtful: list[str] = field(default_factory=list)
+    rare: list[str] = field(default_factory=list)
+    preview: Mapping[str, Any] | None = None
+
+
+class ProposeCategories(Job[CategoriesProposed], frozen=True):
+    """Find the classes and categories in a file that a task lacks."""
+
+    card: bytes
+    source: str
+    mapping: Mapping[str, str]
+    is_forced: bool = False
+    with_preview: bool = False
+
+
+class RegisterSources(Job[JobDone], frozen=True):
+    """Register files as datasets. Those that cannot be read are skipped."""
+
+    sources: Sequence[str]
+    adopt_layout: bool
+
+
+class DatasetAdded(JobResult, frozen=True):
+    """The id of a dataset and its number of rows."""
+
+    id: str
+    rows: int | None
+    notes: list[str]
+
+
+class AddDataset(Job[DatasetAdded], frozen=True):
+    """Add a dataset, or point the dataset `name` at another file if `replace` is true."""
+
+    source: str
+    name: str | None
+    replace: bool
+    mapping: Mapping[str, str]
+
+
+class ForecastComputed(JobResult, frozen=True):
+    """A `ForecastReport` as JSON. If the log can be followed, the arrays hold its tail."""
+
+    report: bytes
+    duration_s: float
+
+
+class ComputeForecast(Job[ForecastComputed], frozen=True):
+    """Forecast a log, with the model in the arrays `statistics/…` if there is one."""
+
+    card: bytes
+    source: str
+    mapping: Mapping[str, str]
+    serves_mixture: bool = False
+    is_copy: bool = False
+    """True if the log is an uploaded copy."""
+
+
+class ForecastProposed(JobResult, frozen=True):
+    """The request for a new forecast task, without its name, and notes on what was chosen."""
+
+    card: Mapping[str, Any]
+    notes: list[str]
+    questions: Sequence[Mapping[str, Any]]
+
+
+class ProposeForecast(Job[ForecastProposed], frozen=True):
+    """Propose a forecast task for a file."""
+
+    source: str
+    choices: ForecastChoices
+
+
+class FollowLog(Job[JobDone], frozen=True):
+    """Return the array `tail`, from which the daemon predicts appended rows, if the log can be
+    followed.
+    """
+
+    card: bytes
+    source: str
+    mapping: Mapping[str, str]
+
+
+class ModelReviewed(JobResult, frozen=True):
+    """The mistakes of a model of pictures, sounds or text."""
+
+    review: Review
+
+
+class ReviewModel(ModelQuery[ModelReviewed], frozen=True):
+    """List the held-out rows that the served model misclassifies."""
