@@ -35,6 +35,7 @@ from ..learning.stats.sufficient_statistics import estimate_peer_count
 from ..learning.training import shared_scaling
 from .events import Action, LinkId, Notify, Persist, Seconds, TaskId
 from .model_state.weights import HANDOVER_EXCHANGES, WeightsPart
+from .notifications import TrainingRestarted
 from .overlay.connection_table import Link
 from .persisted_records import KeepResult, Saved
 from .protocol_extension import Extension, NodeContext
@@ -451,10 +452,7 @@ class TrainingRunSync(Extension):
     def _note_restart(self, tracker: RunTracker) -> Notify:
         tracker.told.clear()
         tracker.restart_at = None
-        return Notify(
-            "training.restarted",
-            {"task": tracker.participation.task.name, "run": tracker.weights.run.number},
-        )
+        return TrainingRestarted(tracker.participation.task.name, tracker.weights.run.number)
 
 
 def _is_training(tracker: RunTracker, now: Seconds) -> bool:

@@ -321,8 +321,8 @@ def _add_offline(
 
     _describe_offline(home)  # --replace may name a dataset that only config.toml knows so far.
     result = add_dataset(home, source, name, replace=replace, mapping=mapping)
-    dataset = next(each for each in _describe_offline(home) if each.id == result["id"])
-    fields = {"dataset": dataset, "rows": result["rows"], "notes": result["notes"]}
+    dataset = next(each for each in _describe_offline(home) if each.id == result.id)
+    fields = {"dataset": dataset, "rows": result.rows, "notes": result.notes}
     added: DatasetAdded = view_response(fields)
     return added
 

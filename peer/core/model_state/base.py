@@ -21,6 +21,7 @@ from protocol.tensors import Arrays, Manifest
 
 from ...learning.local_statistics import layout
 from ..events import TaskId, Train
+from ..jobs import Job, JobResult
 from ..persisted_records import HoldState, KeepResult, KeepShown
 from ..rounds import USUAL_PERIOD_S, Rounds, create_rounds
 from .device_sketch import DeviceSketch
@@ -95,8 +96,8 @@ class Part(ABC):
     without ending sooner.
     """
 
-    job: ClassVar[str | None] = None
-    """Name of the trainer job that this part requests."""
+    job: ClassVar[type[Job[JobResult]] | None] = None
+    """The type of the trainer job that this part requests."""
 
     has_new_model = False
     """True if the model has changed since the last check for scoring."""

@@ -26,6 +26,7 @@ from protocol.tensors import Arrays
 from ...learning.models import kind_of
 from ...learning.stats.sufficient_statistics import estimate_peer_count
 from ..events import Train
+from ..jobs import ComputeStatistics
 from ..persisted_records import HoldState, KeepResult
 from ..rounds import Rounds
 from .base import Part, Snapshot, TaskContext
@@ -96,7 +97,7 @@ class IterativeStatistics(StatisticsPart):
     data in every iteration.
     """
 
-    job = "step"
+    job = ComputeStatistics
 
     def __init__(self, context: TaskContext, period_s: float | None, random: Random) -> None:
         super().__init__(context, period_s, random)
@@ -273,7 +274,9 @@ class IterativeStatistics(StatisticsPart):
             after = kind_of(self._task).next_step(self._task, self.mixed)
             if after is not None:
                 self._job = self.next_epoch(), after
-        return Train(self._task_id, self.job, self._job[1]) if self._job is not None else None
+        if self._job is None:
+            return None
+        return Train(self._task_id, ComputeStatistics(), self._job[1])
 
     def on_job_done(self, arrays: Arrays | None, now: float) -> list[Any]:
         if self._job is None:

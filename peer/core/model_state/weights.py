@@ -34,6 +34,7 @@ from ...learning.stats.sufficient_statistics import estimate_peer_count, pooled_
 from ...learning.training import gossip_sgd
 from ...learning.training.shared_scaling import limit_amplification
 from ..events import Train
+from ..jobs import UpdateWeights
 from ..persisted_records import HoldState, KeepResult
 from .absence_anchor import AbsenceAnchor
 from .base import ModelInUse, Part, Snapshot, TaskContext
@@ -115,7 +116,7 @@ class WeightsPart(Part):
     keeps_moving = True
     is_fetched = True
     makes_model = True
-    job = "train"
+    job = UpdateWeights
 
     has_runs: ClassVar = True
     """True if the part can train independently of the epochs of the statistics."""
@@ -443,15 +444,16 @@ class WeightsPart(Part):
             **_add_prefix("control/", self.control),
         }
         self._start = dict(self.weights)
-        settings: dict[str, float] = {
-            "seed": self._random.getrandbits(63),
-            "round": min(self.age, FULL_RATE_EXCHANGES) or self.alone_rounds,
-        }
+        seed = self._random.getrandbits(63)
+        number = min(self.age, FULL_RATE_EXCHANGES) or self.alone_rounds
+        job = UpdateWeights(seed, number)
         if self.scale is not None and not self.run.follows_epochs:
-            settings["rate_factor"] = self.rows / self._averaging_weight
-            if self._learner.run_steps is not None:
-                settings["steps"] = self._choose_steps(self._learner.run_steps)
-        return Train(self._task_id, self.job, arrays, settings)
+            rate_factor = self.rows / self._averaging_weight
+            steps = self._learner.run_steps
+            if steps is not None:
+                steps = self._choose_steps(steps)
+            job = UpdateWeights(seed, number, steps, rate_factor)
+        return Train(self._task_id, job, arrays)
 
     def _choose_steps(self, initial_steps: int) -> int:
         """Return the number of SGD steps in the next local update of a training run."""

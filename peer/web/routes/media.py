@@ -14,8 +14,10 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...core.model_jobs import PredictRow
 from ...learning.embeddings import Embedding, parse_embedding
 from ...local_api.api_client import ControlError, Exit
+from ...worker.requests import ReviewModel
 from ..auth import RequestRefused
 from ..responses import ResponseModel
 from ..routing import json_route, resolve_task
@@ -77,34 +79,35 @@ def routes(daemon: Daemon) -> list[Route]:
         async with receive_file(daemon, request) as path:
             name = request.query_params.get("name", "The example")
             values = await get_process().encode(Encode(embedding, name, path))
-        _, result = await run_model_job(daemon, request, "ask", values=values)
-        return result
+        _, result = await run_model_job(daemon, request, PredictRow(values))
+        return result.to_json()
 
     async def review(request: Request) -> Mapping[str, Any]:
         """List the served model's mistakes on this device, and the classes learned from others."""
         task, card = resolve_task(daemon, request)
         embedding = _require_embedding(card)
-        _, result = await run_model_job(daemon, request, "mistakes")
+        _, reviewed = await run_model_job(daemon, request, ReviewModel())
+        result = reviewed.review
         table = daemon.tables.resolve(task, card["name"])
-        vectors = [mistake["vector"] for mistake in result["mistakes"]]
+        vectors = [mistake.vector for mistake in result.mistakes]
         examples = await find_examples(table.test or table.source, vectors)
         paths = {}
         mistakes = []
-        for mistake, example in zip(result["mistakes"], examples, strict=False):
+        for mistake, example in zip(result.mistakes, examples, strict=False):
             if example is None:
                 continue
             key = None
             if example.path is not None and embedding.medium in PREVIEW_TYPES:
                 key = hashlib.sha256(example.path).hexdigest()[:16]
                 paths[key] = example.path
-            mistakes.append(Mistake(example.name, mistake["label"], mistake["predicted"], key))
+            mistakes.append(Mistake(example.name, mistake.label, mistake.predicted, key))
         previews[card["id"]] = paths
         answer = MediaReview(
             embedding.medium,
             embedding.encoder,
-            result["learned_from_others"],
-            result["test_rows"],
-            result["wrong"],
+            result.learned_from_others,
+            result.test_rows,
+            result.wrong,
             mistakes,
         )
         return dict(msgspec.to_builtins(answer))

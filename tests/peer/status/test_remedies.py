@@ -9,7 +9,10 @@ import pytest
 
 from peer.consent.grants import Grant
 from peer.core import events as ev
+from peer.core.jobs import JobFailed, LoadRows, TrainSecurely
+from peer.core.release_rule.jobs import CompareRows
 from peer.core.studies.coordinator import Studies
+from peer.core.studies.jobs import AnswerQuestion
 from peer.web.study_reports import StudyReporter
 from protocol.cards.task_drafts import draft_private_task
 from protocol.cards.task_notices import NOTICES
@@ -258,7 +261,7 @@ def stall_session(fault, size):
 
 
 @produces("error", "repair", job="open")
-@produces("storage", "repair", job="ledger.compare")
+@produces("storage", "repair", job=CompareRows)
 def fail_job(job):
     world = Consortium(3)
     a = world.devices[0]
@@ -276,10 +279,8 @@ def break_job(device, job):
     run = device.trainer.run
 
     def fail(request, now):
-        if request.job == job:
-            return ev.Trained(
-                request.task, job, error="The disk is full.", facts={"next": "free some space"}
-            )
+        if isinstance(request.job, job):
+            return request.answer(JobFailed("The disk is full.", "free some space"))
         return run(request, now)
 
     device.trainer.run = fail
@@ -321,7 +322,7 @@ def exceed_budget():
 def fail_noisy_training():
     world = Consortium(3)
     a = world.devices[0]
-    break_job(a, "aggregate")
+    break_job(a, TrainSecurely)
     return Situation(world, create_noisy_task(world), a)
 
 
@@ -351,7 +352,7 @@ def offer_to_all(world, author, task):
 def restart_without_file():
     world, task, a, _, c = start(3, updates="immediate")
     fleet.switch_off(world, c)
-    repair = break_job(c, "open")
+    repair = break_job(c, LoadRows)
     world.wake(c)
     fleet.append(world, a)
 
@@ -396,7 +397,7 @@ def train_with_one_of_two_groups():
         "created": int(author.now()),
     }
     task = _draft_card("immediate", "linear-sgd", wait_for_absent=3600, **header)
-    repair = break_job(small[0], "ledger.compare")
+    repair = break_job(small[0], CompareRows)
     task_id = offer_to_all(world, author, replace(task, thresholds=Thresholds(5, 8)))
     world.queue.run(
         120, lambda: (author.get_status(task_id)["wait"] or {}).get("cause") == "group-quorum"
@@ -424,9 +425,9 @@ def ask_sleeping_site():
     )
 
 
-@produces("site-slow", "diagnose", job="studies.step")
-@produces("site-permit", "check-study", job="ledger.compare", max_sites=64)
-@produces("cohort-check", "check-study", job="ledger.compare")
+@produces("site-slow", "diagnose", job=AnswerQuestion)
+@produces("site-permit", "check-study", job=CompareRows, max_sites=64)
+@produces("cohort-check", "check-study", job=CompareRows)
 def start_with_slow_site(job, **terms):
     world = Consortium(4)
     study = SimulatedStudy(world, updates="per-site", **terms)
@@ -434,7 +435,7 @@ def start_with_slow_site(job, **terms):
     delayed = []
     train = site._train
     site._train = lambda request, boots: (
-        delayed.append((request, boots)) if request.job == job else train(request, boots)
+        delayed.append((request, boots)) if isinstance(request.job, job) else train(request, boots)
     )
 
     def finish_jobs(device):
@@ -445,7 +446,7 @@ def start_with_slow_site(job, **terms):
     study.accept(world.devices[1:])
     study.start()
     return Situation(
-        world, study, world.devices[1] if job == "studies.step" else study.analyst, finish_jobs
+        world, study, world.devices[1] if job is AnswerQuestion else study.analyst, finish_jobs
     )
 
 

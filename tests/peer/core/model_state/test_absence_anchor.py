@@ -97,5 +97,5 @@ def test_control_gain_matches_the_local_steps(follows_epochs, steps):
     delta = {name: np.ones_like(value) for name, value in weights.weights.items()}
     terms = {TERMS_PREFIX + name: value for name, value in (weights.snapshot().terms or {}).items()}
     weights.apply_exchange(delta | terms, 0.01, 0.0)
-    assert job.settings.get("steps", 40) == steps
+    assert (job.job.steps or 40) == steps
     np.testing.assert_allclose(weights.control["coef"], 0.5 / (0.2 * steps))

@@ -3,8 +3,10 @@
 import pytest
 
 from peer.core import events as ev
+from peer.core.jobs import JobFailed
 from peer.core.studies import question_revisions
 from peer.core.studies.coordinator import Studies
+from peer.core.studies.jobs import ReadStudyRows
 from peer.web.study_reports import StudyReporter
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
@@ -112,7 +114,7 @@ def test_open_task_keeps_the_statistics_of_a_device_that_restarts_with_a_locked_
 
     locked.power_off(is_silent=False)
     run_job = locked.trainer.run
-    locked.trainer.run = lambda job, now: ev.Trained(job.task, job.job, error="locked")
+    locked.trainer.run = lambda job, now: job.answer(JobFailed("locked"))
     fleet.wake(locked)
     fleet.run(60)
     append(fleet, author)
@@ -140,8 +142,8 @@ def lock_study_file(site):
     run_job = site.trainer.run
 
     def run_with_locked_file(job, now):
-        if job.job == "studies.read":
-            return ev.Trained(job.task, job.job, error="locked")
+        if isinstance(job.job, ReadStudyRows):
+            return job.answer(JobFailed("locked"))
         return run_job(job, now)
 
     site.trainer.run = run_with_locked_file
