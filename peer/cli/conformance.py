@@ -11,6 +11,7 @@ import subprocess
 import time
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,6 +21,7 @@ from ..terminal.output import get_output
 from ..text.formatting import plural
 from .conformance_check import check
 from .conformance_options import (
+    SharedOptions,
     add_shared_options,
     check_report_paths,
     find_exit_code,
@@ -43,6 +45,21 @@ derived.
 """
 
 FOLDER = click.Path(file_okay=False, path_type=Path)
+
+
+@dataclass(frozen=True, kw_only=True)
+class RunOptions(SharedOptions):
+    """The options of `chinwag conformance run`."""
+
+    profiles: tuple[str, ...]
+    target: str | None
+    listen: str | None
+    stdio: str | None
+    join: str | None
+    relay: str | None
+    links: tuple[str, ...]
+    invite_command: str | None
+    owner: str | None
 
 
 @click.group(cls=Group, short_help="Test an implementation against the protocol specification.")
@@ -72,8 +89,10 @@ def prepare(folder: Path) -> None:
 
     out = get_output()
     folder.mkdir(parents=True, exist_ok=True)
-    secret = {"now": int(time.time()), "seed": secrets.token_hex(16)}
-    kit = _build_kit(secret)
+    now = int(time.time())
+    seed = secrets.token_hex(16)
+    secret = {"now": now, "seed": seed}
+    kit = _build_kit(now, seed)
     for name, content in {SEED_FILE: json.dumps(secret).encode() + b"\n", **kit.files()}.items():
         write_atomic(folder / name, content)
     out.print_result(
@@ -146,13 +165,7 @@ def prepare(folder: Path) -> None:
     help="Seconds to wait for each response.",
 )
 @add_shared_options
-def run(
-    folder: Path | None,
-    profiles: tuple[str, ...],
-    only: tuple[str, ...],
-    is_dry: bool,
-    **options: Any,
-) -> int:
+def run(folder: Path | None, **values: Any) -> int:
     """Run the test cases against a target configured from DIR.
 
     The exit code is 0 if no case failed, 1 if any failed, and 2 if the cases could not be run.
@@ -168,9 +181,11 @@ def run(
     from ..local_api.api_client import ControlError, Exit
 
     out = get_output()
+    options = RunOptions(**values)
     roles = _select_roles(options)
+    profiles = options.profiles or PROFILES
     picked = [
-        case for role in roles for case in select_cases(cases(), profiles or PROFILES, role, only)
+        case for role in roles for case in select_cases(cases(), profiles, role, options.only)
     ]
     if not picked:
         raise ControlError(
@@ -178,7 +193,7 @@ def run(
             "chinwag conformance run --dry-run",
             Exit.USAGE,
         )
-    if is_dry:
+    if options.is_dry:
         for case in picked:
             out.print_result(
                 case_to_dict(case),
@@ -192,22 +207,29 @@ def run(
             Exit.USAGE,
         )
     check_report_paths(options)
-    kit = _build_kit(_load_secret(folder))
-    kit.invites = _make_invite_source(options["links"], options["invite_command"])
-    if options["owner"]:
-        kit.owner = OwnerCommand(parse_command(options["owner"]), str(folder.absolute()))
-    if options["relay"]:
+    kit = _load_kit(folder)
+    kit.invites = _make_invite_source(options.links, options.invite_command)
+    if options.owner:
+        kit.owner = OwnerCommand(parse_command(options.owner), str(folder.absolute()))
+    if options.relay:
         from protocol.conformance.broker import BrokerConnector
 
-        connector: Any = BrokerConnector(options["relay"], kit.founder.network, kit.target.peer)
-        name = options["name"] or options["relay"]
+        connector: Any = BrokerConnector(options.relay, kit.founder.network, kit.target.peer)
+        name = options.name or options.relay
     else:
         connector, name = _make_connector(options, len(picked))
-    if options["listen"]:
+    if options.listen:
         out.note("Tell the target to dial: " + " ".join(connector.addresses))
     outcomes: list[CaseOutcome] = []
-    settings = {name: options[name] for name in ("timeout_s", "is_strict", "is_traced")}
-    for outcome in run_cases(picked, kit, connector, **settings):
+    results = run_cases(
+        picked,
+        kit,
+        connector,
+        timeout_s=options.timeout_s,
+        is_strict=options.is_strict,
+        is_traced=options.is_traced,
+    )
+    for outcome in results:
         outcomes.append(outcome)
         print_outcome(out, outcome)
     write_reports(outcomes, name, options)
@@ -218,7 +240,7 @@ def run(
     if counts[Behaviour.UNIMPLEMENTED]:
         summary.append(f"{counts[Behaviour.UNIMPLEMENTED]} not implemented")
     out.print_info(", ".join(summary))
-    if options["is_strict"] and counts[Behaviour.UNIMPLEMENTED] == len(outcomes):
+    if options.is_strict and counts[Behaviour.UNIMPLEMENTED] == len(outcomes):
         raise ControlError("None of the selected cases could run.", None, Exit.USAGE)
     if counts[Behaviour.UNIMPLEMENTED]:
         out.next(
@@ -306,12 +328,12 @@ def export(folder: Path) -> None:
     )
 
 
-def _load_secret(folder: Path) -> dict[str, Any]:
+def _load_kit(folder: Path) -> Kit:
     from ..local_api.api_client import ControlError, Exit
 
     try:
-        secret: dict[str, Any] = json.loads((folder / SEED_FILE).read_text(encoding="utf-8"))
-        _build_kit(secret)
+        secret = json.loads((folder / SEED_FILE).read_text(encoding="utf-8"))
+        return _build_kit(int(secret["now"]), secret["seed"])
     except (OSError, ValueError, KeyError, TypeError):
         remedy = f"chinwag conformance prepare {shlex.quote(str(folder))}"
         raise ControlError(
@@ -319,13 +341,12 @@ def _load_secret(folder: Path) -> dict[str, Any]:
             remedy,
             Exit.USAGE,
         ) from None
-    return secret
 
 
-def _build_kit(secret: dict[str, Any]) -> Kit:
+def _build_kit(now: int, seed: str) -> Kit:
     from protocol.conformance.fixtures import Kit
 
-    return Kit(int(secret["now"]), bytes.fromhex(secret["seed"]))
+    return Kit(now, bytes.fromhex(seed))
 
 
 ROLE_BY_OPTION: Final = {
@@ -338,17 +359,17 @@ ROLE_BY_OPTION: Final = {
 """The protocol role of the target for each connection option."""
 
 
-def _select_roles(options: dict[str, Any]) -> list[Role]:
+def _select_roles(options: RunOptions) -> list[Role]:
     """Return the roles (such as listener or dialer) in which to test an implementation: those that
     the options imply, or else all.
     """
     from protocol.conformance.case import Role
 
-    given = [role for option, role in ROLE_BY_OPTION.items() if options[option]]
+    given = [role for option, role in ROLE_BY_OPTION.items() if getattr(options, option)]
     return [role for role in Role if not given or role.value in given]
 
 
-def _make_connector(options: dict[str, Any], count: int) -> tuple[Any, str]:
+def _make_connector(options: RunOptions, count: int) -> tuple[Any, str]:
     """Return a connector to the implementation under test, and its display name. `count` is the
     number of test cases to run.
     """
@@ -363,24 +384,23 @@ def _make_connector(options: dict[str, Any], count: int) -> tuple[Any, str]:
 
     from ..local_api.api_client import ControlError, Exit
 
-    given = [name for name in ROLE_BY_OPTION if options[name]]
+    given = [name for name in ROLE_BY_OPTION if getattr(options, name)]
     if len(given) != 1:
         raise ControlError(
             "Specify the target with exactly one of --target, --listen, --stdio, --join and --relay.",
             None,
             Exit.USAGE,
         )
-    location = options[given[0]]
+    location: str = getattr(options, given[0])
     if given[0] in ("stdio", "join"):
         argv = parse_command(location)
-        return (StdioConnector if given[0] == "stdio" else JoinerLauncher)(argv), options[
-            "name"
-        ] or location
+        launcher = StdioConnector if given[0] == "stdio" else JoinerLauncher
+        return launcher(argv), options.name or location
     host, _, port = location.rpartition(":")
     if not port.isdecimal() or int(port) > 65535:
         raise ControlError(f"{location!r} is not of the form HOST:PORT.", None, Exit.USAGE)
-    host, name = host.strip("[]"), options["name"] or location
-    if options["listen"]:
+    host, name = host.strip("[]"), options.name or location
+    if options.listen:
         return ListeningConnector.bind(host, int(port), count, DIAL_TIMEOUT_S), name
     connector = TcpConnector(host, int(port))
     try:

@@ -8,6 +8,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,6 +18,7 @@ from ..local_api.api_client import ControlError, Exit
 from ..terminal.output import CommandOutput, get_output
 from ..text.formatting import plural
 from .conformance_options import (
+    SharedOptions,
     add_shared_options,
     check_report_paths,
     find_exit_code,
@@ -32,6 +34,18 @@ if TYPE_CHECKING:
 
 LEVEL_NAMES: Final = ("member", "open", "secure")
 EXTENSIONS: Final = "extensions"
+
+
+@dataclass(frozen=True, kw_only=True)
+class CheckOptions(SharedOptions):
+    """The options of `chinwag conformance check`."""
+
+    peer: str | None
+    level: str
+    has_extensions: bool
+    stops_early: bool
+    jobs: int
+    keep: Path | None
 
 
 @click.command(cls=Command)
@@ -75,7 +89,7 @@ EXTENSIONS: Final = "extensions"
     help="Seconds to wait for each response.",
 )
 @add_shared_options
-def check(**options: Any) -> int:
+def check(**values: Any) -> int:
     """Test whether an implementation reaches a level.
 
     The command starts the implementation itself, tests it clause by clause, and ends each level by
@@ -88,8 +102,9 @@ def check(**options: Any) -> int:
     from protocol.conformance.report import case_to_dict
 
     out = get_output()
+    options = CheckOptions(**values)
     stages = _select_stages(options)
-    if options["is_dry"]:
+    if options.is_dry:
         for stage, cases in stages.items():
             for case in cases:
                 out.print_result(
@@ -101,41 +116,41 @@ def check(**options: Any) -> int:
 
     outcomes: list[CaseOutcome] = []
     has_passed = True
-    with _open_folder(options["keep"]) as folder:
+    with _open_folder(options.keep) as folder:
         for stage, cases in stages.items():
             finished = _run_stage(out, stage, cases, folder, options)
             outcomes += finished
             has_passed = has_passed and not any(
                 _counts_against(stage, outcome) for outcome in finished
             )
-            if options["stops_early"] and not has_passed:
+            if options.stops_early and not has_passed:
                 break
-    write_reports(outcomes, options["name"] or options["peer"] or "Chinwag", options)
+    write_reports(outcomes, options.name or options.peer or "Chinwag", options)
     _print_levels(out, outcomes)
     return find_exit_code(outcomes) or int(not has_passed)
 
 
-def _select_stages(options: dict[str, Any]) -> dict[str, list[Case]]:
+def _select_stages(options: CheckOptions) -> dict[str, list[Case]]:
     """Return the cases to run, under the name of their level or under EXTENSIONS."""
     from protocol.conformance.case import Role
     from protocol.conformance.cases import cases
     from protocol.conformance.levels import find_level
     from protocol.conformance.runner import matches_filter
 
-    names = list(LEVEL_NAMES[: LEVEL_NAMES.index(options["level"]) + 1])
-    if options["has_extensions"]:
+    names = list(LEVEL_NAMES[: LEVEL_NAMES.index(options.level) + 1])
+    if options.has_extensions:
         names.append(EXTENSIONS)
     stages: dict[str, list[Case]] = {name: [] for name in names}
-    unused = set(options["only"])
+    unused = set(options.only)
     for case in cases():
         level = find_level(case)
         stage = EXTENSIONS if level is None else level.name
-        matching = {wanted for wanted in options["only"] if matches_filter(case, wanted)}
-        if stage in stages and case.role is not Role.RELAYED and (matching or not options["only"]):
+        matching = {wanted for wanted in options.only if matches_filter(case, wanted)}
+        if stage in stages and case.role is not Role.RELAYED and (matching or not options.only):
             stages[stage].append(case)
             unused -= matching
     if unused:
-        sentence = f"No case of the level {options['level']} matches {', '.join(sorted(unused))}."
+        sentence = f"No case of the level {options.level} matches {', '.join(sorted(unused))}."
         raise ControlError(sentence, "chinwag conformance check --extensions --dry-run", Exit.USAGE)
     return {name: selected for name, selected in stages.items() if selected}
 
@@ -160,7 +175,7 @@ def _counts_against(stage: str, outcome: CaseOutcome) -> bool:
 
 
 def _run_stage(
-    out: CommandOutput, stage: str, cases: list[Case], folder: Path, options: dict[str, Any]
+    out: CommandOutput, stage: str, cases: list[Case], folder: Path, options: CheckOptions
 ) -> list[CaseOutcome]:
     from protocol.conformance.case import Role
     from protocol.conformance.managed_runs import ManagedRun
@@ -170,11 +185,19 @@ def _run_stage(
     from .conformance_daemon import OwnDaemon, create_daemon
 
     implementation: Implementation = OwnDaemon()
-    if options["peer"] is not None:
-        implementation = Program(parse_command(options["peer"]))
-    settings = {name: options[name] for name in ("timeout_s", "jobs", "is_strict", "is_traced")}
-    run = ManagedRun(implementation, create_daemon, folder, **settings)
-    prints_all = out.is_json or options["is_traced"] or options["only"]
+    if options.peer is not None:
+        implementation = Program(parse_command(options.peer))
+
+    run = ManagedRun(
+        implementation,
+        create_daemon,
+        folder,
+        timeout_s=options.timeout_s,
+        jobs=options.jobs,
+        is_strict=options.is_strict,
+        is_traced=options.is_traced,
+    )
+    prints_all = out.is_json or options.is_traced or options.only
 
     out.print_info(f"{stage}: running {plural(len(cases), 'case')}")
     began = time.monotonic()
@@ -190,7 +213,7 @@ def _run_stage(
                 or outcome.case.role is Role.PARTICIPANT
             ):
                 print_outcome(out, outcome)
-            if is_failure and options["stops_early"]:
+            if is_failure and options.stops_early:
                 break
     passed = sum(outcome.is_passed for outcome in outcomes)
     failed = sum(outcome.is_failed for outcome in outcomes)

@@ -6,9 +6,10 @@ from __future__ import annotations
 
 import shlex
 import shutil
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -58,6 +59,21 @@ SHARED_OPTIONS: Final = (
 )
 
 
+@dataclass(frozen=True, kw_only=True)
+class SharedOptions:
+    """The values of `SHARED_OPTIONS`, and the timeout that both commands take."""
+
+    only: tuple[str, ...]
+    is_strict: bool
+    is_dry: bool
+    is_traced: bool
+    name: str | None
+    out: Path | None
+    junit: Path | None
+    page: Path | None
+    timeout_s: float
+
+
 def add_shared_options(command: Callable[..., int]) -> Callable[..., int]:
     for option in reversed(SHARED_OPTIONS):
         command = option(command)
@@ -92,27 +108,27 @@ def print_outcome(out: CommandOutput, outcome: CaseOutcome) -> None:
     )
 
 
-def check_report_paths(options: Mapping[str, Any]) -> None:
+def check_report_paths(options: SharedOptions) -> None:
     """Raise ControlError before a long run if one of its reports could not be written."""
-    for path in (options["out"], options["junit"], options["page"]):
+    for path in (options.out, options.junit, options.page):
         if path and not path.absolute().parent.is_dir():
             raise ControlError(
                 f"There is no folder {path.parent} to write {path.name} into.", None, Exit.USAGE
             )
 
 
-def write_reports(outcomes: Sequence[CaseOutcome], name: str, options: Mapping[str, Any]) -> None:
+def write_reports(outcomes: Sequence[CaseOutcome], name: str, options: SharedOptions) -> None:
     from protocol.conformance.report import dump_run, format_junit
 
     from ..home.atomic_files import write_atomic
     from ..reports.conformance_html import render_conformance_page
 
-    if options["junit"]:
-        write_atomic(options["junit"], format_junit(outcomes, name).encode())
-    if options["page"]:
-        write_atomic(options["page"], render_conformance_page({name: outcomes}).encode())
-    if options["out"]:
-        write_atomic(options["out"], dump_run(outcomes, name).encode())
+    if options.junit:
+        write_atomic(options.junit, format_junit(outcomes, name).encode())
+    if options.page:
+        write_atomic(options.page, render_conformance_page({name: outcomes}).encode())
+    if options.out:
+        write_atomic(options.out, dump_run(outcomes, name).encode())
 
 
 def find_exit_code(outcomes: Sequence[CaseOutcome]) -> int:
