@@ -92,12 +92,12 @@ def demo(
         with out.busy(f"starting {plural(count, 'peer')} …"):
             if is_shown:  # Open the page before training, so that the user sees the scores rise.
                 is_shown = open_browser(page.link())
-            rows = _start(network)
+            n_rows = _start(network)
         if is_shown:
             out.note("The page is open in your browser: draw a digit.")
         else:
             out.note(f"Draw a digit in a browser: {page.link()}")
-        title = f"{plural(count, 'peer')} on this computer, {rows['rows']:,} real handwritten digits, nothing leaves it"
+        title = f"{plural(count, 'peer')} on this computer, {n_rows:,} real handwritten digits, nothing leaves it"
         if out.is_terminal:
             _run_dashboard(out, network, title, seconds)
         else:
@@ -120,13 +120,13 @@ def demo(
     )
 
 
-def _start(network: DemoNetwork) -> dict[str, Any]:
+def _start(network: DemoNetwork) -> int:
     network.create_homes()
     for peer in network.peers:
         peer.start()
-    rows = network.write_datasets()
+    n_rows = network.write_datasets()
     network.start_task()
-    return rows
+    return n_rows
 
 
 def _has_learned(peer: DemoPeer, count: int) -> bool:

@@ -256,9 +256,9 @@ class DemoNetwork:
             save_config(home, Config(peer=table, tasks={TASK: rows}))
             save_identity(home, identity)
 
-    def write_datasets(self) -> dict[str, Any]:
-        """Write each peer's dataset, start the centralized baseline in the background, and return a
-        summary of the partition.
+    def write_datasets(self) -> int:
+        """Write each peer's dataset, start the centralized baseline in the background, and return
+        the number of rows.
         """
         names = [peer.name for peer in self.peers]
         argv = subprocesses.command_line("peer.demo.digits", "rows", str(self.folder), *names)
@@ -289,8 +289,7 @@ class DemoNetwork:
             env=subprocesses.environment(),
             **subprocesses.new_session_options(),
         )
-        summary: dict[str, Any] = json.loads(completed.stdout)
-        return summary
+        return int(json.loads(completed.stdout)["rows"])
 
     def start_task(self, card: dict[str, Any] | None = None) -> None:
         """Create the demo's task, or `card`, on the first peer, wait for it to spread by gossip,

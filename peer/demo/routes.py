@@ -8,8 +8,8 @@ daemon's page. This module is imported only in the demo's server thread.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 from starlette.applications import Starlette
@@ -29,6 +29,7 @@ from .digits import CLASSES, COLUMNS
 from .peer_processes import TASK, DemoNetwork, DemoPeer
 
 if TYPE_CHECKING:
+    from ..web.routes.predict import Answer
     from ..web.server import WebServer
 
 
@@ -105,21 +106,18 @@ def create_demo_app(network: DemoNetwork, web: WebServer) -> ASGIApp:
             )
         return JsonResponse({"name": "demo"}, headers=web.sessions.build_login_headers(cookie))
 
-    async def get_status(request: Request) -> Mapping[str, Any]:
+    async def get_status(request: Request) -> DemoStatus:
         """Return the status of all peers."""
-        return {
-            "is_ready": network.is_ready,
-            "pooled": network.pooled,
-            "peers": [_describe_peer(peer) for peer in network.peers],
-        }
+        peers = [_describe_peer(peer) for peer in network.peers]
+        return DemoStatus(network.is_ready, network.pooled, peers)
 
-    async def examples(request: Request) -> Mapping[str, Any]:
+    async def examples(request: Request) -> Examples:
         """Return example digits that the user can submit instead of drawing."""
         if not network.is_ready:
             raise RequestRefused(503, "The dataset is not ready yet.", None, Exit.NOT_RUNNING)
-        return {"examples": await asyncio.to_thread(_select_examples, network)}
+        return Examples(await asyncio.to_thread(_select_examples, network))
 
-    async def classify(request: Request) -> Mapping[str, Any]:
+    async def classify(request: Request) -> DigitPredictions:
         """Ask every peer to classify a drawn digit."""
         ink = (await read_json_body(request, Drawing)).ink
         if len(ink) != len(COLUMNS) or not all(0 <= value <= 16 for value in ink):
@@ -131,13 +129,10 @@ def create_demo_app(network: DemoNetwork, web: WebServer) -> ASGIApp:
         predictions = await asyncio.gather(
             *(asyncio.to_thread(_predict_digit, peer, ink) for peer in network.peers)
         )
-        return {
-            "readings": {
-                peer.name: reading for peer, reading in zip(network.peers, predictions, strict=True)
-            }
-        }
+        names = [peer.name for peer in network.peers]
+        return DigitPredictions(dict(zip(names, predictions, strict=True)))
 
-    async def set_running(request: Request) -> Mapping[str, Any]:
+    async def set_running(request: Request) -> DemoPeerStatus:
         """Kill or restart a peer."""
         should_run = (await read_json_body(request, PeerStateRequest)).is_running
         peer = next(
@@ -183,12 +178,11 @@ async def _on_error(request: Request, error: Exception) -> Response:
     return build_error_response(error)
 
 
-def _describe_peer(peer: DemoPeer) -> dict[str, Any]:
-    result = {"name": peer.name, "knows": peer.knows, "is_running": peer.is_running}
-    return result | {"alone": peer.task.alone, "now": peer.task.now}
+def _describe_peer(peer: DemoPeer) -> DemoPeerStatus:
+    return DemoPeerStatus(peer.name, peer.knows, peer.is_running, peer.task.alone, peer.task.now)
 
 
-def _predict_digit(peer: DemoPeer, ink: Sequence[float]) -> dict[str, float | str | None]:
+def _predict_digit(peer: DemoPeer, ink: Sequence[float]) -> DigitPrediction:
     try:
         result = routes.PREDICT.call(
             Control.of(peer.home),
@@ -197,9 +191,14 @@ def _predict_digit(peer: DemoPeer, ink: Sequence[float]) -> dict[str, float | st
             timeout_s=PREDICT_TIMEOUT_S,
         )
     except ControlError:  # The peer is stopped or has no model yet.
-        return {"alone": None, "now": None}
-    alone = result.alone.answer if result.alone else None
-    return {"alone": alone, "now": result.now.answer}
+        return DigitPrediction(None, None)
+    return DigitPrediction(_read_label(result.alone), _read_label(result.now))
+
+
+def _read_label(answer: Answer | None) -> str | None:
+    if answer is None or answer.answer is None:
+        return None
+    return str(answer.answer)
 
 
 def _select_examples(network: DemoNetwork) -> list[list[float]]:
