@@ -10,7 +10,7 @@ imported on use, which keeps `status` fast.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn
+from typing import TYPE_CHECKING, ClassVar, Final, NoReturn
 
 import click
 
@@ -47,6 +47,7 @@ from .vertical.options import reject_horizontal_options, reject_vertical_options
 if TYPE_CHECKING:
     from ..web.responses import Task, TaskStatus, VerticalTaskStatus
     from ..web.routes.study_schemas import StudySummary
+    from .tasks.option_records import AcceptOptions
 
 
 class ActivityHandler(ABC):
@@ -81,7 +82,7 @@ class ActivityHandler(ABC):
         """Print the activity's definition and disclosures."""
 
     @abstractmethod
-    def accept(self, chosen: dict[str, Any]) -> None:
+    def accept(self, chosen: AcceptOptions) -> None:
         """Ask the owner for consent and join the activity. `chosen` holds the options of
         `chinwag task accept`.
         """
@@ -103,7 +104,7 @@ class TaskHandler(ActivityHandler):
     def __init__(self, out: CommandOutput, control: Control, activity: Activity) -> None:
         super().__init__(out, control, activity)
         # `chinwag status` describes a task by its progress, and the other commands by its card.
-        description = view_response(dict(activity.description))
+        description = view_response(activity.description)
         self._card: Task = description
         self._status: TaskStatus = description
 
@@ -132,7 +133,7 @@ class TaskHandler(ActivityHandler):
         if self._activity.decision == "offered" and not self._activity.is_closed:
             out.next(f"chinwag task accept {format_reference(reference, self._activity.id)}")
 
-    def accept(self, chosen: dict[str, Any]) -> None:
+    def accept(self, chosen: AcceptOptions) -> None:
         from .tasks.accept import accept_built_in
 
         self._check_acceptable()
@@ -187,7 +188,7 @@ class CustomHandler(TaskHandler):
     def format_card(self) -> list[str]:
         return format_custom_card(self._out, self._card)
 
-    def accept(self, chosen: dict[str, Any]) -> None:
+    def accept(self, chosen: AcceptOptions) -> None:
         self._check_acceptable()
         accept_custom(self._out, self._control, self._card, chosen)
 
@@ -207,7 +208,7 @@ class VerticalHandler(ActivityHandler):
 
     def __init__(self, out: CommandOutput, control: Control, activity: Activity) -> None:
         super().__init__(out, control, activity)
-        self._task: VerticalTaskStatus = view_response(dict(activity.description))
+        self._task: VerticalTaskStatus = view_response(activity.description)
 
     def require_transferable(self) -> None:
         activity = self._activity
@@ -228,7 +229,7 @@ class VerticalHandler(ActivityHandler):
         lines = format_vertical_task(self._out, self._task)
         self._out.print_result(unwrap_response(self._task), *self.format_card(), "", *lines)
 
-    def accept(self, chosen: dict[str, Any]) -> None:
+    def accept(self, chosen: AcceptOptions) -> None:
         from .vertical.handlers import accept_vertical_task
 
         accept_vertical_task(self._out, self._task, chosen)
@@ -249,7 +250,7 @@ class StudyHandler(ActivityHandler):
 
     def __init__(self, out: CommandOutput, control: Control, activity: Activity) -> None:
         super().__init__(out, control, activity)
-        self._study: StudySummary = view_response(dict(activity.description))
+        self._study: StudySummary = view_response(activity.description)
 
     def format_status(self) -> list[str]:
         activity = self._activity
@@ -277,7 +278,7 @@ class StudyHandler(ActivityHandler):
     def show(self, reference: str) -> None:
         self._refer_to("status")
 
-    def accept(self, chosen: dict[str, Any]) -> None:
+    def accept(self, chosen: AcceptOptions) -> None:
         self._refer_to("accept")
 
     def leave(self, reference: str, *, erase: bool, at_once: bool, is_sure: bool) -> None:

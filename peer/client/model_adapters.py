@@ -11,7 +11,7 @@ from __future__ import annotations
 import hashlib
 import sys
 import zlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
@@ -297,7 +297,7 @@ def _list_fitted_arrays(estimator: Any) -> dict[str, NDArray[Any]]:
     return arrays
 
 
-def _match_names(pattern: str, names: Mapping[str, Any]) -> list[str]:
+def _match_names(pattern: str, names: Collection[str]) -> list[str]:
     """Return the tensor names that match a name, prefix or glob pattern. Raises ModelError if none
     does.
 

@@ -5,7 +5,8 @@ categories.
 from __future__ import annotations
 
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any
+from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from ...client.proposals import find_proposal, send_proposal
 from ...client.responses import unwrap_response
@@ -23,10 +24,11 @@ if TYPE_CHECKING:
     from ...local_api.api_client import Control
     from ...web.responses import Task
     from ...web.responses.tasks import ProposedValues
+    from .option_records import AcceptOptions
 
 
 def accept_built_in(
-    out: CommandOutput, control: Control, card: Task, chosen: dict[str, Any]
+    out: CommandOutput, control: Control, card: Task, chosen: AcceptOptions
 ) -> None:
     """Show the terms of a task with a built-in model, ask the owner for consent, and join the task
     with local data.
@@ -38,29 +40,29 @@ def accept_built_in(
     if parse_embedding([column.name for column in card.columns]) is not None:
         from .media import prepare_acceptance
 
-        given = select_sheet(out, chosen["source"], chosen["sheet"])
+        given = select_sheet(out, chosen.source, chosen.sheet)
         media = prepare_acceptance(
-            out, unwrap_response(card), given or _find_saved_source(out, card), chosen
+            out, unwrap_response(card), given or _find_saved_source(out, card), dict(vars(chosen))
         )
-        chosen = media.options
-    mapping = parse_mapping(chosen["texts"], card)
-    source = select_sheet(out, chosen["source"], chosen["sheet"])
-    fields = build_dataset_fields(source, chosen["test"], chosen["holdout"])
-    fields |= {"at_once": True} if chosen["at_once"] else {}
+        chosen = replace(chosen, **media.options)
+    mapping = parse_mapping(chosen.texts, card)
+    source = select_sheet(out, chosen.source, chosen.sheet)
+    fields = build_dataset_fields(source, chosen.test, chosen.holdout)
+    fields |= {"at_once": True} if chosen.at_once else {}
     dataset = source or _find_saved_source(out, card)
     if dataset is None and card.decision == "offered" and not card.former_ids:
         message = f"This device has no rows for the task {card.name!r} yet."
         raise ControlError(message, out.settings.extend_command("--data", "FILE"), Exit.SCHEMA)
-    proposal = find_proposal(control, card, fields.get("source"), mapping, chosen["propose"])
+    proposal = find_proposal(control, card, fields.get("source"), mapping, chosen.propose)
     own_mapping = fetch_task_mapping(control, card.id, fields.get("source"), mapping)
-    if not chosen["is_sure"] and media is None:
+    if not chosen.is_sure and media is None:
         out.print_info(*_preview_rows(out, card, proposal, dataset, own_mapping))
     out.print_info(
-        *format_proposal(card, proposal), *([describe_at_once(card)] if chosen["at_once"] else [])
+        *format_proposal(card, proposal), *([describe_at_once(card)] if chosen.at_once else [])
     )
     add_local_choices(out, card, fields, chosen)
     out.print_info(*format_consent_request(out, card, dataset, own_mapping), "")
-    require_consent(out, chosen["is_sure"], "Take part in this task?")
+    require_consent(out, chosen.is_sure, "Take part in this task?")
     if media is not None:
         media.register(out, control)
     proposed = send_proposal(control, card, proposal)
@@ -72,7 +74,7 @@ def accept_built_in(
     )
     if card.forecast:
         print_first_answer(out, control, answer.id)
-    offer_standing_consent(out, answer.id, is_sure=chosen["is_sure"])
+    offer_standing_consent(out, answer.id, is_sure=chosen.is_sure)
     out.next("chinwag watch")
 
 

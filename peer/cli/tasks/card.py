@@ -5,7 +5,7 @@ reads before publishing it.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
@@ -53,6 +53,7 @@ from .tree_options import check_own_tree_limits, recommend_trees
 
 if TYPE_CHECKING:
     from ...web.responses import Task as TaskSummary
+    from .option_records import NewOptions
 
 PRIVACY_OF_PROTOCOL: Final = {"gossip": "open", "synchronous": "sums"}
 """The values of --protocol that are older spellings of --privacy."""
@@ -80,7 +81,7 @@ class CardDraft:
 
 
 def draft_card(
-    out: CommandOutput, control: Control, name: str, source: str, chosen: Mapping[str, Any]
+    out: CommandOutput, control: Control, name: str, source: str, chosen: NewOptions
 ) -> CardDraft:
     """Build and validate a task definition from the command options in `chosen` and the columns of
     the data file `source`.
@@ -88,13 +89,13 @@ def draft_card(
     check_forecast_options(chosen)
     with _convert_draft_errors(out):
         options = replace(
-            _read_options(chosen), is_interactive=out.is_terminal and not chosen["is_sure"]
+            _read_options(chosen), is_interactive=out.is_terminal and not chosen.is_sure
         )
         apply_rules(options, FLAGS)  # Report contradictions before a large file is read.
     chosen = add_saved_choices(out, source, chosen)
     forecast = None
     warnings = []
-    if chosen["forecast"] is not None:
+    if chosen.forecast is not None:
         table, forecast, questions = infer_forecast_schema(out, source, chosen)
         warnings = [f"{each.warning} {format_kind_advice(name, each.series)}" for each in questions]
     else:
@@ -109,12 +110,12 @@ def draft_card(
         for target in options.extra_targets
     )
     options = replace(options, extra_targets=extra_targets)
-    if chosen["expect"]:
+    if chosen.expect:
         options = replace(
             options,
-            expected=tuple(_find_device(network, reference) for reference in chosen["expect"]),
+            expected=tuple(_find_device(network, reference) for reference in chosen.expect),
         )
-    schema = {"name": name, **propose_card(table.fields, units=dict(chosen["units"]))}
+    schema = {"name": name, **propose_card(table.fields, units=dict(chosen.units))}
     if forecast is not None:
         schema["forecast"] = asdict(forecast)
     if table.definitions is not None:
@@ -194,16 +195,16 @@ def _convert_draft_errors(out: CommandOutput) -> Iterator[None]:
 # Options
 
 
-def _read_options(chosen: Mapping[str, Any]) -> TaskOptions:
+def _read_options(chosen: NewOptions) -> TaskOptions:
     """Convert the values of the click options. The further targets and the expected devices are not
     looked up yet.
     """
-    if chosen["ends"] is not None and chosen["ends"] <= time.time():
+    if chosen.ends is not None and chosen.ends <= time.time():
         raise click.UsageError("The task would be over before it begins.")
-    if chosen["min_version"] is not None and not parse_version(chosen["min_version"]):
+    if chosen.min_version is not None and not parse_version(chosen.min_version):
         raise click.UsageError("--min-version takes a version with three numbers, such as 1.2.3.")
-    clusters = parse_clusters(chosen["clusters"])
-    if clusters.names is not None and chosen["cluster"] not in (None, *clusters.names):
+    clusters = parse_clusters(chosen.clusters)
+    if clusters.names is not None and chosen.cluster not in (None, *clusters.names):
         raise click.UsageError(
             "--cluster must be one of the names given to --clusters, as in --clusters north,south --cluster north."
         )
@@ -212,68 +213,69 @@ def _read_options(chosen: Mapping[str, Any]) -> TaskOptions:
     )
     evaluation = get_evaluation_fields()
     return TaskOptions(
-        model=FORECAST_MODEL if chosen["forecast"] is not None else chosen["model"],
-        alpha=chosen["alpha"],
+        model=FORECAST_MODEL if chosen.forecast is not None else chosen.model,
+        alpha=chosen.alpha,
         settings=normalize_settings(_read_settings(chosen)),
-        is_robust=chosen["protocol"] == "robust",
-        is_evaluated=chosen["is_evaluated"],
-        is_validated=chosen["is_validated"],
-        encoding=chosen["encoding"],
-        has_gaps=chosen["has_gaps"],
-        propose=chosen["propose"],
-        ranges=parse_ranges(chosen["ranges"]),
-        classes=tuple(split_values(chosen["classes"])),
-        categories={
-            column: tuple(values) for column, values in group_values(chosen["texts"]).items()
-        },
+        is_robust=chosen.protocol == "robust",
+        is_evaluated=chosen.is_evaluated,
+        is_validated=chosen.is_validated,
+        encoding=chosen.encoding,
+        has_gaps=chosen.has_gaps,
+        propose=chosen.propose,
+        ranges=parse_ranges(chosen.ranges),
+        classes=tuple(split_values(chosen.classes)),
+        categories={column: tuple(values) for column, values in group_values(chosen.texts).items()},
         privacy=_read_privacy(chosen),
-        updates=chosen["updates"],
-        epsilon=chosen["epsilon"],
-        colluders=chosen["colluders"],
-        about=chosen["about"],
-        min_rows=chosen["min_rows"] if has_min_rows else None,
-        max_rows=chosen["max_rows"],
-        min_peers=chosen["min_peers"],
-        expected=chosen["expect"] or None,
-        wait_for_absent=chosen["wait_for_absent"],
-        min_version=chosen["min_version"],
-        ends=chosen["ends"],
+        updates=chosen.updates,
+        epsilon=chosen.epsilon,
+        colluders=chosen.colluders,
+        about=chosen.about,
+        min_rows=chosen.min_rows if has_min_rows else None,
+        max_rows=chosen.max_rows,
+        min_peers=chosen.min_peers,
+        expected=chosen.expect or None,
+        wait_for_absent=chosen.wait_for_absent,
+        min_version=chosen.min_version,
+        ends=chosen.ends,
         clusters=clusters,
         extra_targets=tuple(NewTarget(name) for name in list_targets(chosen)[1:]),
-        optional_columns=chosen["optional_columns"],
+        optional_columns=chosen.optional_columns,
         has_sample_weights=bool(evaluation.get("sample_weight")),
         is_split_by_time=bool(evaluation.get("split_time")),
-        is_reshaped=any(f"#{option}=" in (chosen["sheet"] or "") for option in ("pivot", "carry")),
+        is_reshaped=any(f"#{option}=" in (chosen.sheet or "") for option in ("pivot", "carry")),
         is_personalized=evaluation.get("use", "shared") != "shared",
         balances_predictions=evaluation.get("class_weight") == "balanced",
     )
 
 
-def _read_privacy(chosen: Mapping[str, Any]) -> str | None:
-    privacy: str | None = chosen["privacy"]
-    implied = PRIVACY_OF_PROTOCOL.get(chosen["protocol"])
+def _read_privacy(chosen: NewOptions) -> str | None:
+    privacy = chosen.privacy
+    implied = PRIVACY_OF_PROTOCOL.get(chosen.protocol or "")
     if implied is not None and privacy not in (None, implied):
         raise click.UsageError(
-            f"--protocol {chosen['protocol']} contradicts --privacy. Give only --privacy."
+            f"--protocol {chosen.protocol} contradicts --privacy. Give only --privacy."
         )
     return privacy or implied
 
 
-def _read_settings(chosen: Mapping[str, Any]) -> dict[str, Any]:
+def _read_settings(chosen: NewOptions) -> dict[str, Any]:
     """Return the hyperparameters that the options set. Each is set by the option of the same name,
     unless noted here.
     """
-    settings = {
-        name: chosen[name] for name in Settings.__dataclass_fields__ if chosen.get(name) is not None
-    }
-    if chosen["balance_classes"]:
+    settings = {}
+    for name in Settings.__dataclass_fields__:
+        value = getattr(chosen, name, None)
+        if value is not None:
+            settings[name] = value
+    if chosen.balance_classes:
         settings["class_weight"] = "balanced"
     for option, models in SIZE_OPTIONS.items():
-        if chosen[option] is None:
+        size = getattr(chosen, option)
+        if size is None:
             continue
-        if chosen["model"] not in models:
+        if chosen.model not in models:
             raise click.UsageError(f"--{option} applies only to --model {' or '.join(models)}.")
-        if settings.setdefault("size", chosen[option]) != chosen[option]:
+        if settings.setdefault("size", size) != size:
             raise click.UsageError(f"--size contradicts --{option}.")
     return settings
 

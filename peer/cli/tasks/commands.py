@@ -4,12 +4,12 @@ owner decides whether to accept it.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from ...client import routes
-from ...client.responses import unwrap_response
+from ...client.responses import unwrap_response, view_response
 from ...core.tasks.activity import Activity, describe_activity, is_paused
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...terminal.status_blocks import format_block
@@ -32,6 +32,10 @@ from .lifecycle import close, delete_copy, revise, start, take_over
 from .new import new
 from .options import share_rare_columns_option
 from .resolve import fetch_activities, resolve_activity
+
+if TYPE_CHECKING:
+    from ...web.responses import Task
+
 
 DECLINED: Final = {"later": "not now", "forever": "author blocked"}
 """Labels for declined tasks in `chinwag task list`."""
@@ -103,9 +107,10 @@ def list_tasks() -> None:
 
 
 def _format_row(out: CommandOutput, activity: Activity) -> list[str]:
-    target = activity.description.get("target") or "–"
-    if "forecast" in activity.description:
-        target = activity.description["columns"][1]["name"]
+    card: Task = view_response(activity.description)  # Other kinds have at most its target.
+    target = card.target or "–"
+    if card.forecast:
+        target = card.columns[1].name
     return [
         out.strong(activity.name),
         activity.id[:8],
@@ -172,15 +177,20 @@ def show(name: str) -> None:
 @add_dataset_options
 @add_section(MEDIA_HEADING, text_option, encoder_option)
 @add_section("Vertical tasks", *VERTICAL_ACCEPT_OPTIONS)
-def accept(name: str, **chosen: Any) -> None:
+def accept(name: str, **values: Any) -> None:
     """Review TASK and take part in it with local data."""
     from ...learning.embeddings import parse_embedding
     from ...local_api.api_client import Control
+    from .option_records import AcceptOptions
 
     out = get_output()
+    chosen = AcceptOptions(**values)
     control = Control.of(out.home)
     activity = resolve_activity(out, control, name)
-    columns = activity.description.get("columns", ()) if activity.collection == "tasks" else ()
-    if parse_embedding([column["name"] for column in columns]) is None:
-        reject_media_options(activity.name, chosen["text"], chosen["encoder"])
+    names = []
+    if activity.collection == "tasks":
+        card: Task = view_response(activity.description)
+        names = [column.name for column in card.columns or ()]
+    if parse_embedding(names) is None:
+        reject_media_options(activity.name, chosen.text, chosen.encoder)
     create_handler(out, control, activity).accept(chosen)

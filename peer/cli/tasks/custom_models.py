@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -19,10 +19,13 @@ from ...text.formatting import format_bytes, plural
 from .display import format_custom_card, name_author, require_consent
 
 if TYPE_CHECKING:
+    from numpy.typing import NDArray
+
     from protocol.custom_models.task_definition import CustomTask
 
     from ...web.responses import Task, TaskStatus
     from ...web.responses.task_status import DeviceShare
+    from .option_records import AcceptOptions
 
 WRAPPER_NAMES: Final = re.compile(r"^(_orig_mod\.|_module\.)+|(?<=\.)_orig_mod\.")
 """The prefixes that Opacus adds to a tensor's name, and that torch.compile adds to the name of any
@@ -78,13 +81,11 @@ def _format_devices(devices: Sequence[DeviceShare]) -> list[str]:
     return [f"    {'  '.join(row)}".rstrip() for row in zip(*columns, strict=True)]
 
 
-def accept_custom(
-    out: CommandOutput, control: Control, card: Task, chosen: Mapping[str, Any]
-) -> None:
+def accept_custom(out: CommandOutput, control: Control, card: Task, chosen: AcceptOptions) -> None:
     """Show the terms of a task that trains a user-defined model, ask the owner for consent, and
     join the task.
     """
-    if chosen["source"] or chosen["test"] or chosen["texts"]:
+    if chosen.source or chosen.test or chosen.texts:
         raise click.UsageError(
             f"{card.name} reads no table. Your training script loads its own data."
         )
@@ -92,8 +93,8 @@ def accept_custom(
         out.print_info(*format_request(out, card.form, author=name_author(card)), "")
     else:
         out.print_info(*format_custom_card(out, card), "")
-    require_consent(out, chosen["is_sure"], "Take part in this task?")
-    answer = routes.ACCEPT_TASK.call(control, card.id, body={"cluster": chosen["cluster"]})
+    require_consent(out, chosen.is_sure, "Take part in this task?")
+    answer = routes.ACCEPT_TASK.call(control, card.id, body={"cluster": chosen.cluster})
     out.print_result(
         unwrap_response(answer),
         f"This device takes part in {out.strong(card.name)} while your training script runs.",
@@ -170,7 +171,7 @@ def _sort_metadata(file: bytes) -> bytes:
 
 def _read_shared_tensors(
     home: Path, task_id: bytes, task: CustomTask, *, is_best: bool
-) -> tuple[dict[str, Any], int]:
+) -> tuple[dict[str, NDArray[Any]], int]:
     """Return a task's latest or best weights by name, and the number of rounds that led to them."""
     import msgspec
 
@@ -203,7 +204,7 @@ def _read_shared_tensors(
 
 def _read_app_model(
     home: Path, task_id: bytes, name: str, *, is_best: bool
-) -> tuple[dict[str, Any], dict[str, Any]]:
+) -> tuple[dict[str, NDArray[Any]], dict[str, Any]]:
     """Return the arrays that a Flower app's strategy held most recently, and the facts about
     them.
     """
@@ -224,7 +225,9 @@ def _read_app_model(
     return safetensors.numpy.load_file(path), facts
 
 
-def _remove_wrapper_names(out: CommandOutput, tensors: dict[str, Any]) -> dict[str, Any]:
+def _remove_wrapper_names(
+    out: CommandOutput, tensors: dict[str, NDArray[Any]]
+) -> dict[str, NDArray[Any]]:
     """Rename the tensors of a compiled or Opacus-wrapped module, so that the plain module can load
     them.
     """

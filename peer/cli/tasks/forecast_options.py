@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
 
 import click
 from click.core import ParameterSource
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from protocol.cards.forecasts import Forecast, ReadingKind
 
     from ...tabular.series.forecast_proposal import KindQuestion
+    from .option_records import NewOptions
     from .schema import TableSchema
 
 MAX_QUESTIONS: Final = 8
@@ -87,7 +88,7 @@ a forecast does not support.
 """
 
 
-def check_forecast_options(chosen: Mapping[str, Any]) -> None:
+def check_forecast_options(chosen: NewOptions) -> None:
     """Raise UsageError if options for forecasts are given without --forecast, or options for other
     tasks with it.
     """
@@ -95,20 +96,18 @@ def check_forecast_options(chosen: Mapping[str, Any]) -> None:
     for parameter in context.command.params:
         if context.get_parameter_source(str(parameter.name)) is not ParameterSource.COMMANDLINE:
             continue
-        if chosen["forecast"] is None and parameter.name in FORECAST_PARAMETERS:
+        if chosen.forecast is None and parameter.name in FORECAST_PARAMETERS:
             raise click.UsageError(f"{parameter.opts[0]} needs --forecast COLUMN.")
-        if chosen["forecast"] is not None and parameter.name in TABLE_ONLY_PARAMETERS:
+        if chosen.forecast is not None and parameter.name in TABLE_ONLY_PARAMETERS:
             raise click.UsageError(
                 f"{parameter.opts[0]} does not apply to a forecast, which reads only a time and one column."
             )
-    if chosen["forecast"] is not None and any(
-        column != chosen["forecast"] for column, _ in chosen["units"]
-    ):
+    if chosen.forecast is not None and any(column != chosen.forecast for column, _ in chosen.units):
         raise click.UsageError("--unit applies only to the column that is forecast.")
 
 
 def infer_forecast_schema(
-    out: CommandOutput, source: str, chosen: Mapping[str, Any]
+    out: CommandOutput, source: str, chosen: NewOptions
 ) -> tuple[TableSchema, Forecast, tuple[KindQuestion, ...]]:
     """Read the log `source`, and infer the columns, step and horizon of a forecast task.
 
@@ -120,24 +119,25 @@ def infer_forecast_schema(
     from ..datasets.profile_cache import load_profile
     from .schema import TableSchema
 
-    unit = dict(chosen["units"]).get(chosen["forecast"])
-    column = chosen["forecast"]
-    if chosen["by"] is not None:
-        column += BY + chosen["by"]
-    shared_kind, own_kinds = _split_kind_choices(chosen["readings"])
+    assert chosen.forecast is not None
+    unit = dict(chosen.units).get(chosen.forecast)
+    column = chosen.forecast
+    if chosen.by is not None:
+        column += BY + chosen.by
+    shared_kind, own_kinds = _split_kind_choices(chosen.readings)
     choices = ForecastChoices(
         column,
-        chosen["time_column"],
-        chosen["step"],
-        chosen["horizon"],
-        chosen["is_counter"],
+        chosen.time_column,
+        chosen.step,
+        chosen.horizon,
+        chosen.is_counter,
         shared_kind,
         unit,
     )
-    meanings = dict(chosen["meanings"])
-    profile = load_profile(out, source, None, dict(chosen["kinds"]), meanings)
+    meanings = dict(chosen.meanings)
+    profile = load_profile(out, source, None, dict(chosen.kinds), meanings)
     names = [each.name for each in profile.columns]
-    if chosen["by"] not in (None, *names):
+    if chosen.by not in (None, *names):
         raise click.UsageError(f"--by takes one of the columns {', '.join(names[:12])}.")
     if unit is not None and select_series(column, names) is not None:
         raise click.UsageError(
@@ -146,7 +146,7 @@ def infer_forecast_schema(
     meanings |= build_kind_entries(own_kinds)
     proposal = build_proposal(profile, choices, meanings)
     require_series(own_kinds, proposal.series)
-    is_prompted = out.is_terminal and not chosen["is_sure"]
+    is_prompted = out.is_terminal and not chosen.is_sure
     if is_prompted and 0 < len(proposal.questions) <= MAX_QUESTIONS:
         meanings |= build_kind_entries(ask_for_kind(out, each) for each in proposal.questions)
         proposal = build_proposal(profile, choices, meanings)

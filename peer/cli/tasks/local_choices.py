@@ -4,7 +4,6 @@ the model that it serves.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from ...terminal.output import CommandOutput
@@ -12,27 +11,33 @@ from .time_split import offer_time_split
 
 if TYPE_CHECKING:
     from ...web.responses import Task
+    from .option_records import JoinOptions
 
 
 def add_local_choices(
-    out: CommandOutput, card: Task, fields: dict[str, Any], chosen: Mapping[str, Any]
+    out: CommandOutput,
+    card: Task,
+    fields: dict[str, Any],
+    chosen: JoinOptions,
+    *,
+    is_dry_run: bool = False,
 ) -> None:
     """Add the command's local options to `fields`, the body of the request that accepts a task, and
     explain their effects.
     """
-    is_prompted = out.is_terminal and not chosen["is_sure"]
+    is_prompted = out.is_terminal and not chosen.is_sure
     if is_prompted and card.target and card.decision != "accepted" and "use" not in fields:
         fields["use"] = "best"
         out.print_info(
             "This device will predict with the best of the shared, personalized and local models (change this with --use)."
         )
-    if is_prompted and card.decision in (None, "offered") and not chosen.get("is_dry_run"):
+    if is_prompted and card.decision in (None, "offered") and not is_dry_run:
         offer_time_split(out, card, fields)
-    if chosen["cluster"] is not None:
-        fields["cluster"] = chosen["cluster"]
-        out.print_info(*describe_cluster_choice(card, chosen["cluster"]))
-    if chosen["share_rare_columns"] is not None:
-        fields["share_rare_columns"] = chosen["share_rare_columns"]
+    if chosen.cluster is not None:
+        fields["cluster"] = chosen.cluster
+        out.print_info(*describe_cluster_choice(card, chosen.cluster))
+    if chosen.share_rare_columns is not None:
+        fields["share_rare_columns"] = chosen.share_rare_columns
 
 
 def describe_cluster_choice(card: Task, cluster: str) -> list[str]:

@@ -5,6 +5,7 @@ publishes it to the network.
 from __future__ import annotations
 
 import shlex
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -51,6 +52,7 @@ from .own_device_tasks import format_reminder, is_agreed_already, is_first_devic
 
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
+    from .option_records import NewOptions
 
 MODEL_GUIDE: Final = """\
 Models:
@@ -78,7 +80,7 @@ Models:
 @add_section("Sites", *SITE_OPTIONS)
 @add_section("This device", add_dataset_options, *DEVICE_OPTIONS)
 @add_section("Vertical tasks", *VERTICAL_NEW_OPTIONS)
-def new(name: str, **chosen: Any) -> None:
+def new(name: str, **values: Any) -> None:
     """Create a task from the local data file and take part in it.
 
     All members see the task's columns, units, target and classes, but no rows. With three or more
@@ -93,45 +95,49 @@ def new(name: str, **chosen: Any) -> None:
       chinwag task new old --define "elderly = age >= 80" --target elderly
       chinwag task new birds --data photos/
     """
+    from .option_records import NewOptions
+
     out = get_output()
-    if chosen["join_on"] or chosen["partners"]:
+    chosen = NewOptions(**values)
+    if chosen.join_on or chosen.partners:
         create_vertical_task(out, name, chosen)
     else:
         reject_vertical_options()
         _create_task(out, name, chosen)
 
 
-def _create_task(out: CommandOutput, name: str, chosen: dict[str, Any]) -> None:
+def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
     from ...local_api.api_client import Control
     from ...tabular.io.table import read_table
     from .card import draft_card
     from .media import prepare_new_task
 
     control = Control.of(out.home)
-    source = require_source(out, select_sheet(out, chosen["source"], chosen["sheet"]))
-    media = prepare_new_task(out, source, chosen)
+    source = require_source(out, select_sheet(out, chosen.source, chosen.sheet))
+    media = prepare_new_task(out, source, dict(vars(chosen)))
     if media.datasets:
-        chosen = media.options
-        source = chosen["source"]
-    fields = build_dataset_fields(source, chosen["test"], chosen["holdout"])
+        chosen = replace(chosen, **media.options)
+        assert chosen.source is not None
+        source = chosen.source
+    fields = build_dataset_fields(source, chosen.test, chosen.holdout)
     if "test" in fields:
         # The daemon reads this file only after the task has been published.
         read_table(fields["test"])
     draft = draft_card(out, control, name, source, chosen)
     summary = draft.summary
     ranges = get_secagg_ranges(summary)
-    is_agreed = not chosen["is_dry_run"] and is_agreed_already(out, unwrap_response(summary))
-    if chosen["is_dry_run"]:
+    is_agreed = not chosen.is_dry_run and is_agreed_already(out, unwrap_response(summary))
+    if chosen.is_dry_run:
         out.print_info(*format_task_card(out, summary), "")
     else:
         out.print_info(*format_model_summary(out, summary))
     if not is_agreed:
-        has_observed_ranges = bool(ranges.keys() - dict(chosen["ranges"]).keys())
+        has_observed_ranges = bool(ranges.keys() - dict(chosen.ranges).keys())
         publication = _describe_publication(draft.request, has_observed_ranges=has_observed_ranges)
         out.print_info(publication, *draft.notes)
-    add_local_choices(out, summary, fields, chosen)
+    add_local_choices(out, summary, fields, chosen, is_dry_run=chosen.is_dry_run)
     out.print_info(*(f"{out.bad('warning')}: {warning}" for warning in draft.warnings))
-    if chosen["is_dry_run"]:
+    if chosen.is_dry_run:
         out.print_result(
             {"card": unwrap_response(summary), "notes": draft.notes, "warnings": draft.warnings},
             "Dry run: nothing was created or sent.",
@@ -146,7 +152,7 @@ def _create_task(out: CommandOutput, name: str, chosen: dict[str, Any]) -> None:
             out, summary.form, dataset=dataset, is_own=True, details="add --dry-run"
         )
     out.print_info("", *form, "")
-    require_consent(out, chosen["is_sure"], "Create this task and take part in it?")
+    require_consent(out, chosen.is_sure, "Create this task and take part in it?")
     media.register(out, control)
     created = routes.NEW_TASK.call(control, body=draft.request)
     answer = accept_task(

@@ -4,9 +4,9 @@ options of `chinwag task new`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -32,6 +32,9 @@ from ...worker.remembered_headers import restore_header
 from ..datasets.profile_cache import load_profile
 from .evaluation_options import get_evaluation_fields
 
+if TYPE_CHECKING:
+    from .option_records import NewOptions
+
 
 @dataclass(frozen=True, slots=True)
 class TableSchema:
@@ -48,59 +51,57 @@ class TableSchema:
     definitions: TaskDefinitions | None = None
 
 
-def add_saved_choices(
-    out: CommandOutput, source: str, chosen: Mapping[str, Any]
-) -> Mapping[str, Any]:
+def add_saved_choices(out: CommandOutput, source: str, chosen: NewOptions) -> NewOptions:
     """Return the options of `task new`, completed with the recodes and units that the source's
     dataset has saved.
 
     The options take precedence. A note names the saved entries that apply.
     """
     saved = load_saved_mapping(out.home, source)
-    meanings = list_recodes(saved) | dict(chosen["meanings"])
-    units = saved.units | dict(chosen["units"])
+    meanings = list_recodes(saved) | dict(chosen.meanings)
+    units = saved.units | dict(chosen.units)
     entries = meanings | {name + UNIT_KEY_SUFFIX: unit for name, unit in units.items()}
-    given = {*dict(chosen["meanings"]), *(name + UNIT_KEY_SUFFIX for name, _ in chosen["units"])}
+    given = {*dict(chosen.meanings), *(name + UNIT_KEY_SUFFIX for name, _ in chosen.units)}
     out.print_info(*describe_saved_mapping(entries, given))
-    return {**chosen, "meanings": tuple(meanings.items()), "units": tuple(units.items())}
+    return replace(chosen, meanings=tuple(meanings.items()), units=tuple(units.items()))
 
 
 def infer_schema(
-    out: CommandOutput, source: str, chosen: Mapping[str, Any], *, min_classes: int = 1
+    out: CommandOutput, source: str, chosen: NewOptions, *, min_classes: int = 1
 ) -> TableSchema:
     """Read the file `source` and infer a task's columns from it. Raises DataError or ControlError
     if the options do not fit the file.
     """
     target = _choose_target(out, chosen)
-    units = dict(chosen["units"])
+    units = dict(chosen.units)
     source = restore_header(out.home, source)
     definitions = infer_definitions(
         source,
-        chosen["define"],
-        chosen["where"],
-        kinds=dict(chosen["kinds"]),
-        recodes=dict(chosen["meanings"]),
+        chosen.define,
+        chosen.where,
+        kinds=dict(chosen.kinds),
+        recodes=dict(chosen.meanings),
         units=units,
     )
-    profile = _load_profile(out, source, target, chosen["model"], chosen, definitions)
+    profile = _load_profile(out, source, target, chosen.model, chosen, definitions)
     for column in [
         *units,
-        *dict(chosen["ranges"]),
+        *dict(chosen.ranges),
         *_list_dropped_columns(chosen),
-        *chosen["keep"],
+        *chosen.keep,
     ]:
         _require_column(column, [each.name for each in profile.columns])
     leaking = _list_leaking_columns(definitions, target, chosen)
-    chosen = {**chosen, "drop": (*chosen["drop"], *leaking)}
+    chosen = replace(chosen, drop=(*chosen.drop, *leaking))
     dropped = _list_dropped_columns(chosen)
     fields = _derive_fields(
-        profile, target, chosen["model"], split_values(chosen["classes"]), chosen, min_classes
+        profile, target, chosen.model, split_values(chosen.classes), chosen, min_classes
     )
     if leaking:
         note = f"Left out, because they would give away the target: {', '.join(leaking)}. To use one anyway, add --keep COLUMN."
         fields = replace(fields, notes=(*fields.notes, note))
 
-    mapping = dict(chosen["meanings"])
+    mapping = dict(chosen.meanings)
     for feature in fields.columns:
         # A unit given with --unit states or corrects that of the file, so the values must not be
         # converted, and the dataset keeps it.
@@ -115,15 +116,15 @@ def infer_schema(
 
 
 def _list_leaking_columns(
-    definitions: TaskDefinitions | None, target: str | None, chosen: Mapping[str, Any]
+    definitions: TaskDefinitions | None, target: str | None, chosen: NewOptions
 ) -> list[str]:
     """Return the columns that are left out because the targets depend on them, or they on a target.
     --keep exempts a column.
     """
     targets = list_targets(chosen) or [target or ""]
     leaking = [] if definitions is None else list_leaking_columns(definitions, targets)
-    for name in chosen["keep"]:
-        if name not in leaking or name in chosen["drop"]:
+    for name in chosen.keep:
+        if name not in leaking or name in chosen.drop:
             raise click.UsageError(
                 f"--keep {name} has no effect. It applies to a column that a definition of the target would leave out."
             )
@@ -134,46 +135,44 @@ def _list_leaking_columns(
             *(column.name for column in definitions.columns),
             *format_derived_columns(definitions),
         ]
-    return [
-        name for name in leaking if name in named and name not in (*chosen["keep"], *chosen["drop"])
-    ]
+    return [name for name in leaking if name in named and name not in (*chosen.keep, *chosen.drop)]
 
 
 def infer_extra_target(
     out: CommandOutput,
     source: str,
     name: str,
-    chosen: Mapping[str, Any],
+    chosen: NewOptions,
     definitions: TaskDefinitions | None = None,
 ) -> NewTarget:
     """Return the classes or the declared range of a further target column."""
     profile = _load_profile(out, source, name, None, chosen, definitions)
-    classes = group_values(chosen["texts"]).get(name, [])
+    classes = group_values(chosen.texts).get(name, [])
     target = _derive_fields(profile, name, None, classes, chosen, min_classes=2).target
-    low, high = parse_ranges(chosen["ranges"]).get(name, (None, None))
+    low, high = parse_ranges(chosen.ranges).get(name, (None, None))
     return NewTarget(name, tuple(target.classes), low, high)
 
 
-def list_targets(chosen: Mapping[str, Any]) -> list[str]:
+def list_targets(chosen: NewOptions) -> list[str]:
     """Return the distinct columns that --target names, in the order given."""
-    return list(dict.fromkeys(chosen["target"]))
+    return list(dict.fromkeys(chosen.target))
 
 
-def _list_dropped_columns(chosen: Mapping[str, Any]) -> list[str]:
+def _list_dropped_columns(chosen: NewOptions) -> list[str]:
     """Return the columns that are no features: dropped ones, further targets, and those that split
     or weight the rows.
     """
     evaluation = get_evaluation_fields()
     auxiliary = [evaluation[name] for name in ("split_by", "sample_weight") if evaluation.get(name)]
-    return [*chosen["drop"], *auxiliary, *list_targets(chosen)[1:]]
+    return [*chosen.drop, *auxiliary, *list_targets(chosen)[1:]]
 
 
 def _is_supervised(model: str | None) -> bool:
     return model is None or KINDS[model].has_target
 
 
-def _choose_target(out: CommandOutput, chosen: Mapping[str, Any]) -> str | None:
-    model = chosen["model"]
+def _choose_target(out: CommandOutput, chosen: NewOptions) -> str | None:
+    model = chosen.model
     targets = list_targets(chosen)
     if targets and not _is_supervised(model):
         remedy = out.settings.extend_command("--drop", targets[0])
@@ -195,21 +194,21 @@ def _load_profile(
     source: str,
     target: str | None,
     model: str | None,
-    chosen: Mapping[str, Any],
+    chosen: NewOptions,
     definitions: TaskDefinitions | None = None,
 ) -> DataReport:
-    parts = group_values(chosen["parts"])
+    parts = group_values(chosen.parts)
     unknown = [part for values in parts.values() for part in values if part not in PARTS]
     if unknown:
         raise click.UsageError(
             f"{unknown[0]!r} is not a date feature; there are: {', '.join(PARTS)}."
         )
     kinds = (
-        dict.fromkeys(group_values(chosen["texts"]), CATEGORY)
+        dict.fromkeys(group_values(chosen.texts), CATEGORY)
         | dict.fromkeys(parts, DATE)
-        | dict(chosen["kinds"])
+        | dict(chosen.kinds)
     )
-    meanings = dict(chosen["meanings"])
+    meanings = dict(chosen.meanings)
     if not _is_supervised(model):
         return load_profile(out, source, None, kinds, meanings, definitions)
     profile = load_profile(out, source, target, kinds, meanings, definitions)
@@ -235,7 +234,7 @@ def _derive_fields(
     target: str | None,
     model: str | None,
     classes: Sequence[str],
-    chosen: Mapping[str, Any],
+    chosen: NewOptions,
     min_classes: int,
 ) -> CardFields:
     is_boosted = model is not None and KINDS[model].is_boosted
@@ -247,11 +246,11 @@ def _derive_fields(
         leave_out={*_list_dropped_columns(chosen), target or ""},
         more_classes=classes,
         min_classes=min_classes,
-        more_texts=group_values(chosen["texts"]),
+        more_texts=group_values(chosen.texts),
         # Planning removes them unless the card is secure and extensible. Scripts keep their columns
         # unless they pass --propose.
-        keep_single_categories=bool(chosen["propose"]) or not chosen["is_sure"] or is_boosted,
-        parts=group_values(chosen["parts"]),
+        keep_single_categories=bool(chosen.propose) or not chosen.is_sure or is_boosted,
+        parts=group_values(chosen.parts),
     )
 
 

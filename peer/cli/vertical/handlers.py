@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -23,6 +22,7 @@ from .options import TABLE_PARAMETERS, reject_horizontal_options
 if TYPE_CHECKING:
     from ...web.responses import VerticalTaskStatus
     from ...web.responses.vertical import JointPredictions
+    from ..tasks.option_records import AcceptOptions, NewOptions
 
 WATCH_INTERVAL_S: Final = 1.0
 
@@ -33,7 +33,7 @@ _FORWARDED_ON_CREATION: Final = (
 """The parameters of `task new` that are fields of `POST /vertical/tasks` as they are."""
 
 
-def create_vertical_task(out: CommandOutput, name: str, chosen: Mapping[str, Any]) -> None:
+def create_vertical_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
     """Create a vertical task from the options of `chinwag task new`, after asking the owner."""
     shared = (
         *_FORWARDED_ON_CREATION,
@@ -47,20 +47,18 @@ def create_vertical_task(out: CommandOutput, name: str, chosen: Mapping[str, Any
     )
     reject_horizontal_options(shared)
     request = _build_creation_request(out, name, chosen)
-    is_preview = chosen["is_dry_run"] or not chosen["is_sure"]
+    is_preview = chosen.is_dry_run or not chosen.is_sure
     with out.busy("reading the table"):
         task: VerticalTaskStatus = view_response(
             post_from_cli("/tasks", is_dry_run=is_preview, **request)
         )
-    if chosen["is_dry_run"]:
+    if chosen.is_dry_run:
         out.print_info(
-            *format_vertical_card(out, task, reuses_identifiers=chosen["reuse_identifiers"]), ""
+            *format_vertical_card(out, task, reuses_identifiers=chosen.reuse_identifiers), ""
         )
         out.print_result({"card": unwrap_response(task)}, "Dry run: nothing was created or sent.")
         return
-    out.print_info(
-        *_format_consent_request(out, task, task.source, chosen["reuse_identifiers"]), ""
-    )
+    out.print_info(*_format_consent_request(out, task, task.source, chosen.reuse_identifiers), "")
     if is_preview:
         require_consent(out, False, "Create this task and take part in it?")
         task = view_response(post_from_cli("/tasks", **request))
@@ -71,76 +69,69 @@ def create_vertical_task(out: CommandOutput, name: str, chosen: Mapping[str, Any
     )
 
 
-def _build_creation_request(
-    out: CommandOutput, name: str, chosen: Mapping[str, Any]
-) -> dict[str, Any]:
+def _build_creation_request(out: CommandOutput, name: str, chosen: NewOptions) -> dict[str, Any]:
     from protocol.vertical import MAX_PARTIES, MODELS
 
     from ...home.config import Home, load_config
 
     defaults = load_config(Home(out.home)).rows
-    source = chosen["source"] or defaults.source
-    partners = [device.strip() for text in chosen["partners"] for device in text.split(",")]
-    if not (chosen["join_on"] and source and 0 < len(partners) < MAX_PARTIES):
+    source = chosen.source or defaults.source
+    partners = [device.strip() for text in chosen.partners for device in text.split(",")]
+    if not (chosen.join_on and source and 0 < len(partners) < MAX_PARTIES):
         raise click.UsageError(
             "A vertical task needs --data FILE, --join-on COLUMN, and --with DEVICE for one to three devices."
         )
-    if chosen["model"] not in (None, *MODELS):
+    if chosen.model not in (None, *MODELS):
         raise click.UsageError(f"A vertical task can train only these models: {', '.join(MODELS)}.")
-    if len(chosen["target"]) > 1:
+    if len(chosen.target) > 1:
         raise click.UsageError("A vertical task has one target.")
-    if chosen["components"] and chosen["model"] != "pca":
+    if chosen.components and chosen.model != "pca":
         raise click.UsageError("--components applies only to --model pca.")
     target = None
-    if chosen["target"]:
-        target = chosen["target"][0]
-    elif chosen["model"] != "pca":
+    if chosen.target:
+        target = chosen.target[0]
+    elif chosen.model != "pca":
         target = defaults.target
     return {
-        **{field: chosen[field] for field in _FORWARDED_ON_CREATION},
+        **{field: getattr(chosen, field) for field in _FORWARDED_ON_CREATION},
         "name": name,
-        "source": resolve_table(source, chosen["sheet"]),
+        "source": resolve_table(source, chosen.sheet),
         "partners": partners,
         "target": target,
-        "kinds": dict(chosen["kinds"]),
-        "size": chosen["components"] or chosen["size"],
+        "kinds": dict(chosen.kinds),
+        "size": chosen.components or chosen.size,
     }
 
 
 def accept_vertical_task(
-    out: CommandOutput, task: VerticalTaskStatus, chosen: Mapping[str, Any]
+    out: CommandOutput, task: VerticalTaskStatus, chosen: AcceptOptions
 ) -> None:
     """Take part in a vertical task with the options of `chinwag task accept`, after asking the
     owner.
     """
     reject_horizontal_options((*TABLE_PARAMETERS, "is_sure"))
-    source = resolve_table(chosen["source"], chosen["sheet"])
-    predictions = chosen["predictions"]
+    source = resolve_table(chosen.source, chosen.sheet)
+    predictions = chosen.predictions
     if predictions is not None:
         check_policy(predictions)
     out.print_info(
-        *_format_consent_request(out, task, source or task.source, chosen["reuse_identifiers"]), ""
+        *_format_consent_request(out, task, source or task.source, chosen.reuse_identifiers), ""
     )
-    if (
-        predictions is None
-        and task.state == "offered"
-        and out.is_terminal
-        and not chosen["is_sure"]
-    ):
+    if predictions is None and task.state == "offered" and out.is_terminal and not chosen.is_sure:
         predictions = click.prompt(
             "Allow predictions? Enter never, ask or a quota such as 1000/day",
             "ask",
             value_proc=check_policy,
         )
-    require_consent(out, chosen["is_sure"], "Take part in this task?")
+    require_consent(out, chosen.is_sure, "Take part in this task?")
     response = post_from_cli(
         f"/tasks/{task.id}/accept",
         source=source,
         predictions=predictions,
-        disclose_values=chosen["disclose_values"] or None,
-        reuse_identifiers=chosen["reuse_identifiers"] or None,
-        timezone=chosen["timezone"],
-        duplicates=chosen["duplicates"],
+        disclose_values=chosen.disclose_values or None,
+        reuse_identifiers=chosen.reuse_identifiers or None,
+        timezone=chosen.timezone,
+        duplicates=chosen.duplicates,
     )
     task = view_response(response)
     message = f"This device takes part in {out.strong(task.name)}."

@@ -1,5 +1,7 @@
 """The questions that a terminal gets about a series' kind and about a split by time."""
 
+import dataclasses
+from dataclasses import replace
 from datetime import datetime, timedelta
 
 import click
@@ -7,16 +9,17 @@ import pytest
 
 from peer.cli.membership.init import ensure_peer
 from peer.cli.tasks.forecast_options import infer_forecast_schema
+from peer.cli.tasks.option_records import NewOptions
 from peer.cli.tasks.series_kinds import KindChoice
 from peer.cli.tasks.time_split import offer_time_split
 from peer.client.responses import view_response
 from peer.home.config import Home
 from peer.terminal.output import CommandOutput, GlobalOptions
 
-OPTIONS = {
-    "forecast": "value", "by": None, "time_column": None, "step": 3600, "horizon": None,
-    "is_counter": None, "readings": (), "units": (), "meanings": (), "kinds": (), "is_sure": False,
-}  # fmt: skip
+OPTIONS = replace(
+    NewOptions(**dict.fromkeys(field.name for field in dataclasses.fields(NewOptions))),
+    forecast="value", step=3600, readings=(), units=(), meanings=(), kinds=(), is_sure=False,
+)  # fmt: skip
 
 
 @pytest.fixture
@@ -44,13 +47,15 @@ def test_owner_chooses_a_kind_by_its_consequence(out, source, monkeypatch, capsy
 
 
 def test_script_is_left_with_the_question(out, source):
-    _, settings, [question] = infer_forecast_schema(out, source, OPTIONS | {"is_sure": True})
+    _, settings, [question] = infer_forecast_schema(out, source, replace(OPTIONS, is_sure=True))
     assert (settings.readings, question.series, question.guess) == (None, "value", "level")
 
 
 def test_kind_of_an_unknown_series_is_refused(out, source):
     with pytest.raises(click.UsageError, match="the series are value"):
-        infer_forecast_schema(out, source, OPTIONS | {"readings": (KindChoice("valu", "total"),)})
+        infer_forecast_schema(
+            out, source, replace(OPTIONS, readings=(KindChoice("valu", "total"),))
+        )
 
 
 @pytest.mark.parametrize(
