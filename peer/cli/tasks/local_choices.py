@@ -31,13 +31,30 @@ def add_local_choices(
         out.print_info(
             "This device will predict with the best of the shared, personalized and local models (change this with --use)."
         )
-    if is_prompted and card.decision in (None, "offered") and not is_dry_run:
+    is_joining = card.decision in (None, "offered") and not is_dry_run
+    # A validated task trains on all rows, unless the owner chooses a split.
+    if is_prompted and is_joining and not _is_validated(out, card, chosen):
         offer_time_split(out, card, fields)
     if chosen.cluster is not None:
         fields["cluster"] = chosen.cluster
         out.print_info(*describe_cluster_choice(card, chosen.cluster))
     if chosen.share_rare_columns is not None:
         fields["share_rare_columns"] = chosen.share_rare_columns
+
+
+def _is_validated(out: CommandOutput, card: Task, chosen: JoinOptions) -> bool:
+    """Return True if a task is validated by site, which its description does not say."""
+    from ...client.task_lookup import load_saved_task
+    from ...local_api.api_client import ControlError
+    from .option_records import NewOptions
+
+    if isinstance(chosen, NewOptions):
+        return chosen.is_validated
+    try:
+        _, task, _ = load_saved_task(out.home, card.id)
+    except ControlError:
+        return False  # The daemon has not stored the task yet.
+    return bool(task.is_validated)
 
 
 def describe_cluster_choice(card: Task, cluster: str) -> list[str]:

@@ -3,12 +3,14 @@
 import dataclasses
 from dataclasses import replace
 from datetime import datetime, timedelta
+from types import SimpleNamespace
 
 import click
 import pytest
 
 from peer.cli.membership.init import ensure_peer
 from peer.cli.tasks.forecast_options import infer_forecast_schema
+from peer.cli.tasks.local_choices import add_local_choices
 from peer.cli.tasks.option_records import NewOptions
 from peer.cli.tasks.series_kinds import KindChoice
 from peer.cli.tasks.time_split import offer_time_split
@@ -67,3 +69,17 @@ def test_time_series_is_offered_a_split_by_time(out, source, monkeypatch, given,
     fields = {"source": source} | given
     offer_time_split(out, view_response({"target": "fault"} | card), fields)
     assert fields.get("split_time") == column
+
+
+@pytest.mark.parametrize("is_validated", [False, True])
+@pytest.mark.parametrize("is_new", [False, True])
+def test_validated_task_is_offered_no_split(out, source, monkeypatch, is_new, is_validated):
+    monkeypatch.setattr("click.confirm", lambda *_, default, **__: default)
+    chosen = replace(OPTIONS, is_validated=is_validated)
+    if not is_new:
+        chosen = SimpleNamespace(is_sure=False, cluster=None, share_rare_columns=None)
+        stored = (b"", SimpleNamespace(is_validated=is_validated), None)
+        monkeypatch.setattr("peer.client.task_lookup.load_saved_task", lambda *_: stored)
+    fields = {"source": source}
+    add_local_choices(out, view_response({"id": "ab", "target": "fault"}), fields, chosen)
+    assert ("split_time" in fields) != is_validated
