@@ -14,7 +14,7 @@ from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, TypedDict
+from typing import Any, NamedTuple
 
 from peer import cli
 from peer.client.models import load_stored_model
@@ -22,6 +22,7 @@ from peer.client.proposals import find_proposal, send_proposal
 from peer.client.task_lookup import fetch_task
 from peer.learning.fitted_models import Model
 from peer.local_api.api_client import READ_TIMEOUT_S, Control
+from peer.web.responses.tasks import ProposedValues
 from scenarios.testbed.devices import Device, provision_network, until
 
 from .processes import list_children, read_cpu_seconds
@@ -146,24 +147,15 @@ def start_task(devices: Sequence[Device], name: str, files: Sequence[str], *opti
         list(pool.map(accept, controls, files[1:]))
 
 
-class Extension(TypedDict):
-    """The classes and categories that a device would add to a task."""
-
-    classes: list[str]
-    categories: dict[str, list[str]]
-
-
-def _merge_proposals(proposals: Sequence[Extension]) -> Extension:
+def _merge_proposals(proposals: Sequence[ProposedValues]) -> ProposedValues:
     """Return the union of the classes and categories that several devices would add to a task."""
-    sources = sorted({source for each in proposals for source in each["categories"]})
+    sources = sorted({source for each in proposals for source in each.categories})
     categories = {
-        source: sorted({text for each in proposals for text in each["categories"].get(source, ())})
+        source: sorted({text for each in proposals for text in each.categories.get(source, ())})
         for source in sources
     }
-    return {
-        "classes": sorted({label for each in proposals for label in each["classes"]}),
-        "categories": categories,
-    }
+    classes = sorted({label for each in proposals for label in each.classes})
+    return ProposedValues(classes=classes, categories=categories, doubtful=[])
 
 
 def train_task(
