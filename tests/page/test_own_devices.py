@@ -89,9 +89,9 @@ def test_second_of_two_devices_takes_part_without_asking(devices, windows, tmp_p
     guest.page.get_by_label(MINE).check()
     guest.page.get_by_role("button", name="Join", exact=True).click()
     guest.wait_for_text("This device has joined")
-    guest.page.get_by_role("link", name="Home").click()
+    guest.page.get_by_role("link", name="Home", exact=True).click()
     follow_log(guest, path)
-    guest.page.get_by_role("link", name="Home").click()
+    guest.page.get_by_role("link", name="Home", exact=True).click()
     guest.wait_for_text("would take part without asking")
     assert audit_page(guest.page, "pending-consent", **SCREENS) == []
     guest.page.get_by_role("button", name="Use ada").click()
