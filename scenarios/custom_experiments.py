@@ -18,6 +18,7 @@ from peer.core.custom_models.training_coordinator import CustomModels
 from peer.core.overlay.connection_table import KEPT_INBOUND_LINKS
 from peer.learning.custom_models.weight_updates import Weights
 from protocol.custom_models.messages import MAX_ROSTER, MAX_ROUNDS
+from protocol.custom_models.task_builder import TaskSettings
 from protocol.wire import WireError
 
 from .algorithms.simulation import AlgorithmSimulation
@@ -195,9 +196,9 @@ class Experiment(CustomSimulation):
         return train_peer(self._training, host.trainer, peer, weights, number), {}
 
 
-def _choose_settings(cell: Cell) -> dict[str, Any]:
+def _choose_settings(cell: Cell) -> TaskSettings:
     """Return the settings of `chinwag.participate` that correspond to a cell."""
-    settings: dict[str, Any] = {
+    settings: TaskSettings = {
         "protocol": cell.protocol.rounds,
         "rounds": cell.algorithm.rounds or MAX_ROUNDS,
         "deadline": cell.algorithm.deadline_s,

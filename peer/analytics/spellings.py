@@ -5,7 +5,7 @@ before anything is released.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
@@ -14,6 +14,9 @@ from protocol.studies.queries import StudyColumn
 
 from ..expressions.local_table import Frame
 from ..text.cell_text import category_key
+
+if TYPE_CHECKING:
+    from ..tabular.mapping.unmatched_values import UnmatchedValue
 
 MAX_LISTED: Final = 12
 """Number of differing values shown per column, most frequent first."""
@@ -55,11 +58,11 @@ def list_unmatched(
     columns: Sequence[StudyColumn],
     counts: Mapping[str, Mapping[str, int]],
     spellings: Mapping[str, Sequence[str]],
-) -> list[dict[str, Any]]:
+) -> list[UnmatchedValue]:
     """List the local labels that neither the card nor the analyst's `spellings` have, each with the
     labels that it could stand for.
     """
-    unmatched = []
+    unmatched: list[UnmatchedValue] = []
     for column in columns:
         choices = list(column.levels or spellings.get(column.name, ()))
         known = {category_key(choice) for choice in choices}

@@ -25,7 +25,7 @@ from peer.learning.custom_models.weight_updates import Update, Weights, encode_d
 from peer.learning.encoded_dataset import Rows
 from protocol.cards.tasks import TASK
 from protocol.custom_models.messages import CUSTOM
-from protocol.custom_models.task_builder import draft_custom_task
+from protocol.custom_models.task_builder import TaskSettings, draft_custom_task
 from protocol.custom_models.task_definition import OPTIMIZER_SLOTS, CustomTask, SharedTensor
 from protocol.signed_envelopes import card_id, sign_card
 
@@ -61,7 +61,7 @@ class CustomSimulation(Simulation):
         self,
         scripts: Sequence[Script],
         initial: Weights,
-        settings: Mapping[str, Any],
+        settings: TaskSettings,
         seed: int = 1,
         *,
         world: World | None = None,
@@ -93,7 +93,7 @@ class CustomSimulation(Simulation):
     def _draft_task(
         self,
         tensors: Sequence[SharedTensor],
-        settings: Mapping[str, Any],
+        settings: TaskSettings,
         fields: Mapping[str, Any],
     ) -> CustomTask:
         return draft_custom_task("custom", tensors, settings, **fields)

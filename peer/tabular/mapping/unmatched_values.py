@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final, NotRequired, TypedDict
 
 from protocol.cards.tasks import Task
 
@@ -24,14 +24,23 @@ MAX_DISTINCT: Final = 1000
 """Number of distinct values at which counting stops, because such a column is not categorical."""
 
 
+class UnmatchedValue(TypedDict):
+    """A local value, its number of `rows`, and the valid `choices`. If the mapping settles it, it
+    also has its `meaning`.
+    """
+
+    column: str
+    value: str
+    rows: int
+    choices: list[str]
+    meaning: NotRequired[str]
+
+
 def list_unmatched_values(
     task: Task, table: Table, mapping: Mapping[str, str]
-) -> list[dict[str, Any]]:
+) -> list[UnmatchedValue]:
     """List the categories and class labels in a local table that the task does not define,
     including those the user has already mapped.
-
-    Each entry gives the `value`, its `column`, its number of `rows` and the task's valid `choices`.
-    An entry that the mapping settles also has its `meaning`.
     """
     mapping = resolve_task_mapping(task, table, mapping)
     choices: dict[str, dict[str, None]] = {}
@@ -61,7 +70,7 @@ def list_unmatched_values(
             key = card_key(cell, table.has_decimal_comma)
             if cell.lower() in MISSING or key in listed:
                 continue
-            entry = {"column": name, "value": cell, "rows": rows, "choices": list(choices[name])}
+            entry = UnmatchedValue(column=name, value=cell, rows=rows, choices=list(choices[name]))
             if key in meanings and card_key(meanings[key]) in listed | MISSING:
                 entry["meaning"] = meanings[key]
             entries.append(entry)
