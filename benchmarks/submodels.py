@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import tempfile
 from collections.abc import Sequence
+from contextlib import ExitStack
 from dataclasses import replace
 from itertools import permutations, product
 from pathlib import Path
@@ -111,8 +112,8 @@ def main() -> None:
     )
     parser.add_argument("--daemons", action="store_true", help="time nine daemons instead")
     if parser.parse_args().daemons:
-        with tempfile.TemporaryDirectory() as folder, Lan(9) as lan:
-            network = _ClusteredNetwork(lan, Path(folder), "ridge", "diabetes")
+        with tempfile.TemporaryDirectory() as folder, Lan(9) as lan, ExitStack() as cleanup:
+            network = _ClusteredNetwork(lan, Path(folder), "ridge", "diabetes", cleanup)
             print(f"time, traffic per device, CPU time: {network.learn('sums')}")
             print(
                 f"right cluster: {_measure_recovery([load_stored_model(each.home, 'sums').model for each in network.devices]):.3f}"
