@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import subprocess
 import time
 from pathlib import Path
 
 import pytest
 
+from peer.client import subprocesses
 from peer.home.mqtt_settings import parse_broker_url, save_brokers
 from protocol.conformance.broker import BrokerConnector
 from protocol.conformance.case import PROFILES, Role
@@ -45,6 +47,14 @@ def test_daemon_reaches_every_level_and_has_every_extension(tmp_path: Path) -> N
         case.id for case in cases() if case.role is not Role.RELAYED
     }
     assert list_failures(outcomes) == []
+
+
+def test_first_group_aggregate_is_not_taken_for_the_whole_total(tmp_path: Path) -> None:
+    """Run alone, this case meets a daemon that does not know yet that the network is split."""
+    arguments = ["conformance", "check", "--extensions", "--only", "5.10.3/5"]
+    command = subprocesses.command_line("chinwag", "--home", str(tmp_path), *arguments)
+    done = subprocess.run(command, capture_output=True, text=True, env=subprocesses.environment())
+    assert "1 passed, 0 failed" in done.stdout + done.stderr
 
 
 def test_daemon_conforms_through_relay(tmp_path: Path) -> None:

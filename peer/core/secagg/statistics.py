@@ -180,7 +180,9 @@ class SecureStatistics(StatisticsPart):
         `facts` lists its contributors.
         """
         epoch = Epoch(cohort.number, cohort.starter)
-        if self.has_groups:
+        # A device can join a group's cohort before it knows enough members to split the network.
+        is_group_total = cohort.group != ROOT_GROUP and self._task.may_have_groups
+        if self.has_groups or is_group_total:
             return self._put_group_total(cohort.group, epoch, mean)
         self.group_totals.put(ROOT_GROUP, epoch, mean)
         return [self._publish_aggregate(epoch, mean, len(facts["contributors"]), facts)]
