@@ -11,7 +11,7 @@ import json
 from collections.abc import Callable, Mapping
 from functools import lru_cache
 from hashlib import sha256
-from typing import Any, Final
+from typing import Any, Final, NotRequired, TypedDict
 
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -29,6 +29,35 @@ SIGNATURE_PREFIX: Final = b"chinwag/1 grant\0"
 
 NAME_DIGITS: Final = 16
 """Hexadecimal digits of the hash that identifies a grant in the audit log."""
+
+
+class PublishFields(TypedDict):
+    """The stored form of a `PublishTarget`."""
+
+    broker: str
+    topic: str
+    is_asked: NotRequired[bool]
+
+
+class SignedTerms(TypedDict):
+    """The JSON object that a signed grant holds. Earlier releases did not write every limit."""
+
+    id: str
+    name: str
+    about: str
+    columns: list[str]
+    leaves: str
+    ends: int | None
+    until: float | None
+    hours: list[str] | None
+    every_s: float
+    only: list[dict[str, str]] | None
+    not_on_battery: NotRequired[bool]
+    not_metered: NotRequired[bool]
+    publish: NotRequired[PublishFields | None]
+    standing: NotRequired[str]
+    at: float
+    key: str
 
 
 @lru_cache(maxsize=64)
@@ -87,18 +116,18 @@ class SignedGrant:
         """The short hash by which audit log entries refer to this signed consent record."""
         return _compute_name(self.text, self.signature)
 
-    def read_verified(self) -> dict[str, Any] | None:
+    def read_verified(self) -> SignedTerms | None:
         """Verify this consent record against the public key that it contains, and return its JSON
         fields, or None if it is invalid.
         """
         try:
-            fields = json.loads(self.text)
+            fields: SignedTerms = json.loads(self.text)
             public_key(bytes.fromhex(fields["key"])).verify(
                 self.signature, SIGNATURE_PREFIX + self.text
             )
         except (ValueError, KeyError, TypeError, BadKey, InvalidSignature):
             return None
-        return dict(fields)
+        return fields
 
     def grant(self, task: bytes, key: bytes | None = None) -> Grant:
         """Return the consent terms if they are validly signed for `task` (and by `key`, if given).
@@ -116,6 +145,7 @@ class SignedGrant:
         window = None
         if hours is not None:
             window = (parse_time_of_day(hours[0]), parse_time_of_day(hours[1]))
+        publish = fields.get("publish")
         return Grant(
             fields["until"],
             window,
@@ -123,6 +153,6 @@ class SignedGrant:
             tuple(bytes.fromhex(peer["id"]) for peer in only) if only is not None else None,
             fields.get("not_on_battery", False),
             fields.get("not_metered", False),
-            PublishTarget(**fields["publish"]) if fields.get("publish") else None,
+            PublishTarget(**publish) if publish else None,
             standing=fields.get("standing", ""),
         )

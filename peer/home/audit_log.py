@@ -11,13 +11,15 @@ import sqlite3
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from ..consent.audit_log import (
     START,
     AuditEntry,
     Checkpoint,
+    DetailLine,
     Row,
+    SentTotal,
     VerificationResult,
     WitnessReport,
     build_summary_line,
@@ -26,7 +28,7 @@ from ..consent.audit_log import (
     find_open_segment,
     summarize_lines,
 )
-from ..consent.signed_grant import SignedGrant
+from ..consent.signed_grant import SignedGrant, SignedTerms
 from .audit_checkpoints import load_witnesses
 from .config import Home
 from .database import StoreError, has_tables, open_for_reading, translate_store_errors
@@ -131,7 +133,16 @@ def open_snapshot(folder: Path) -> Iterator[sqlite3.Connection | None]:
             yield database if has_tables(database, "sent", "sent_sums") else None
 
 
-def read_audit_log(folder: Path, last: int = 0) -> dict[str, Any]:
+class AuditReport(TypedDict):
+    """The totals and the latest entries of the audit log, as `GET /sent` returns them."""
+
+    sums: list[SentTotal]
+    lines: list[DetailLine]
+    grants: dict[str, SignedTerms | None]
+    head: str
+
+
+def read_audit_log(folder: Path, last: int = 0) -> AuditReport:
     """Read the audit log as a JSON-compatible dictionary. Raises StoreError.
 
     The result holds the totals by task and recipient, the `last` newest entries, the consent terms
@@ -147,7 +158,7 @@ def read_audit_log(folder: Path, last: int = 0) -> dict[str, Any]:
         )
         try:
             totals = summarize_lines([*sums, *(line for (line,) in database.execute(open_lines))])
-            lines = [
+            lines: list[DetailLine] = [
                 json.loads(line)
                 for (line,) in database.execute(
                     "SELECT line FROM sent ORDER BY n DESC LIMIT ?", (last,)
@@ -166,13 +177,13 @@ def read_audit_log(folder: Path, last: int = 0) -> dict[str, Any]:
 
 def _load_grant_terms(
     database: sqlite3.Connection, names: set[str]
-) -> dict[str, dict[str, Any] | None]:
+) -> dict[str, SignedTerms | None]:
     """Look up the signed consent records that audit entries cite, and return their terms keyed by
     the record ids `names`.
 
     A missing or wrongly signed record maps to None.
     """
-    terms: dict[str, dict[str, Any] | None] = dict.fromkeys(names)
+    terms: dict[str, SignedTerms | None] = dict.fromkeys(names)
     for text, signature in (
         database.execute("SELECT CAST(text AS BLOB), signature FROM grants") if names else ()
     ):

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple, TypedDict
 
 import msgspec
 
@@ -156,9 +156,23 @@ def local_day_bounds(at: float) -> tuple[int, int]:
     return begin, end
 
 
+class DailyRow(TypedDict):
+    """A daily total with display names, as `GET /sent/days` returns it."""
+
+    day: int
+    peer: str
+    id: str | None
+    task: str
+    exchanges: int
+    bytes: int
+    own_sums: int
+    contents: list[str]
+    has_row_scores: bool
+
+
 def format_daily_totals(
     totals: Mapping[DailyKey, DailyTotal], names: Mapping[str, str]
-) -> list[dict[str, Any]]:
+) -> list[DailyRow]:
     """Format the daily counts of messages and bytes sent as JSON records.
 
     `names` maps peer ids to display names. Peers with the same name get a short id appended.

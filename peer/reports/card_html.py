@@ -7,8 +7,6 @@ from collections.abc import Iterable, Mapping
 from html import escape
 from typing import Any, Final
 
-import msgspec
-
 from ..analytics.validation_report import (
     build_forest_plot,
     format_table,
@@ -159,7 +157,7 @@ def _list_details(card: ModelCard) -> Iterable[tuple[str, str]]:
             "; ".join(f"{name} = {text}" for name, text in card.derived_columns.items()),
         ),
         ("trained on rows where", card.population or ""),
-        (get_alpha_label({"model": card.model, "target": card.target}) or "", f"{card.alpha:g}"),
+        (get_alpha_label(card.model, card.target) or "", f"{card.alpha:g}"),
         ("settings", settings),
         ("training", _describe_protocol(card)),
         ("privacy", _describe_privacy(card)),
@@ -198,8 +196,7 @@ def _describe_privacy(card: ModelCard) -> str:
 
 def _list_columns(card: ModelCard) -> Iterable[tuple[str, ...]]:
     numeric = [column for column in card.columns if not column.source]
-    columns = map(msgspec.structs.asdict, card.columns)
-    for source, description in describe_source_columns(columns).items():
+    for source, description in describe_source_columns(card.columns).items():
         yield source, "", description, ""
     for column in numeric[:MAX_COLUMNS_SHOWN]:
         has_range = column.low is not None and column.high is not None

@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 
 from peer.cli.datasets import profile_cache as data_profile_cache
+from peer.client.responses import view_response
 from peer.local_api.api_client import Exit
 from peer.reports.task_descriptions import MODEL_TITLES, describe_source_columns
 from peer.status.wording import NEEDS_UPDATE
@@ -825,4 +826,5 @@ def test_category_named_other_is_distinguished_from_unlisted_values():
         {"source": "ward", "texts": ["other"]},
         {"source": "ward", "texts": ["ICU", "other"], "is_other": True},
     ]
-    assert describe_source_columns(columns) == {"ward": "ICU, other or any unlisted value"}
+    descriptions = describe_source_columns(view_response(columns))
+    assert descriptions == {"ward": "ICU, other or any unlisted value"}
