@@ -39,7 +39,7 @@ from ..core.events import (
 from ..core.studies.coordinator import Studies
 from ..core.tasks.activity_kinds import decode_task
 from ..core.tasks.summary import check_size
-from ..home.audit_log import read_audit_log
+from ..home.audit_log import AuditReport, read_audit_log
 from ..home.database import StoreError
 from ..local_api.api_client import ControlError, Exit, check_task_supported
 from . import static
@@ -266,7 +266,7 @@ class Api:
             track_stream(), media_type="text/event-stream", headers={"Cache-Control": "no-store"}
         )
 
-    async def sent(self, request: Request) -> Mapping[str, Any]:
+    async def sent(self, request: Request) -> AuditReport:
         """Return the totals and the latest entries of the audit log of outgoing data."""
         params = parse_query(request, Newest)
         try:

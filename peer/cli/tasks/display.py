@@ -168,7 +168,7 @@ def _describe_model(task: Task) -> str:
         clauses = [f"{task.target}: {kind}, by {get_model_title(model)}"]
     else:
         clauses = [get_model_title(model)]
-    if (word := get_alpha_label(unwrap_response(task))) is not None:
+    if (word := get_alpha_label(task.model, task.target)) is not None:
         clauses.append(f"{word} {task.alpha:g}")
     settings = unwrap_response(task.settings) if task.settings else {}
     clauses += [f"{name} {_format_setting(value)}" for name, value in settings.items()]
@@ -201,7 +201,6 @@ def _format_inputs(task: Task) -> list[str]:
         vectors = f"vectors of {len(task.columns)} numbers"
         return [f"{NOUNS[embedding.medium]}s, as {vectors} from {embedding.encoder}"]
     ranges = get_secagg_ranges(task)  # These are listed separately.
-    columns = [unwrap_response(column) for column in task.columns]
     direct = [_format_column(c, has_bounds=not ranges) for c in task.columns if not c.source]
     value_type = "text" if any(c.is_category for c in task.columns) else "numbers"
     if direct:
@@ -214,7 +213,7 @@ def _format_inputs(task: Task) -> list[str]:
         *lines,
         *(
             f"{source}: {description}"
-            for source, description in describe_source_columns(columns).items()
+            for source, description in describe_source_columns(task.columns).items()
         ),
     ]
 

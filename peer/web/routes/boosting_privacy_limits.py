@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 from starlette.requests import Request
@@ -41,11 +40,12 @@ class TreeLimits(ResponseModel, frozen=True):
 
 
 def routes(daemon: Daemon) -> list[Route]:
-    async def get_limits(request: Request) -> Mapping[str, Any]:
+    async def get_limits(request: Request) -> TreeLimits:
         """Return this device's limits on boosted trees."""
-        return msgspec.structs.asdict(daemon.sources.load_tree_limits())
+        limits = daemon.sources.load_tree_limits()
+        return TreeLimits(limits.min_leaf, limits.max_bins, limits.max_depth)
 
-    async def set_limits(request: Request) -> Mapping[str, Any]:
+    async def set_limits(request: Request) -> TreeLimits:
         """Save this device's limits on boosted trees. They are checked whenever a task reads its
         rows.
         """

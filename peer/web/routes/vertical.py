@@ -436,7 +436,7 @@ class VerticalApi:
         async with self._retain(None):
             return await self._submit("leave", self._resolve(request), erase=body.erase)
 
-    async def predict(self, request: Request) -> Mapping[str, Any]:
+    async def predict(self, request: Request) -> JointPredictions:
         """Predict the rows of a local file with a vertical federated model. Rows that another party
         does not score use the local model.
         """
@@ -468,11 +468,11 @@ class VerticalApi:
                     Path(job.predictions).write_bytes, msgspec.json.encode(result, enc_hook=str)
                 )
             written = await self._daemon.read_file(job)
-            notes = [get_plain_text(note) for note in result["notes"][-MAX_NOTES:]]
-            summary = {"rows": written.rows, "joint_rows": result["joint_rows"], "notes": notes}
+            notes = [get_plain_text(note) for note in result.notes[-MAX_NOTES:]]
+            summary = {"rows": written.rows, "joint_rows": result.joint_rows, "notes": notes}
             return await send_file(Path(job.out), "text/csv", summary)
 
-    async def _predict(self, task: VerticalTask, body: PredictionRows) -> dict[str, Any]:
+    async def _predict(self, task: VerticalTask, body: PredictionRows) -> JointPredictions:
         if not task.report.get("batches"):
             raise ControlError(
                 f"The task {task.card.name} has no model.", "chinwag status", Exit.FAILED
@@ -494,14 +494,14 @@ class VerticalApi:
             _tabulate, task, outputs, result.arrays["is_joint"].tolist(), body.probabilities
         )
         joint_rows = int(result.arrays["is_joint"].sum())
-        return {
-            "columns": columns,
-            "rows": rows,
-            "joint_rows": joint_rows,
-            "classes": task.table.classes,
-            "notes": outcome.notes,
-            "next": outcome.next,
-        }
+        return JointPredictions(
+            columns=columns,
+            rows=rows,
+            joint_rows=joint_rows,
+            classes=list(task.table.classes),
+            notes=list(outcome.notes),
+            next=outcome.next,
+        )
 
     @asynccontextmanager
     async def _retain(self, table: TableSettings | None) -> AsyncIterator[TableSettings | None]:
@@ -614,8 +614,8 @@ def _translate_errors() -> Iterator[None]:
 
 def _tabulate(
     task: VerticalTask, outputs: list[list[float]], is_joint: list[float], with_probabilities: bool
-) -> tuple[list[str], list[list[object]]]:
-    values: list[list[object]]
+) -> tuple[list[str], list[list[str | float]]]:
+    values: list[list[str | float]]
     if classes := task.table.classes:
         columns = ["prediction", "probability"]
         values = [[classes[row.index(max(row))], round(max(row), 6)] for row in outputs]
