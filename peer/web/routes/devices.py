@@ -246,6 +246,7 @@ class DeviceEndpoints:
     async def peers(self, request: Request) -> Peers:
         """List the other devices in the network."""
         waiting = {guest.peer.hex() for guest in self._daemon.guests()}
+        membership = self._daemon.node.membership
         connections = ConnectionReporter(self._daemon.node.forwarding)
         missing_links = connections.list_missing_links()
         me = self._daemon.identity.peer.hex()
@@ -254,7 +255,15 @@ class DeviceEndpoints:
         }
         peers = []
         for peer in self._daemon.peers():
-            description = self._describe_peer(peer, connections, is_waiting=peer["id"] in waiting)
+            peer_id = PeerId(bytes.fromhex(peer["id"]))
+            certificate = membership.get_certificate(peer_id)
+            description = describe_peer(
+                peer,
+                connections.describe(peer_id),
+                certified_by=None if certificate is None else certificate.invited_by.hex(),
+                is_waiting=peer["id"] in waiting,
+                awaits_recovery=certificate is None and peer_id in membership.certificates,
+            )
             if (link := own_missing_links.get(description.id)) is not None:
                 # The last dial's error would suggest that the device is switched off.
                 description = replace(
@@ -262,38 +271,6 @@ class DeviceEndpoints:
                 )
             peers.append(description)
         return Peers(peers=peers, missing_links=missing_links)
-
-    def _describe_peer(
-        self, peer: Mapping[str, Any], connections: ConnectionReporter, *, is_waiting: bool
-    ) -> Peer:
-        """Describe another device, with troubleshooting advice if it is unreachable."""
-        peer_id = PeerId(bytes.fromhex(peer["id"]))
-        membership = self._daemon.node.membership
-        certificate = membership.get_certificate(peer_id)
-        awaits_recovery = certificate is None and peer_id in membership.certificates
-        advice = explain_unreachable(peer, awaits_recovery=awaits_recovery)
-        why, next, command = advice if advice is not None else (None, None, None)
-        return Peer(
-            id=peer["id"],
-            short=peer["short"],
-            name=peer["name"],
-            own_name=peer["own_name"],
-            addresses=peer["addresses"],
-            address_sources=peer["address_sources"],
-            connection=connections.describe(peer_id),
-            state=peer["state"],
-            last_heard=peer["last_heard"],
-            exchanges=peer["exchanges"],
-            tasks=peer["tasks"],
-            version=(peer["agent"] or "").partition("/")[2] or peer["version"],
-            platform=peer["platform"],
-            python=peer["python"],
-            is_waiting=is_waiting,
-            certified_by=certificate.invited_by.hex() if certificate is not None else None,
-            why=why,
-            next=next,
-            command=command,
-        )
 
     async def set_label(self, request: Request) -> PeerNamed:
         """Set or clear the local label of a device."""
@@ -457,6 +434,40 @@ async def _wait_for_member(has_changed: Callable[[], bool]) -> None:
         await asyncio.sleep(POLL_S)
     message = f"The device has not confirmed the change within {CHANGE_TIMEOUT_S:.0f} s."
     raise ControlError(message, "restart Chinwag on it, then try again", Exit.TIMEOUT)
+
+
+def describe_peer(
+    peer: Mapping[str, Any],
+    connection: PeerConnection,
+    *,
+    certified_by: str | None,
+    is_waiting: bool,
+    awaits_recovery: bool,
+) -> Peer:
+    """Describe another device, with troubleshooting advice if it is unreachable."""
+    advice = explain_unreachable(peer, awaits_recovery=awaits_recovery)
+    why, next, command = advice if advice is not None else (None, None, None)
+    return Peer(
+        id=peer["id"],
+        short=peer["short"],
+        name=peer["name"],
+        own_name=peer["own_name"],
+        addresses=peer["addresses"],
+        address_sources=peer["address_sources"],
+        connection=connection,
+        state=peer["state"],
+        last_heard=peer["last_heard"],
+        exchanges=peer["exchanges"],
+        tasks=peer["tasks"],
+        version=(peer["agent"] or "").partition("/")[2] or peer["version"],
+        platform=peer["platform"],
+        python=peer["python"],
+        is_waiting=is_waiting,
+        certified_by=certified_by,
+        why=why,
+        next=next,
+        command=command,
+    )
 
 
 def resolve_peer(daemon: Daemon, reference: str) -> PeerId:
