@@ -5,6 +5,7 @@ by name.
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -83,7 +84,7 @@ def concatenate_files(
         skipped = "".join(f" {note}" for note in _describe_skipped(listing, opened))
         raise DataError(
             f"There is no file with rows in the folder or pattern {source.location}.{skipped}",
-            "check the folder or pattern; give a folder of pictures or sounds to chinwag task new or accept",
+            _advise_on_folder(source, listing),
         )
     repetitions = find_repetitions(opened)
     copies = [repetition.copy.source for repetition in repetitions if repetition.is_complete]
@@ -139,6 +140,16 @@ def _check_compatible(tables: Sequence[Table]) -> None:
                 f"{pair} have different delimiters, so their number formats may differ too.",
                 SELECT_HINT,
             )
+
+
+def _advise_on_folder(source: Source, listing: FileListing) -> str:
+    """Return advice for a folder or pattern without tables, which may hold pictures or sounds."""
+    if not listing.others:
+        return "check the folder or pattern"
+    if not any(path.is_dir() for path in listing.others):
+        return "check the folder or pattern; pictures and sounds need one subfolder per class"
+    command = shlex.join(["chinwag", "task", "new", "NAME", "--data", str(source.path)])
+    return f"{command}   or task accept, if its subfolders are classes of pictures or sounds"
 
 
 def _describe_skipped(listing: FileListing, opened: Sequence[Table]) -> list[str]:

@@ -160,6 +160,14 @@ class LabelMapper:
                 f"{message} ({format_list(classes)}). The task treats {target} as class labels; to predict a number, create a new task.",
                 shlex.join(["chinwag", *self._regression_command()]),
             )
+        if find_embedding(self._task) is not None and accepts_classes(self._task):
+            # The owner does not know the table of vectors, and `status` shows only the sentence.
+            labels = format_list([quote_cell(label) for label in self._unknown])
+            accept = shlex.join(["chinwag", "task", "accept", self._task.name, "--propose"])
+            raise DataError(
+                f"The task has no class {labels} yet. To add classes, run `{accept}`.",
+                f"{self._suggest_mapping()}   if it is another name for a class of the task",
+            )
         if others:
             nor = f" Nor {'is' if len(others) == 1 else 'are'} {format_list([quote_cell(o) for o in others])}."
         else:
@@ -219,23 +227,19 @@ class LabelMapper:
             str(self._table.source),
         ]
 
-    def _suggest_fix(self) -> str:
-        """Return a suggested `chinwag data map` command that maps the file's unknown labels to the
-        task's classes.
-
-        If a label has no obvious class, advice on creating a new task is appended.
-        """
-        found = {label: self._find_synonym(label) for label in self._unknown}
+    def _suggest_mapping(self) -> str:
+        """Return a `chinwag data map` command for the unknown labels."""
         pairs = [
-            f"{label_key(self._task, label)}={class_name or 'CLASS'}"
-            for label, class_name in found.items()
+            f"{label_key(self._task, label)}={self._find_synonym(label) or 'CLASS'}"
+            for label in self._unknown
         ]
-        command = shlex.join(["chinwag", "data", "map", self._task.name, *pairs])
-        if all(found.values()):
+        return shlex.join(["chinwag", "data", "map", self._task.name, *pairs])
+
+    def _suggest_fix(self) -> str:
+        """Return the suggested mapping, and suggest a new task if a label has no obvious class."""
+        command = self._suggest_mapping()
+        if all(self._find_synonym(label) for label in self._unknown):
             return command
-        if find_embedding(self._task) is not None and accepts_classes(self._task):
-            accept = shlex.join(["chinwag", "task", "accept", self._task.name, "--propose"])
-            return f"{accept}   adds a new class; for another name of a known one: {command}"
         new = shlex.join(
             ["chinwag", "task", "new", "NAME", "--class", ",".join(self._task.target.classes)]
         )

@@ -1,5 +1,7 @@
 """A folder or pattern accounts for every file, as read, skipped or repeated."""
 
+import shlex
+
 import pytest
 
 from peer.learning.errors import DataError
@@ -23,6 +25,14 @@ def logs(tmp_path):
 def read(source):
     table = read_table(source)
     return sum(len(block.lines) for block in table.blocks()), "\n".join(table.notes)
+
+
+def test_folder_of_classes_is_refused_with_the_command_that_takes_it(tmp_path):
+    folder = tmp_path / "my photos"
+    (folder / "owl").mkdir(parents=True)
+    with pytest.raises(DataError) as caught:
+        read_table(folder)
+    assert shlex.split(caught.value.next)[1:6] == ["task", "new", "NAME", "--data", str(folder)]
 
 
 def test_every_entry_of_a_folder_is_named_or_counted(logs):

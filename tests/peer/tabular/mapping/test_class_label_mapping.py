@@ -9,6 +9,7 @@ import pytest
 from peer.cli.datasets.options import parse_mapping
 from peer.client.responses import view_response
 from peer.core.tasks.summary import describe
+from peer.learning.embeddings import Embedding
 from peer.learning.errors import DataError
 from peer.tabular.loader import read_rows
 
@@ -76,6 +77,15 @@ def test_possible_new_class_is_not_guessed(make_task, make_file, content):
     error = expect_error(task, make_file(f"temp,rpm,fault\n1,2,sound\n1,2,1\n1,2,{content}\n"))
     assert error.next.startswith(f"chinwag data map pumps fault:{content}=CLASS ")
     assert error.next.endswith("chinwag task new NAME --class sound,1")
+
+
+def test_new_class_of_vectors_is_reported_with_the_command_that_adds_it(make_task, make_file):
+    [column] = Embedding("image", "tests/numbers", "0123456789abcdef").name_columns(1)
+    task = make_task(columns=[column], classes=("owl", "wren"))
+    error = expect_error(task, make_file(f"{column},fault\n0.1,owl\n0.2,auk\n"))
+    assert "'auk'" in error.sentence
+    assert "chinwag task accept pumps --propose" in error.sentence
+    assert "rows.csv" not in error.sentence
 
 
 def test_mapping_overrides_label_text(make_task, make_file):
