@@ -25,10 +25,9 @@ class Encode(msgspec.Struct, frozen=True, tag=True):
 
 
 class Identify(msgspec.Struct, frozen=True, tag=True):
-    """Name the examples from which a feed's vectors were made."""
+    """Name the examples from which some vectors in a feed's `table` were made."""
 
-    folder: str
-    settings: MediaSettings
+    table: str
     vectors: list[list[int]]
 
 

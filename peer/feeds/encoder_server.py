@@ -19,7 +19,7 @@ from ..media.encoder_files import require_media_extra
 from ..media.examples import Example
 from ..media.limits import UnreadableError
 from .encoder_requests import Answer, Encode, FoundExample, Identify, Render, Request, Update
-from .media_sources import require_encoder
+from .media_sources import find_media_settings, require_encoder
 from .media_table import MediaTable, OutOfTimeError
 from .storage import Feed
 
@@ -46,9 +46,7 @@ class EncoderServer:
                 case Encode():
                     return self._encode(request)
                 case Identify():
-                    table = MediaTable(Feed(Path(request.folder)), request.settings)
-                    examples = table.find_examples(request.vectors)
-                    return Answer(examples=[_describe_example(each) for each in examples])
+                    return self._identify(request)
                 case Render():
                     return Answer(content=_render(request))
                 case _:
@@ -72,6 +70,14 @@ class EncoderServer:
         if result.vector is None:
             raise DataError(f"{request.name} {result.problem}.")
         return Answer(vector=result.vector.tolist())
+
+    def _identify(self, request: Identify) -> Answer:
+        settings = find_media_settings(self._home, request.table)
+        if settings is None:
+            return Answer()
+        table = MediaTable(Feed(Path(request.table).parent), settings)
+        examples = table.find_examples(request.vectors)
+        return Answer(examples=[_describe_example(each) for each in examples])
 
     def _load(self, embedding: Embedding) -> Encoder:
         if self._encoder is None or self._digest != embedding.digest:

@@ -18,8 +18,13 @@ from ..text.formatting import format_list, plural
 if TYPE_CHECKING:
     from ..tabular.io.table import Table
 
+RAW_SUFFIXES: Final = "dng cr2 cr3 nef arw raf orf rw2"
+"""The suffixes of a camera's raw files. Pillow would read only the thumbnail in such a file, which
+is a near copy of the JPEG file beside it.
+"""
+
 SUFFIXES: Final[dict[Medium, str]] = {
-    "image": "jpg jpeg jpe jfif png webp heic heif hif avif bmp gif tif tiff dng cr2 cr3 nef arw",
+    "image": f"jpg jpeg jpe jfif png webp heic heif hif avif bmp gif tif tiff {RAW_SUFFIXES}",
     "sound": "wav wave flac ogg oga opus mp3 aif aiff caf m4a aac wma amr",
     "text": "txt md",
 }
@@ -112,6 +117,8 @@ def detect_medium(folder: Path) -> Medium | None:
 
     Text files count only if there is nothing else, because they often annotate pictures and clips.
     """
+    if not folder.is_dir():
+        return None
     counts = Counter(get_medium(path) for path in walk_files(folder) if path.parent != folder)
     if len(counts) > 1:
         del counts["text"]
@@ -129,6 +136,8 @@ def list_folder(folder: Path, medium: Medium) -> Listing:
             continue
         if get_medium(path) != medium:
             listing.skipped.append(Skipped(name, f"is not a {NOUNS[medium]}"))
+        elif path.suffix[1:].lower() in RAW_SUFFIXES.split():
+            listing.skipped.append(Skipped(name, "is a camera's raw file"))
         elif not is_labelled:
             listing.skipped.append(Skipped(name, "is not in the subfolder of a class"))
         else:
@@ -210,7 +219,7 @@ def format_path(path: Path) -> str:
     return os.fsencode(path.as_posix()).decode(errors="backslashreplace")
 
 
-def describe_skipped(skipped: Sequence[Skipped], limit: int | None = 20) -> list[str]:
+def describe_skipped(skipped: Sequence[Skipped], limit: int | None = None) -> list[str]:
     """Return lines that count the skipped examples and name the first `limit`, or all."""
     if not skipped:
         return []

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+from msgspec.structs import replace
 
 from ...feeds.media_sources import (
     choose_media_feed,
@@ -173,15 +174,14 @@ def encode_dataset(out: CommandOutput, settings: MediaSettings) -> EncodedDatase
     feed = choose_media_feed(out.home, settings)
     with _report_write_errors(feed):
         feed.create_folder()
-    update = _update_table(out, feed, settings, Path(settings.encoder_folder))
-    return EncodedDataset(feed, settings, update)
+    return EncodedDataset(feed, settings, update_table(out, feed, settings))
 
 
 def refresh_media(out: CommandOutput, name: str, feed: Feed, settings: MediaSettings) -> None:
     """Update a media dataset now, try its unreadable files again, and name all that are skipped."""
     folder = require_encoder(out.home, settings.embedding)
     MediaTable(feed, settings).forget_failures()
-    update = _update_table(out, feed, settings, folder, max_named=None)
+    update = update_table(out, feed, replace(settings, encoder_folder=str(folder)), max_named=None)
     feed.save_state(update.state)
     out.print_result(
         {
@@ -192,14 +192,12 @@ def refresh_media(out: CommandOutput, name: str, feed: Feed, settings: MediaSett
     )
 
 
-def _update_table(
-    out: CommandOutput,
-    feed: Feed,
-    settings: MediaSettings,
-    folder: Path,
-    max_named: int | None = 20,
+def update_table(
+    out: CommandOutput, feed: Feed, settings: MediaSettings, max_named: int | None = 20
 ) -> MediaUpdate:
+    """Encode a feed's new examples, and name up to `max_named` of those that are skipped."""
     embedding = settings.embedding
+    folder = Path(settings.encoder_folder)
     with show_progress(out, embedding.medium) as on_progress:
         table = MediaTable(feed, settings)
         update = table.update(lambda: load_with_spinner(out, folder, embedding), on_progress)

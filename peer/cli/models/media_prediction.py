@@ -15,7 +15,6 @@ from numpy.typing import NDArray
 
 from ...client.models import ExportedModel, StoredModel
 from ...feeds.media_sources import find_media_settings
-from ...feeds.media_table import MediaTable
 from ...feeds.storage import Feed, MediaSettings
 from ...learning.embeddings import NOUNS, VECTOR_UNITS, Embedding
 from ...learning.errors import DataError
@@ -32,7 +31,7 @@ from ...tabular.io.output_format import OutputFormat, choose_output_format, make
 from ...tabular.io.table import read_table
 from ...terminal.output import CommandOutput
 from ...worker.file_prediction import format_predictions
-from ..datasets.media import load_with_spinner, obtain_task_encoder, show_progress
+from ..datasets.media import load_with_spinner, obtain_task_encoder, show_progress, update_table
 from .input_source import open_source
 from .input_stream import write_rows
 
@@ -76,7 +75,7 @@ class MediaModel:
         X = np.array(list(vectors.values())) / VECTOR_UNITS
         added, cells = format_predictions(self.loaded.model, X, inputs.style, with_probabilities)
         predictions = dict(zip(vectors, cells, strict=True))
-        for line in describe_skipped(skipped, None):
+        for line in describe_skipped(skipped):
             self.out.note(line)
         header = [*inputs.header, *(make_unique_name(name, inputs.header) for name in added)]
         rows = (
@@ -94,22 +93,16 @@ class MediaModel:
         if text_column is None:
             self._reject_table_options()
         with open_source(file, self.sheet) as source, TemporaryDirectory(prefix="chinwag-") as root:
-            folder = self._obtain_encoder()
             settings = MediaSettings(
                 source=source,
                 target=self.loaded.mapping.get(target, target),
                 embedding=self.embedding,
-                encoder_folder=str(folder),
+                encoder_folder=str(self._obtain_encoder()),
                 text_column=text_column,
             )
             feed = Feed(Path(root) / "media-examples")
             feed.folder.mkdir()
-            with show_progress(self.out, self.embedding.medium) as on_progress:
-                update = MediaTable(feed, settings).update(
-                    lambda: load_with_spinner(self.out, folder, self.embedding), on_progress
-                )
-            for line in describe_skipped(update.skipped):
-                self.out.note(line)
+            update_table(self.out, feed, settings)
             yield str(feed.table)
 
     def _is_table(self, files: Sequence[str]) -> bool:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
+from msgspec import Struct
 from msgspec.structs import replace
 
 from protocol.model_registry import KINDS
@@ -59,6 +60,28 @@ class MediaChoice:
             control.post("/reload")
 
 
+class _Examples(Struct, frozen=True):
+    """A folder with one subfolder per class, or a table with texts in `text_column`."""
+
+    source: str
+    medium: Medium
+    text_column: str | None
+    target: str
+
+    def check(self) -> None:
+        """Raise an error for an unusable source, before anything is downloaded or stored."""
+        if self.text_column is not None:
+            list_texts(self.source, self.text_column, self.target)
+        elif Path(self.source).is_file():
+            raise ControlError(
+                f"The task learns from {NOUNS[self.medium]}s, and {self.source} is not a folder.",
+                "give --data a folder with one subfolder per class",
+                Exit.SCHEMA,
+            )
+        else:
+            list_folder(Path(self.source), self.medium)
+
+
 def prepare_new_task(out: CommandOutput, source: str, chosen: dict[str, Any]) -> MediaChoice:
     """Encode the examples of a new task. The options for an ordinary table stay as they are."""
     chosen, source = _expand_dataset(out, source, chosen)
@@ -66,20 +89,13 @@ def prepare_new_task(out: CommandOutput, source: str, chosen: dict[str, Any]) ->
     if medium is None:
         return MediaChoice(chosen)
     _reject_table_options(chosen, medium)
-    text_column = chosen["text"]
     target = _choose_target(out, chosen)
-    _check_source(source, medium, text_column, target)
+    examples = _Examples(source, medium, chosen["text"], target)
+    examples.check()
     folder, name = choose_encoder(out, chosen["encoder"], medium, is_sure=chosen["is_sure"])
-    embedding = Embedding(medium, name, compute_digest(folder, medium), text_column)
+    embedding = Embedding(medium, name, compute_digest(folder, medium), examples.text_column)
     _check_names(embedding)
-    settings = MediaSettings(
-        source=source,
-        target=target,
-        embedding=embedding,
-        encoder_folder=str(folder),
-        text_column=text_column,
-    )
-    choice = _encode(out, settings, chosen)
+    choice = _encode(out, examples, embedding, folder, chosen)
     training = choice.datasets[0]
     kinds = dict.fromkeys(read_table(training.feed.table).names[:-1], "number")
     model = chosen["model"] or _choose_model(training, dict(chosen["kinds"]).get(target))
@@ -106,29 +122,24 @@ def prepare_acceptance(
             out.settings.extend_command("--data", "FILE" if embedding.text_column else "FOLDER"),
             Exit.SCHEMA,
         )
-    source = resolve_storable_source(source)
     mapping = dict(entry.partition("=")[::2] for entry in chosen["texts"])
     text_column = chosen.get("text") or mapping.get(embedding.text_column)
-    target = mapping.get(card["target"], card["target"])
+    target = card["target"]
+    source = resolve_storable_source(source)
     known = find_media_settings(out.home, source)
     if known is not None:
         source = known.source
         text_column = text_column or known.text_column
-        target = mapping.get(card["target"], known.target)
+        target = known.target
+    target = mapping.get(card["target"], target)
     if text_column is not None and medium != "text":
         raise click.UsageError(f"--text does not apply to a task with {NOUNS[medium]}s.")
-    if medium == "text" and text_column is None and not _has_class_folders(source):
+    if medium == "text" and text_column is None and detect_medium(Path(source)) is None:
         text_column = embedding.text_column or "text"
-    _check_source(source, medium, text_column, target)
+    examples = _Examples(source, medium, text_column, target)
+    examples.check()
     folder = obtain_task_encoder(out, embedding, chosen.get("encoder"), is_sure=chosen["is_sure"])
-    settings = MediaSettings(
-        source=source,
-        target=target,
-        embedding=embedding,
-        encoder_folder=str(folder),
-        text_column=text_column,
-    )
-    choice = _encode(out, settings, chosen)
+    choice = _encode(out, examples, embedding, folder, chosen)
     entries = [
         entry for entry in chosen["texts"] if not entry.startswith(f"{embedding.text_column}=")
     ]
@@ -150,18 +161,31 @@ def _are_codes(labels: Iterable[str]) -> bool:
     return any(parse_float(label) is not None or label.lower() in YES | NO for label in labels)
 
 
-def _encode(out: CommandOutput, settings: MediaSettings, chosen: dict[str, Any]) -> MediaChoice:
+def _encode(
+    out: CommandOutput,
+    examples: _Examples,
+    embedding: Embedding,
+    encoder_folder: Path,
+    chosen: dict[str, Any],
+) -> MediaChoice:
     """Encode the training examples and those of --test, and point the options at their tables."""
     test_source = chosen["test"] and resolve_storable_source(chosen["test"])
     if test_source:
-        _check_source(test_source, settings.embedding.medium, settings.text_column, settings.target)
-    datasets = [encode_dataset(out, settings)]
-    options = chosen | {"source": str(datasets[0].feed.table), "sheet": None}
-    if test_source:
-        test = replace(settings, source=test_source, training_feed=datasets[0].feed.folder.name)
-        datasets.append(encode_dataset(out, test))
-        options["test"] = str(datasets[1].feed.table)
-    return MediaChoice(options, datasets)
+        replace(examples, source=test_source).check()
+    settings = MediaSettings(
+        source=examples.source,
+        target=examples.target,
+        embedding=embedding,
+        encoder_folder=str(encoder_folder),
+        text_column=examples.text_column,
+    )
+    training = encode_dataset(out, settings)
+    options = chosen | {"source": str(training.feed.table), "sheet": None}
+    if not test_source:
+        return MediaChoice(options, [training])
+    settings = replace(settings, source=test_source, training_feed=training.feed.folder.name)
+    test = encode_dataset(out, settings)
+    return MediaChoice(options | {"test": str(test.feed.table)}, [training, test])
 
 
 def _expand_dataset(
@@ -182,7 +206,7 @@ def _find_medium(out: CommandOutput, source: str, chosen: Mapping[str, Any]) -> 
     """Return the medium of a new task's examples, or None if it learns from an ordinary table."""
     if chosen["text"] is not None:
         return "text"
-    medium = detect_medium(Path(source)) if Path(source).is_dir() else None
+    medium = detect_medium(Path(source))
     if chosen["encoder"] is None:
         return None if medium is None or _is_table_meant(out, source, chosen) else medium
     if medium is None:
@@ -207,24 +231,6 @@ def _is_table_meant(out: CommandOutput, source: str, chosen: Mapping[str, Any]) 
         return True
     targets = chosen["target"] or [load_config(Home(out.home)).rows.target or ""]
     return targets[0].casefold() in map(str.casefold, names)
-
-
-def _has_class_folders(source: str) -> bool:
-    return Path(source).is_dir() and detect_medium(Path(source)) is not None
-
-
-def _check_source(source: str, medium: Medium, text_column: str | None, target: str) -> None:
-    """Raise an error for an unusable source, before anything is downloaded or stored."""
-    if text_column is not None:
-        list_texts(source, text_column, target)
-    elif Path(source).is_file():
-        raise ControlError(
-            f"The task learns from {NOUNS[medium]}s, and {source} is not a folder.",
-            "give --data a folder with one subfolder per class",
-            Exit.SCHEMA,
-        )
-    else:
-        list_folder(Path(source), medium)
 
 
 def _check_names(embedding: Embedding) -> None:

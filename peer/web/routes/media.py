@@ -28,7 +28,6 @@ from .predict import Answers, run_model_job
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
     from ...feeds.encoder_process import EncoderProcess
-    from ...feeds.encoder_requests import FoundExample
 
 PREVIEW_TYPES: Final = {"image": "image/jpeg", "sound": "audio/wav"}
 
@@ -84,13 +83,18 @@ def routes(daemon: Daemon) -> list[Route]:
 
     async def review(request: Request) -> Mapping[str, Any]:
         """List the served model's mistakes on this device, and the classes learned from others."""
+        from ...feeds.encoder_requests import Identify
+
         task, card = resolve_task(daemon, request)
         embedding = _require_embedding(card)
         _, reviewed = await run_model_job(daemon, request, ReviewModel())
         result = reviewed.review
         table = daemon.tables.resolve(task, card["name"])
         vectors = [mistake.vector for mistake in result.mistakes]
-        examples = await find_examples(table.test or table.source, vectors)
+        examples = []
+        if vectors:
+            question = Identify(table.test or table.source or "", vectors)
+            examples = (await get_process().ask(question)).examples
         paths = {}
         mistakes = []
         for mistake, example in zip(result.mistakes, examples, strict=False):
@@ -111,18 +115,6 @@ def routes(daemon: Daemon) -> list[Route]:
             mistakes,
         )
         return dict(msgspec.to_builtins(answer))
-
-    async def find_examples(
-        source: str | None, vectors: list[list[int]]
-    ) -> list[FoundExample | None]:
-        from ...feeds.encoder_requests import Identify
-        from ...feeds.storage import MediaSettings, find_feed
-
-        feed = find_feed(daemon.home.path, source or "")
-        settings = None if feed is None else feed.load_settings()
-        if feed is None or not isinstance(settings, MediaSettings) or not vectors:
-            return []
-        return (await get_process().ask(Identify(str(feed.folder), settings, vectors))).examples
 
     async def get_preview(request: Request) -> Response:
         """Return a JPEG thumbnail or a WAV excerpt of a listed mistake."""

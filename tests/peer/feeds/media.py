@@ -2,7 +2,6 @@
 
 from contextlib import contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 from unittest.mock import patch
 
 import numpy as np
@@ -63,7 +62,7 @@ def serve_in_process(encoder):
     """Have daemons answer their encoder requests with `encoder`, without a child process."""
 
     async def exchange(process, request):
-        return EncoderServer(Path()).answer(request)
+        return EncoderServer(process._home).answer(request)
 
     with (
         patch.object(EncoderProcess, "_exchange", exchange),

@@ -92,13 +92,15 @@ def test_unusable_files_are_named_and_sidecars_ignored(tmp_path, photos, monkeyp
     write_files(photos, dict.fromkeys(ignored, "9 9 9"))
     unusable = {"owl/bad.jpg": "?", "owl/empty.png": "", "owl/huge.png": "1" * 101}
     write_files(photos, unusable | {"owl/call.wav": "8 8 8", "loose.jpg": "7 7 7"})
+    write_files(photos, {"owl/a.NEF": "1 2 4"})
     if os.name == "posix":
         (photos / "owl/loop").symlink_to(photos)
     _, _, table = create_table(tmp_path, photos)
     for n_encoded in (4, 0):
         update = table.update(NumberEncoder)
         assert (update.state.rows, update.n_encoded) == (3, n_encoded)
-        assert {each.name for each in update.skipped} == {*unusable, "owl/call.wav", "loose.jpg"}
+        skipped = {each.name for each in update.skipped}
+        assert skipped == {*unusable, "owl/call.wav", "loose.jpg", "owl/a.NEF"}
     assert detect_medium(photos) == "image"
 
 
