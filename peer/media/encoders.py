@@ -168,7 +168,13 @@ class SoundEncoder(Encoder):
 
     def _compute_features(self, batch: list[list[NDArray[np.float32]]]) -> torch.Tensor:
         [excerpts] = batch
-        features = [self._pool_layers(self._compute_states(excerpt)) for excerpt in excerpts]
+        # oneDNN caches a convolution for each length of input, which took 0.6 MiB per clip.
+        was_enabled = torch.backends.mkldnn.enabled
+        torch.backends.mkldnn.enabled = False
+        try:
+            features = [self._pool_layers(self._compute_states(excerpt)) for excerpt in excerpts]
+        finally:
+            torch.backends.mkldnn.enabled = was_enabled
         return torch.cat(features).mean(dim=0, keepdim=True)
 
     def _pool_layers(self, states: Sequence[torch.Tensor]) -> torch.Tensor:
