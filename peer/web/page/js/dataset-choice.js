@@ -10,6 +10,11 @@ import { refresh, state } from "./state.js";
 
 const PLAIN = { class: "button plain" };
 
+const findFeed = (dataset) => state.status?.feeds?.find((feed) => feed.dataset === dataset.name);
+
+/** Return false for the vectors of pictures, sounds or text, whose columns mean nothing on their own. */
+const canBeShown = (dataset) => dataset.is_default || findFeed(dataset)?.kind !== "media";
+
 /** Return the dataset that has most of the named columns. The default dataset wins a tie. */
 export function findBestDataset(columns) {
 	const hasColumn = (dataset, name) => dataset.columns.some((local) => local.toLowerCase() === name.toLowerCase());
@@ -48,7 +53,7 @@ export function renderDefaultDatasetChoice() {
 			errorBox.textContent = error.message;
 		}
 	};
-	const options = state.datasets.map((dataset) => [dataset.id, dataset.name]);
+	const options = state.datasets.filter(canBeShown).map((dataset) => [dataset.id, dataset.name]);
 	const select = createSelect("dataset", options, getDefaultDataset()?.id, onchange);
 	return h("div", {}, renderField("Dataset", select), errorBox);
 }
@@ -66,7 +71,7 @@ export function renderDatasetChoice(id, current, onChange, datasets = state.data
 
 /** Render where the feed of a dataset reads from, when it last did so, and its problem if it has one. */
 function renderFeed(dataset) {
-	const feed = state.status?.feeds?.find((each) => each.dataset === dataset.name);
+	const feed = findFeed(dataset);
 	if (!feed) return null;
 	const formatMoment = (at) => new Date(at * 1000).toLocaleString([], { dateStyle: "medium", timeStyle: "short" });
 	const age = feed.updated_at == null ? "No reading has arrived yet." : `Last updated ${formatMoment(feed.updated_at)}.`;
@@ -83,7 +88,7 @@ function renderDataset(dataset) {
 		"li",
 		{},
 		h("div", {}, h("h3", {}, dataset.name), h("p", { class: "soft" }, description.filter(Boolean).join(" ")), renderFeed(dataset)),
-		h("div", { class: "acts" }, !dataset.is_default && button("Show", "select"), !uses.length && button("Remove", "remove")),
+		h("div", { class: "acts" }, !dataset.is_default && canBeShown(dataset) && button("Show", "select"), !uses.length && button("Remove", "remove")),
 	);
 }
 

@@ -22,7 +22,7 @@ export default function newTaskView(kind) {
 	const title = h("h1", {}, "New task");
 	if (!state.data) {
 		const link = h("a", { class: "button", href: "#/data" }, "Choose a file");
-		return { page: h("div", { class: "narrow" }, title, h("p", {}, "A task learns from a table, and this device has none yet."), link) };
+		return { page: h("div", { class: "narrow" }, title, h("p", {}, "This device has no table yet. My data also gives the commands for pictures, sounds and text."), link) };
 	}
 	const definitions = getDefinitions(state.data);
 	const derived = definitions.getProfile();
