@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+from pathlib import Path
 from typing import Final
 
 import click
@@ -26,3 +28,16 @@ def reject_media_options(task: str, text: str | None, encoder: str | None) -> No
             raise click.UsageError(
                 f"{option} does not apply to {task}, which does not learn from pictures, sounds or text."
             )
+
+
+def describe_unread_media(source: str) -> list[str]:
+    """Return a note if `source` was read as a table, but is a folder of pictures or sounds.
+
+    Such a folder often has a table beside its subfolders, such as metadata.csv.
+    """
+    from ...media.examples import detect_medium
+
+    if detect_medium(Path(source)) not in ("image", "sound"):
+        return []
+    command = shlex.join(["chinwag", "task", "new", "NAME", "--data", source])
+    return [f"Only the folder's tables are read. To learn from its subfolders, run: {command}"]

@@ -17,6 +17,7 @@ from ...client.sources import resolve_storable_source
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import format_list, plural
 from ..datasets.commands import format_profile
+from ..datasets.media_options import describe_unread_media
 from ..datasets.options import extend_map_suggestion, select_sheet, sheet_option
 from ..datasets.profile_cache import cache_profile, load_profile
 from ..root_command import Command
@@ -134,6 +135,7 @@ def initialize(
         assert config.rows.source is not None
         cache_profile(home.path, profile)
         notes = _register_default_dataset(home, config.rows.source)
+        notes += describe_unread_media(config.rows.source)
     lines = [
         f"{out.strong(config.peer.name)} {format_short_id(identity.peer)} is {'now' if is_new else 'already'} a peer; its "
         f"home is {home.path}"

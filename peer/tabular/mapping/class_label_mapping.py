@@ -165,7 +165,8 @@ class LabelMapper:
             labels = format_list([quote_cell(label) for label in self._unknown])
             accept = shlex.join(["chinwag", "task", "accept", self._task.name, "--propose"])
             raise DataError(
-                f"The task has no class {labels} yet. To add classes, run `{accept}`.",
+                f"The task has no class {labels}. To add the classes of your training examples, "
+                f"run `{accept}`.",
                 f"{self._suggest_mapping()}   if it is another name for a class of the task",
             )
         if others:
