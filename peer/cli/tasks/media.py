@@ -6,17 +6,17 @@ The command then goes on as for any table.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 import click
-from msgspec import Struct
-from msgspec.structs import replace
+import msgspec
 
 from protocol.model_registry import KINDS
 
+from ...client import routes
 from ...client.sources import resolve_storable_source
 from ...feeds.media_sources import find_media_settings
 from ...feeds.storage import MediaSettings
@@ -34,22 +34,28 @@ from ...terminal.output import CommandOutput
 from ...text.cell_text import parse_float
 from ..datasets.media import EncodedDataset, choose_encoder, encode_dataset, obtain_task_encoder
 from .evaluation_options import get_evaluation_fields
+from .option_records import AcceptOptions, JoinOptions, NewOptions
+
+if TYPE_CHECKING:
+    from ...web.responses import Task
+
+Options = TypeVar("Options", bound=JoinOptions)
 
 FOLDER_TARGET: Final = "class"
 """The name of the target whose labels are the names of subfolders."""
 
 TABLE_OPTIONS: Final = (
     "drop", "define", "where", "keep", "units", "ranges", "parts", "has_gaps", "forecast",
-    "optional_columns",
+    "optional_columns", "texts",
 )  # fmt: skip
 """The parameters of `task new` that refer to columns which a table of vectors does not have."""
 
 
 @dataclass(frozen=True, slots=True)
-class MediaChoice:
+class MediaChoice(Generic[Options]):
     """The options of a command after its examples were encoded, and the resulting datasets."""
 
-    options: dict[str, Any]
+    options: Options
     datasets: Sequence[EncodedDataset] = ()
 
     def register(self, out: CommandOutput, control: Control) -> None:
@@ -57,10 +63,11 @@ class MediaChoice:
         for dataset in self.datasets:
             dataset.register(out.home)
         if self.datasets:
-            control.post("/reload")
+            routes.RELOAD.call(control)
 
 
-class _Examples(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class _Examples:
     """A folder with one subfolder per class, or a table with texts in `text_column`."""
 
     source: str
@@ -82,7 +89,9 @@ class _Examples(Struct, frozen=True):
             list_folder(Path(self.source), self.medium)
 
 
-def prepare_new_task(out: CommandOutput, source: str, chosen: dict[str, Any]) -> MediaChoice:
+def prepare_new_task(
+    out: CommandOutput, source: str, chosen: NewOptions
+) -> MediaChoice[NewOptions]:
     """Encode the examples of a new task. The options for an ordinary table stay as they are."""
     chosen, source = _expand_dataset(out, source, chosen)
     medium = _find_medium(out, source, chosen)
@@ -90,66 +99,67 @@ def prepare_new_task(out: CommandOutput, source: str, chosen: dict[str, Any]) ->
         return MediaChoice(chosen)
     _reject_table_options(chosen, medium)
     target = _choose_target(out, chosen)
-    examples = _Examples(source, medium, chosen["text"], target)
+    examples = _Examples(source, medium, chosen.text, target)
     examples.check()
-    folder, name = choose_encoder(out, chosen["encoder"], medium, is_sure=chosen["is_sure"])
+    folder, name = choose_encoder(out, chosen.encoder, medium, is_sure=chosen.is_sure)
     embedding = Embedding(medium, name, compute_digest(folder, medium), examples.text_column)
     _check_names(embedding)
     choice = _encode(out, examples, embedding, folder, chosen)
     training = choice.datasets[0]
     kinds = dict.fromkeys(read_table(training.feed.table).names[:-1], "number")
-    model = chosen["model"] or _choose_model(training, dict(chosen["kinds"]).get(target))
+    model = chosen.model or _choose_model(training, dict(chosen.kinds).get(target))
     if KINDS[model].does == "classifies":
         kinds[target] = CATEGORY
-    alpha = chosen["alpha"]
+    alpha = chosen.alpha
     if alpha is None and model in ("ridge", "ridge-classifier"):
         alpha = 0.0  # The penalty is then chosen from the data.
-    options = {"target": (target,), "kinds": tuple(kinds.items()), "model": model, "alpha": alpha}
-    return MediaChoice(choice.options | options, choice.datasets)
+    options = replace(
+        choice.options, target=(target,), kinds=tuple(kinds.items()), model=model, alpha=alpha
+    )
+    return MediaChoice(options, choice.datasets)
 
 
 def prepare_acceptance(
-    out: CommandOutput, card: Mapping[str, Any], source: str | None, chosen: dict[str, Any]
-) -> MediaChoice:
+    out: CommandOutput, card: Task, source: str | None, chosen: AcceptOptions
+) -> MediaChoice[AcceptOptions]:
     """Encode this device's examples for a task whose columns are an embedding."""
-    embedding = parse_embedding([column["name"] for column in card["columns"]])
+    embedding = parse_embedding([column.name for column in card.columns])
     assert embedding is not None
     medium = embedding.medium
     _reject_row_options(medium)
     if source is None:
         raise ControlError(
-            f"This device has no {NOUNS[medium]}s for the task {card['name']!r} yet.",
+            f"This device has no {NOUNS[medium]}s for the task {card.name!r} yet.",
             out.settings.extend_command("--data", "FILE" if embedding.text_column else "FOLDER"),
             Exit.SCHEMA,
         )
-    mapping = dict(entry.partition("=")[::2] for entry in chosen["texts"])
-    text_column = chosen.get("text") or mapping.get(embedding.text_column)
-    target = card["target"]
+    mapping = dict(entry.partition("=")[::2] for entry in chosen.texts)
+    text_column = chosen.text or mapping.get(embedding.text_column or "")
+    target = card.target
     source = resolve_storable_source(source)
     known = find_media_settings(out.home, source)
     if known is not None:
         source = known.source
         text_column = text_column or known.text_column
         target = known.target
-    target = mapping.get(card["target"], target)
+    target = mapping.get(card.target, target)
     if text_column is not None and medium != "text":
         raise click.UsageError(f"--text does not apply to a task with {NOUNS[medium]}s.")
     if medium == "text" and text_column is None and detect_medium(Path(source)) is None:
         text_column = embedding.text_column or "text"
     examples = _Examples(source, medium, text_column, target)
     examples.check()
-    folder = obtain_task_encoder(out, embedding, chosen.get("encoder"), is_sure=chosen["is_sure"])
+    folder = obtain_task_encoder(out, embedding, chosen.encoder, is_sure=chosen.is_sure)
     choice = _encode(out, examples, embedding, folder, chosen)
-    entries = [
-        entry for entry in chosen["texts"] if not entry.startswith(f"{embedding.text_column}=")
-    ]
-    if target != card["target"] and card["target"] not in mapping:
-        entries.append(f"{card['target']}={target}")
-    propose = chosen["propose"]
-    labels = [*card["classes"], *choice.datasets[0].update.classes]
-    if propose is None and card["accepts_proposals"] and not (text_column and _are_codes(labels)):
+    entries = [entry for entry in chosen.texts if not entry.startswith(f"{embedding.text_column}=")]
+    if target != card.target and card.target not in mapping:
+        entries.append(f"{card.target}={target}")
+    propose = chosen.propose
+    labels = [*card.classes, *choice.datasets[0].update.classes]
+    if propose is None and card.accepts_proposals and not (text_column and _are_codes(labels)):
         propose = True
-    return MediaChoice(choice.options | {"texts": entries, "propose": propose}, choice.datasets)
+    options = replace(choice.options, texts=tuple(entries), propose=propose)
+    return MediaChoice(options, choice.datasets)
 
 
 def _are_codes(labels: Iterable[str]) -> bool:
@@ -166,10 +176,10 @@ def _encode(
     examples: _Examples,
     embedding: Embedding,
     encoder_folder: Path,
-    chosen: dict[str, Any],
-) -> MediaChoice:
+    chosen: Options,
+) -> MediaChoice[Options]:
     """Encode the training examples and those of --test, and point the options at their tables."""
-    test_source = chosen["test"] and resolve_storable_source(chosen["test"])
+    test_source = chosen.test and resolve_storable_source(chosen.test)
     if test_source:
         replace(examples, source=test_source).check()
     settings = MediaSettings(
@@ -180,17 +190,17 @@ def _encode(
         text_column=examples.text_column,
     )
     training = encode_dataset(out, settings)
-    options = chosen | {"source": str(training.feed.table), "sheet": None}
+    options = replace(chosen, source=str(training.feed.table), sheet=None)
     if not test_source:
         return MediaChoice(options, [training])
-    settings = replace(settings, source=test_source, training_feed=training.feed.folder.name)
+    settings = msgspec.structs.replace(
+        settings, source=test_source, training_feed=training.feed.folder.name
+    )
     test = encode_dataset(out, settings)
-    return MediaChoice(options | {"test": str(test.feed.table)}, [training, test])
+    return MediaChoice(replace(options, test=str(test.feed.table)), [training, test])
 
 
-def _expand_dataset(
-    out: CommandOutput, source: str, chosen: dict[str, Any]
-) -> tuple[dict[str, Any], str]:
+def _expand_dataset(out: CommandOutput, source: str, chosen: NewOptions) -> tuple[NewOptions, str]:
     """Return the options and the original source, if --data names a dataset of vectors."""
     known = find_media_settings(out.home, source)
     if known is None:
@@ -198,16 +208,21 @@ def _expand_dataset(
     encoder = known.embedding.encoder
     if encoder.startswith("./"):
         encoder = known.encoder_folder
-    defaults = {"text": known.text_column, "encoder": encoder, "target": (known.target,)}
-    return chosen | {key: chosen[key] or value for key, value in defaults.items()}, known.source
+    expanded = replace(
+        chosen,
+        text=chosen.text or known.text_column,
+        encoder=chosen.encoder or encoder,
+        target=chosen.target or (known.target,),
+    )
+    return expanded, known.source
 
 
-def _find_medium(out: CommandOutput, source: str, chosen: Mapping[str, Any]) -> Medium | None:
+def _find_medium(out: CommandOutput, source: str, chosen: NewOptions) -> Medium | None:
     """Return the medium of a new task's examples, or None if it learns from an ordinary table."""
-    if chosen["text"] is not None:
+    if chosen.text is not None:
         return "text"
     medium = detect_medium(Path(source))
-    if chosen["encoder"] is None:
+    if chosen.encoder is None:
         return None if medium is None or _is_table_meant(out, source, chosen) else medium
     if medium is None:
         raise click.UsageError(
@@ -216,7 +231,7 @@ def _find_medium(out: CommandOutput, source: str, chosen: Mapping[str, Any]) -> 
     return medium
 
 
-def _is_table_meant(out: CommandOutput, source: str, chosen: Mapping[str, Any]) -> bool:
+def _is_table_meant(out: CommandOutput, source: str, chosen: NewOptions) -> bool:
     """Return True if the options fit the files beside a folder's subfolders, read as one table.
 
     Otherwise those are sidecar files.
@@ -225,11 +240,11 @@ def _is_table_meant(out: CommandOutput, source: str, chosen: Mapping[str, Any]) 
         names = read_table(source).names
     except DataError:
         return False
-    if chosen["forecast"] or chosen["define"]:
+    if chosen.forecast or chosen.define:
         return True
-    if chosen["model"] is not None and not KINDS[chosen["model"]].has_target:
+    if chosen.model is not None and not KINDS[chosen.model].has_target:
         return True
-    targets = chosen["target"] or [load_config(Home(out.home)).rows.target or ""]
+    targets = chosen.target or [load_config(Home(out.home)).rows.target or ""]
     return targets[0].casefold() in map(str.casefold, names)
 
 
@@ -242,10 +257,10 @@ def _check_names(embedding: Embedding) -> None:
         )
 
 
-def _choose_target(out: CommandOutput, chosen: Mapping[str, Any]) -> str:
-    if chosen["target"]:
-        return str(chosen["target"][0])
-    if chosen["text"] is None:
+def _choose_target(out: CommandOutput, chosen: NewOptions) -> str:
+    if chosen.target:
+        return chosen.target[0]
+    if chosen.text is None:
         return FOLDER_TARGET
     target = load_config(Home(out.home)).rows.target
     if target is None:
@@ -265,16 +280,16 @@ def _choose_model(dataset: EncodedDataset, target_kind: str | None) -> str:
     return "lda"
 
 
-def _reject_table_options(chosen: Mapping[str, Any], medium: Medium) -> None:
+def _reject_table_options(chosen: NewOptions, medium: Medium) -> None:
     noun = NOUNS[medium]
     for parameter in click.get_current_context().command.params:
-        if parameter.name in (*TABLE_OPTIONS, "texts") and chosen[parameter.name]:
+        if parameter.name in TABLE_OPTIONS and getattr(chosen, parameter.name):
             raise click.UsageError(f"{parameter.opts[0]} does not apply to a task with {noun}s.")
-    if len(set(chosen["target"])) > 1:
+    if len(set(chosen.target)) > 1:
         raise click.UsageError(f"A task with {noun}s has only one --target.")
-    if any(column not in chosen["target"] for column, _ in chosen["kinds"]):
+    if any(column not in chosen.target for column, _ in chosen.kinds):
         raise click.UsageError(f"In a task with {noun}s, --kind applies only to the --target.")
-    if chosen["model"] is not None and not KINDS[chosen["model"]].has_target:
+    if chosen.model is not None and not KINDS[chosen.model].has_target:
         raise click.UsageError(f"A task with {noun}s needs a --model that predicts its labels.")
     _reject_row_options(medium)
 

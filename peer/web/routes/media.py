@@ -9,7 +9,6 @@ import hashlib
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final, Literal
 
-import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
@@ -81,7 +80,7 @@ def routes(daemon: Daemon) -> list[Route]:
         _, result = await run_model_job(daemon, request, PredictRow(values))
         return result.to_json()
 
-    async def review(request: Request) -> Mapping[str, Any]:
+    async def review(request: Request) -> MediaReview:
         """List the served model's mistakes on this device, and the classes learned from others."""
         from ...feeds.encoder_requests import Identify
 
@@ -106,7 +105,7 @@ def routes(daemon: Daemon) -> list[Route]:
                 paths[key] = example.path
             mistakes.append(Mistake(example.name, mistake.label, mistake.predicted, key))
         previews[card["id"]] = paths
-        answer = MediaReview(
+        return MediaReview(
             embedding.medium,
             embedding.encoder,
             result.learned_from_others,
@@ -114,7 +113,6 @@ def routes(daemon: Daemon) -> list[Route]:
             result.wrong,
             mistakes,
         )
-        return dict(msgspec.to_builtins(answer))
 
     async def get_preview(request: Request) -> Response:
         """Return a JPEG thumbnail or a WAV excerpt of a listed mistake."""

@@ -1,10 +1,13 @@
 """An encoder is downloaded only with the owner's consent, and a missing extra is explained."""
 
+from types import SimpleNamespace
+
 import click
 import pytest
 from click.testing import CliRunner
 
 from peer.cli.datasets.media import choose_encoder, obtain_task_encoder
+from peer.cli.datasets.media_options import describe_unread_media
 from peer.cli.tasks.media import _find_medium
 from peer.learning.embeddings import Embedding
 from peer.learning.errors import DataError
@@ -111,5 +114,14 @@ def test_missing_extra_names_what_to_install(tmp_path, monkeypatch):
 @pytest.mark.parametrize(("target", "medium"), [("fault", None), ("class", "image")])
 def test_table_beside_subfolders_is_a_sidecar_unless_it_has_the_target(tmp_path, target, medium):
     write_files(tmp_path, {"owl/a.jpg": "1 2 3", "notes.csv": "temp,fault\n1,no\n2,yes\n"})
-    chosen = dict.fromkeys(("text", "encoder", "forecast", "define", "model"))
-    assert _find_medium(None, str(tmp_path), chosen | {"target": (target,)}) == medium
+    unset = dict.fromkeys(("text", "encoder", "forecast", "define", "model"))
+    chosen = SimpleNamespace(target=(target,), **unset)
+    assert _find_medium(None, str(tmp_path), chosen) == medium
+
+
+def test_folder_that_is_read_as_a_table_names_the_command_for_its_pictures(tmp_path):
+    write_files(tmp_path, {"old/day1.txt": "1,2\n", "notes.csv": "temp,fault\n1,no\n"})
+    assert describe_unread_media(str(tmp_path)) == []
+    write_files(tmp_path, {"owl/a.jpg": "1 2 3"})
+    [note] = describe_unread_media(str(tmp_path))
+    assert "chinwag task new NAME --data" in note
