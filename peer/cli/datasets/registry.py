@@ -19,6 +19,7 @@ from ...text.formatting import plural
 from ..duration_option import DurationOption
 from ..feed_status import format_feed
 from ..root_command import Command
+from .media_options import describe_unread_media
 from .options import select_sheet, sheet_option
 
 if TYPE_CHECKING:
@@ -135,6 +136,7 @@ def add(
     dataset = result.dataset
     summary = f"The dataset {out.strong(dataset.name)} reads {dataset.source}: {plural(result.rows, 'row')}."
     out.print_result(unwrap_response(result), summary, *_format_mapping(dataset), *result.notes)
+    out.print_info(*describe_unread_media(source))
     if replace:
         _print_replacement_notes(out, dataset.used_by)
     out.next(shlex.join(["chinwag", "data", "check", dataset.name]), "to see how it is read")

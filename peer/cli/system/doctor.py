@@ -7,13 +7,12 @@ from __future__ import annotations
 import sys
 import time
 from dataclasses import asdict
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
-from ...doctor.check_result import WARNING, Check
 from ...terminal.output import CommandOutput, get_output
 from ..membership.membership_diagnostics import (
     DOCTOR_COMMAND,
@@ -21,6 +20,9 @@ from ..membership.membership_diagnostics import (
     find_membership_problems,
 )
 from ..root_command import Command
+
+if TYPE_CHECKING:
+    from ...doctor.check_result import Check
 
 
 @click.command(cls=Command)
@@ -59,6 +61,7 @@ def _collect_settings(out: CommandOutput) -> tuple[dict[str, Any], list[Check]]:
     import msgspec
 
     from ...daemon.membership_warnings import warn_of_expiry
+    from ...doctor.check_result import WARNING, Check
     from ...doctor.members import MemberTable
     from ...home.config import (
         DEFAULT_PORT,
@@ -122,6 +125,8 @@ def _collect_settings(out: CommandOutput) -> tuple[dict[str, Any], list[Check]]:
 
 def _format_checks(out: CommandOutput, checks: list[Check]) -> list[str]:
     """Format one line per check, with the suggested fix below each failure."""
+    from ...doctor.check_result import WARNING
+
     encoding = sys.stdout.encoding or "ascii"
     try:
         "✓✗".encode(encoding)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import getpass
 import os
 import shlex
 import sys
@@ -46,6 +45,8 @@ def open_page(no_browser: bool) -> None:
 
 def format_tunnel_command(link: str) -> str | None:
     """Return the `ssh` command that forwards the port of `link`, or None outside an SSH session."""
+    import getpass
+
     # The variable holds the client's address and port, and then the server's.
     connection = os.environ.get("SSH_CONNECTION", "").split()
     if len(connection) != 4:

@@ -5,7 +5,6 @@ categories.
 from __future__ import annotations
 
 from contextlib import nullcontext
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from ...client.proposals import find_proposal, send_proposal
@@ -41,10 +40,8 @@ def accept_built_in(
         from .media import prepare_acceptance
 
         given = select_sheet(out, chosen.source, chosen.sheet)
-        media = prepare_acceptance(
-            out, unwrap_response(card), given or _find_saved_source(out, card), dict(vars(chosen))
-        )
-        chosen = replace(chosen, **media.options)
+        media = prepare_acceptance(out, card, given or _find_saved_source(out, card), chosen)
+        chosen = media.options
     mapping = parse_mapping(chosen.texts, card)
     source = select_sheet(out, chosen.source, chosen.sheet)
     fields = build_dataset_fields(source, chosen.test, chosen.holdout)

@@ -5,7 +5,6 @@ publishes it to the network.
 from __future__ import annotations
 
 import shlex
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -114,9 +113,9 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
 
     control = Control.of(out.home)
     source = require_source(out, select_sheet(out, chosen.source, chosen.sheet))
-    media = prepare_new_task(out, source, dict(vars(chosen)))
+    media = prepare_new_task(out, source, chosen)
     if media.datasets:
-        chosen = replace(chosen, **media.options)
+        chosen = media.options
         assert chosen.source is not None
         source = chosen.source
     fields = build_dataset_fields(source, chosen.test, chosen.holdout)

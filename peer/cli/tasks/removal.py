@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from ...client import routes
-from ...status.waits import WaitCause
 
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
@@ -135,6 +134,8 @@ def _has_left(status: TaskStatus | None) -> bool:
 
 
 def _is_unheard(status: TaskStatus | None) -> bool:
+    from ...status.waits import WaitCause
+
     if status is None or status.wait is None:
         return False
     return status.wait.cause == WaitCause.UNHEARD.value
