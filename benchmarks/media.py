@@ -2,6 +2,7 @@
 
     python -m benchmarks.media accuracy SET [--encoder NAME]
     python -m benchmarks.media speed SITE
+    python -m benchmarks.media idle SET
 
 SET is a folder with one entry per site. An entry is a folder with one subfolder per class, or a CSV
 file with the columns `text` and `class`. SITE is one such entry. The vectors of a set are cached
@@ -11,6 +12,9 @@ beside it. The encoders must be in the Hugging Face cache.
 from __future__ import annotations
 
 import argparse
+import subprocess
+import sys
+import tempfile
 import time
 import warnings
 from collections.abc import Callable, Iterator
@@ -24,19 +28,26 @@ from sklearn.discriminant_analysis import LinearDiscriminantAnalysis
 from sklearn.linear_model import LogisticRegression, RidgeClassifier
 from sklearn.svm import LinearSVC
 
+from chinwag.custom_models.local_test_network import start_local_peers
 from peer.learning.embeddings import VECTOR_UNITS, Embedding, Medium
 from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit
+from peer.local_api.api_client import Control
 from peer.media.encoder_files import DEFAULT_ENCODERS, compute_digest, find_cached
 from peer.media.examples import Example, detect_medium, list_folder, list_texts
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
 
+from .processes import list_children, read_rss_mib
+
 N_SPLITS: Final = 3
 
 SETTINGS: Final = ((5, 0.4), (2, 1.0), (5, 1.0))
 """The labelled examples per class and site, and the chance that a site has a given class."""
+
+SETTLING_S: Final = 100.0
+"""Seconds after which an idle daemon has ended its trainer and its encoder process."""
 
 Mask = NDArray[np.bool_]
 
@@ -52,7 +63,7 @@ class Vectors:
 
 
 def list_site(site: Path) -> tuple[Medium, list[Example]]:
-    medium = detect_medium(site) if site.is_dir() else None
+    medium = detect_medium(site)
     if medium is None:
         return "text", list_texts(str(site), "text", "class").examples
     return medium, list_folder(site, medium).examples
@@ -210,9 +221,58 @@ def print_speed(site: Path, n_examples: int | None) -> None:
     )
 
 
+def wait_for_task(home: Path, n_peers: int) -> None:
+    """Wait until a daemon knows the task, and its model has `n_peers` contributors."""
+    deadline = time.monotonic() + 300.0
+    while time.monotonic() < deadline:
+        tasks = Control.of(home).get("/status")["tasks"]
+        if tasks and (tasks[0]["peers"] or 0) >= n_peers:
+            return
+        time.sleep(1.0)
+    raise SystemExit(f"The task does not advance on {home.name}.")
+
+
+def measure_idle_memory(sources: list[Path], options: list[str], copies: Path) -> str:
+    """Train a task with one daemon per source, and return their memory once they are idle.
+
+    The tables of vectors are written to `copies`, with ordinary column names.
+    """
+    with start_local_peers(len(sources)) as peers:
+        for peer, source in zip(peers, sources, strict=True):
+            command = ["new", "idle", "--target", "class", "--model", "lda", *options]
+            if peer is not peers[0]:
+                wait_for_task(peer.home, 0)
+                command = ["accept", "idle"]
+            program = [sys.executable, "-m", "chinwag", "--home", str(peer.home), "task"]
+            arguments = [*program, *command, "--data", str(source), "--yes"]
+            subprocess.run(arguments, check=True, stdout=subprocess.DEVNULL)
+        for peer in peers:
+            wait_for_task(peer.home, len(peers))
+            for table in peer.home.glob("feeds/*/*.csv"):
+                header, rows = table.read_text().split("\n", 1)
+                names = [f"x{index}" for index in range(header.count(","))]
+                (copies / f"{peer.name}.csv").write_text(f"{','.join(names)},class\n{rows}")
+        time.sleep(SETTLING_S)
+        sizes = []
+        for peer in peers:
+            pids = [peer.process.pid, *list_children(peer.process.pid)]
+            sizes.append(f"{sum(map(read_rss_mib, pids)):.1f}")
+    return ", ".join(sizes)
+
+
+def print_idle_memory(dataset: Path) -> None:
+    """Print the idle memory of daemons with a media task, and with the same vectors as CSV."""
+    sites = sorted(dataset.iterdir())[:3]
+    options = [] if sites[0].is_dir() else ["--text", "text"]
+    with tempfile.TemporaryDirectory() as folder:
+        copies = Path(folder)
+        print(f"media: {measure_idle_memory(sites, options, copies)} MiB", flush=True)
+        print(f"CSV: {measure_idle_memory(sorted(copies.iterdir()), [], copies)} MiB")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("measure", choices=["accuracy", "speed"])
+    parser.add_argument("measure", choices=["accuracy", "speed", "idle"])
     parser.add_argument("path", type=Path)
     parser.add_argument("--encoder", help="Name of the encoder (default: that of the medium).")
     parser.add_argument("--model", default="lda", help="Chinwag's model (default: lda).")
@@ -221,6 +281,9 @@ def main() -> None:
     warnings.simplefilter("ignore")  # Some of the rivals do not converge.
     if arguments.measure == "speed":
         print_speed(arguments.path, arguments.examples)
+        return
+    if arguments.measure == "idle":
+        print_idle_memory(arguments.path)
         return
     vectors = load_vectors(arguments.path, arguments.encoder)
     print("| Set | Examples per class and site | Classes per site | Alone | Together | Pooled |")
