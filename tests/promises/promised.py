@@ -1,4 +1,4 @@
-"""The released public interface: the Python names up to 0.6.0, and the commands, flags, JSON keys,
+"""The released public interface: the Python names up to 0.7.0, and the commands, flags, JSON keys,
 settings and routes of 0.1.0.
 
 The tests in this folder check the current code against these tables. Releases only add entries.
@@ -158,6 +158,27 @@ chinwag.load_model(task, *, home=None, use=None)
 chinwag.participate(task, model, *, local=(), home=None, create=True, cluster=None, timeout=None, verbose=True, extend=False, on_round=None, n_features=None, classes=None)
 
 chinwag.validate(task, *, timeout=60.0, home=None)
+
+chinwag.load_model(task, *, home=None, use=None, encoder=None)
+
+chinwag.Message(sender, round, arrays)
+
+chinwag.Peer.start()
+chinwag.Peer.step()
+chinwag.Peer.receive(message)
+chinwag.Peer.merge(messages)
+chinwag.Peer.train(weights)
+chinwag.Peer.send
+chinwag.Peer.list_neighbours(peer)
+chinwag.Peer.sample_neighbours(count=1)
+chinwag.Peer.weights
+chinwag.Peer.period_s
+chinwag.Peer.round
+chinwag.Peer.time_s
+chinwag.Peer.examples
+chinwag.Peer.rng
+chinwag.Peer.neighbours
+chinwag.Peer.in_neighbours
 """
 """Signatures of documented Python names, omitting `self` and variadic parameters. A name appears
 again if a later release added parameters.
