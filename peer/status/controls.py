@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from ..text.user_messages import UserMessage
-from .status_fields import ActionFields
 from .waits import RemedyKind
+
+if TYPE_CHECKING:
+    from .status_fields import ActionFields
 
 COMMANDS: Final[Mapping[str, tuple[str, ...]]] = {
     "answer the request under Sharing": ("task accept", "task answer", "task decline", "approve"),

@@ -11,21 +11,23 @@ import math
 import re
 import shlex
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ..text.formatting import format_duration, join_names
 from ..text.user_messages import get_plain_text
 from .controls import describe_step
 from .references import format_reference
-from .status_fields import (
-    ActionFields,
-    BlockFields,
-    ProgressFields,
-    TaskWaitExplanation,
-    WaitExplanation,
-    WaitFields,
-)
 from .waits import BLOCKED_CAUSES, Remedy, RemedyKind, Wait, WaitCause
+
+if TYPE_CHECKING:
+    from .status_fields import (
+        ActionFields,
+        BlockFields,
+        ProgressFields,
+        TaskWaitExplanation,
+        WaitExplanation,
+        WaitFields,
+    )
 
 NEEDS_UPDATE: Final = "made with a newer Chinwag; update to take part"
 
@@ -261,9 +263,9 @@ def describe_wait(
     """
     if wait is None:
         return {"wait": None, "why": None, "next": None}
-    progress = None
+    progress: ProgressFields | None = None
     if wait.progress is not None:
-        progress = ProgressFields(done=wait.progress.done, total=wait.progress.total)
+        progress = {"done": wait.progress.done, "total": wait.progress.total}
     action = None
     next_step = None
     if wait.action is not None:
@@ -276,14 +278,14 @@ def describe_wait(
         why = _complete_sentence(why)
     if wait.detail is not None:
         wait = wait._replace(detail=get_plain_text(wait.detail))
-    fields = WaitFields(
-        cause=wait.cause.value,
-        devices=list(wait.devices),
-        deadline=wait.deadline,
-        progress=progress,
-        action=action,
-        text=_complete_sentence(_format_cause(wait, subject, now)),
-    )
+    fields: WaitFields = {
+        "cause": wait.cause.value,
+        "devices": list(wait.devices),
+        "deadline": wait.deadline,
+        "progress": progress,
+        "action": action,
+        "text": _complete_sentence(_format_cause(wait, subject, now)),
+    }
     if wait.can_skip is not None:
         why += _PARTIAL_ADVICE[wait.can_skip]
     return {"wait": fields, "why": why, "next": next_step}
