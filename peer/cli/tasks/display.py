@@ -25,7 +25,6 @@ from ...reports.task_descriptions import (
 from ...terminal.output import CommandOutput
 from ...terminal.short_form import format_request
 from ...text.formatting import format_list, format_score, plural
-from ..consent.own_columns import name_own_columns
 
 if TYPE_CHECKING:
     from ...web.responses import Accepted, Column, Task
@@ -60,6 +59,8 @@ def format_consent_request(
     """Format the short form on which an owner decides, or the whole definition if the daemon is too
     old to provide that form.
     """
+    from ..consent.own_columns import name_own_columns
+
     if not task.form:
         return format_task_card(out, task)
     form = name_own_columns(task.form, mapping)
