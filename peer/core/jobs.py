@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 import msgspec
 from msgspec import Struct
 
+from ..learning.score_fields import Assessment, ErrorMetrics, SubmodelReport
 from ..text.user_messages import UserMessage
 
 if TYPE_CHECKING:
-    from ..learning.model_diagnostics import ErrorMetrics
     from ..learning.secagg.training_plan import TrainingPlan
 
 
@@ -110,8 +110,8 @@ class ModelScored(JobResult, frozen=True):
     now: float | None
     detail: ErrorMetrics | None = None
     importance: Mapping[str, float] | None = None
-    assessment: Mapping[str, Any] | None = None
-    submodels: Mapping[str, Any] | None = None
+    assessment: Assessment | None = None
+    submodels: SubmodelReport | None = None
 
 
 class ScoreModel(Job[ModelScored], frozen=True):
@@ -130,7 +130,7 @@ class NextStep(JobResult, frozen=True):
 
     point: bytes
     part: str
-    progress: Mapping[str, Any]
+    progress: Mapping[str, int]
     rho: float | None
     is_replayable: bool
     tolerates_dropouts: bool

@@ -75,6 +75,7 @@ from .jobs import LoadRows, TrainSecurely
 from .notifications import CardRefused, CommandRejected, DialFailure, JoinRejected, PeerLost
 from .overlay.connection_table import Link, Links
 from .overlay.dissemination import Dissemination
+from .overlay.member_fields import NeighbourFields
 from .overlay.membership import Membership
 from .overlay.partial_view import MAX_NEIGHBOURS, View
 from .overlay.record_offers import RecordOffers
@@ -707,7 +708,7 @@ class Node:
         """Return the peer and task status shown by `chinwag status`, as JSON values."""
         return self._status.describe_node(now)
 
-    def peers(self, now: Seconds) -> list[dict[str, Any]]:
+    def peers(self, now: Seconds) -> list[NeighbourFields]:
         """Return the neighbour list shown by `chinwag peers`, as JSON values."""
         return self._status.describe_peers()
 

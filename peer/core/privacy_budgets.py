@@ -12,7 +12,7 @@ import json
 import math
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from ..privacy.accounting import DELTA, epsilon_to_rho, rho_to_epsilon
 from .persisted_records import Saved, StoreValue
@@ -56,6 +56,19 @@ class _Budget:
         for holder, (name, rho) in other.charges.items():
             _, earlier = self.charges.get(holder, (name, 0.0))
             self.charges[holder] = name, earlier + rho
+
+
+class BudgetFields(TypedDict):
+    """A dataset's budget in terms of epsilon, as JSON values."""
+
+    dataset: str
+    label: str
+    cap: float
+    delta: float
+    spent: float
+    left: float
+    has_exact_release: bool
+    charges: list[dict[str, str | float]]
 
 
 class PrivacyBudgets:
@@ -201,7 +214,7 @@ class PrivacyBudgets:
         self._open(dataset, label).cap = epsilon
         return self._encode(dataset)
 
-    def describe(self) -> list[dict[str, Any]]:
+    def describe(self) -> list[BudgetFields]:
         """Return all budgets in terms of epsilon as JSON values. `left` is the largest epsilon that
         one more task or study may have.
         """

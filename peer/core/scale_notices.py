@@ -4,9 +4,6 @@ statistics that this device holds.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
 from protocol.tensors import decode
 
 from ..learning.stats.unit_mismatch import describe_distant_devices, describe_unit_mismatch
@@ -14,11 +11,10 @@ from .model_state.stored_statistics import StoredStatistics
 from .overlay.partial_view import View
 from .secagg.statistics import SecureStatistics
 from .tasks.participation import Participation
+from .tasks.status_fields import TaskStatus
 
 
-def describe_scales(
-    participation: Participation, status: Mapping[str, Any], view: View
-) -> dict[str, Any]:
+def describe_scales(participation: Participation, status: TaskStatus, view: View) -> TaskStatus:
     """Return the status field `notice` with a warning about units added to it, or {} if there is
     none.
     """

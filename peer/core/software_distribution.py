@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import field
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from protocol.light_dataclasses import dataclass
 from protocol.messages import Message
@@ -31,6 +31,7 @@ from protocol.wire import decode
 from .events import Action, ExtensionCommand, LinkId, Persist, Seconds, TaskId, Train, Trained
 from .jobs import Job, JobDone, JobResult
 from .overlay.connection_table import Link
+from .overlay.member_fields import SoftwareFields
 from .persisted_records import Saved, StoreValue
 from .protocol_extension import Extension, NodeContext
 
@@ -45,6 +46,8 @@ REPLY_TIMEOUT_S: Final = 30.0
 
 RETRY_S: Final = 120.0
 """Time before a neighbour that failed to supply a wheel is asked for it again."""
+
+M = TypeVar("M", bound=SoftwareFields)
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,15 +126,16 @@ class Releases(Extension):
         self._jobs: set[tuple[type[ReleaseJob], LinkId]] = set()
         self._due: float | None = None
 
-    def add_software(self, members: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    def add_software(self, members: list[M]) -> list[M]:
         """Add to each member's description the version, platform and Python version that it last
         reported, or None.
         """
-        names = ("version", "platform", "python")
-        return [
-            member | {name: getattr(self._software.get(member["id"]), name, None) for name in names}
-            for member in members
-        ]
+        for member in members:
+            software = self._software.get(member["id"])
+            member["version"] = None if software is None else software.version
+            member["platform"] = None if software is None else software.platform
+            member["python"] = None if software is None else software.python
+        return members
 
     def on_command(self, command: ExtensionCommand, now: Seconds) -> list[Action]:
         before, self._inventory = self._inventory, command.arguments["inventory"]

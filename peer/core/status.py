@@ -16,6 +16,7 @@ from .events import Seconds
 from .exchange_coordinator import ExchangeCoordinator
 from .forwarding.missing_links import LinkDiagnosis
 from .overlay.connection_table import Links
+from .overlay.member_fields import NeighbourFields
 from .overlay.membership import Membership
 from .overlay.partial_view import View
 from .release_rule.legacy_task_status import find_legacy_shortage
@@ -24,6 +25,7 @@ from .scale_notices import describe_scales
 from .secagg.sessions import supports_secagg
 from .tasks.participation import Participation
 from .tasks.participation_status import describe_status, find_state
+from .tasks.status_fields import TaskStatus
 from .tasks.stored_coverage import describe_stored_coverage
 from .tasks.table import TaskTable
 from .tasks.unreadable_files import describe_unreadable_files
@@ -72,7 +74,7 @@ class StatusReporter:
             task_status |= describe_stored_coverage(p, self._me, self._view, now)
             task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
             tasks.append(task_status)
-        empty_fields: dict[str, Any] = {**NO_LEDGER_STATUS, "unreadable": []}
+        empty_fields: TaskStatus = {**NO_LEDGER_STATUS, "unreadable": []}
         tasks += [
             empty_fields | run.status(diagnosis.explain) for run in self._table.custom.values()
         ]
@@ -105,7 +107,7 @@ class StatusReporter:
         diagnosis: LinkDiagnosis,
         *,
         needs_approval: bool,
-    ) -> dict[str, Any]:
+    ) -> TaskStatus:
         """Return a task's state and the most important of its waits."""
         task = participation.task
         secagg = self._exchanges.secagg
@@ -128,12 +130,16 @@ class StatusReporter:
         if task.uses_ledger and is_contributing and is_stopped:
             state = "blocked"
         subject = Subject(task.name, participation.task_id, self._view.name(self._me))
+        explanation = describe_task_wait(wait, subject, now, is_contributing=is_contributing)
         return {
             "state": state,
-            **describe_task_wait(wait, subject, now, is_contributing=is_contributing),
+            "wait": explanation["wait"],
+            "why": explanation["why"],
+            "next": explanation["next"],
+            "blocked": explanation["blocked"],
         }
 
-    def describe_peers(self) -> list[dict[str, Any]]:
+    def describe_peers(self) -> list[NeighbourFields]:
         """Return the neighbour list shown by `chinwag peers`, as JSON values."""
         return self._view.describe(
             {known.task_id: known.task.name for known in self._table.list_all()},

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from protocol.light_dataclasses import dataclass
 from protocol.release_rule.plans import ACTIVE, Cause
@@ -26,6 +26,7 @@ from .events import Action, RowsAppended, Seconds, TaskId
 from .release_rule.coordinator import LedgerCoordinator
 from .release_rule.scope_state import ScopeState
 from .tasks.participation import Participation
+from .tasks.status_fields import UnreadRows
 
 GROWTH_FRACTION: Final = 0.01
 """The growth that is worth an update. It bounds the cost of a new row at that of reading about a
@@ -104,7 +105,7 @@ class UpdatePacer:
                 actions += participation.request_data_load()
         return actions
 
-    def describe(self, task: TaskId, now: Seconds) -> dict[str, Any] | None:
+    def describe(self, task: TaskId, now: Seconds) -> UnreadRows | None:
         """Return how many of a task's rows are unread and when they are due, as JSON values, or
         None if none are.
         """

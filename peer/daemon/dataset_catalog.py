@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import field, replace
 from pathlib import Path
-from typing import Any, ClassVar, Protocol
+from typing import Any, ClassVar, Protocol, TypedDict
 
 import msgspec
 
@@ -52,6 +52,41 @@ class RunFileJob(Protocol):
     """A function that runs a job in the trainer. It raises ControlError if the job fails."""
 
     async def __call__(self, job: Job[R_co]) -> R_co: ...
+
+
+class UseFields(TypedDict):
+    """A task or study that reads a dataset, with the columns that it renames, as JSON values."""
+
+    id: str
+    name: str
+    kind: str
+    map: dict[str, str]
+
+
+class DatasetFields(TypedDict):
+    """An entry of `chinwag data list`."""
+
+    id: str
+    name: str
+    source: str
+    label: str
+    columns: Sequence[str]
+    is_default: bool
+    is_copy: bool
+    map: Mapping[str, str]
+    split_by: str | None
+    split_time: str | None
+    budget: str
+    shares_budget_with: str | None
+    used_by: list[UseFields]
+
+
+class AdditionFields(TypedDict):
+    """The result of `chinwag data add`."""
+
+    dataset: DatasetFields
+    rows: int | None
+    notes: list[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,7 +187,7 @@ class DatasetCatalog:
             uses.append(use)
         return uses
 
-    def describe(self) -> list[dict[str, Any]]:
+    def describe(self) -> list[DatasetFields]:
         """Return the current datasets as JSON values."""
         return describe_datasets(
             self._home, self.registry.load(), self._sources.load_defaults().source, self.list_uses()
@@ -258,7 +293,7 @@ class DatasetCatalog:
 
     async def add(
         self, source: str, name: str | None, *, replace: bool, mapping: Mapping[str, str]
-    ) -> dict[str, Any]:
+    ) -> AdditionFields:
         """Add or repoint a dataset, and return its description, its number of rows and notes."""
         await self.synchronize()
         before = self.describe()
@@ -455,21 +490,21 @@ def list_task_columns(task: Mapping[str, Any]) -> list[WantedColumn]:
     ]
 
 
-def _describe_use(use: DatasetUse) -> dict[str, Any]:
+def _describe_use(use: DatasetUse) -> UseFields:
     renamed = {name: use.mapping[name] for name in use.columns if use.mapping.get(name)}
     return {"id": use.id, "name": use.name, "kind": use.kind, "map": renamed}
 
 
 def describe_datasets(
     home: Home, datasets: Sequence[Dataset], default: str | None, uses: Sequence[DatasetUse]
-) -> list[dict[str, Any]]:
+) -> list[DatasetFields]:
     """Return the current datasets among `datasets` as JSON values. `default` is the device's
     default source.
     """
     current = [dataset for dataset in datasets if not dataset.is_removed]
     default_dataset = find_by_source(current, default) if default else None
     readers = [(find_by_source(current, use.source), use) for use in uses]
-    described = []
+    described: list[DatasetFields] = []
     for dataset in current:
         sharing = find_by_reference(current, dataset.budget)
         budget_owner = sharing.name if sharing is not None and sharing is not dataset else None

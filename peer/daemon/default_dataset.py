@@ -14,16 +14,18 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
+
 from ..core.events import TaskId
 from ..home.config import Home
 from ..home.datasets import Dataset
 from ..home.uploads import PendingUpload, delete_unused_uploads, is_upload
 from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source, stat_source
-from ..worker.requests import FormatOverrides, MappedTask, ProfileFile
+from ..worker.requests import FileProfiled, FormatOverrides, MappedTask, ProfileFile
 from .data_sources import DataSources, reads_file
 from .data_watcher import MAX_READ_TIME_FRACTION, FileStamp
-from .dataset_catalog import DatasetCatalog, RunFileJob
+from .dataset_catalog import AdditionFields, DatasetCatalog, RunFileJob
 
 PROFILE_WAIT_S: Final = 0.3
 """Seconds a request waits for the profile before it reports "still reading". The page cannot render
@@ -67,17 +69,17 @@ class DataFile:
         self._home = home
         self._rows = rows
         self._datasets = datasets
-        self._run_job = read
+        self._read = read
         self._cards = cards
         self._on_read = on_read
         self._lock = asyncio.Lock()
         self._overrides: FormatOverrides = NO_OVERRIDES
-        self._profile: asyncio.Future[Mapping[str, Any]] | None = None
+        self._profile: asyncio.Future[FileProfiled] | None = None
         """The current profile, which may still be pending."""
         self._profile_key: ProfileKey | None = None
-        self._previous_profile: Mapping[str, Any] | None = None
+        self._previous_profile: FileProfiled | None = None
         """The profile from before the file last changed."""
-        self._profiles_by_target: dict[str, Mapping[str, Any]] = {}
+        self._profiles_by_target: dict[str, FileProfiled] = {}
         self._is_awaited = False
         self._throttled_until = 0.0
 
@@ -104,9 +106,10 @@ class DataFile:
         await asyncio.wait([profile], timeout=PROFILE_WAIT_S)
         if not profile.done():
             self._is_awaited = True
-            return empty | {"data": self._previous_profile, "reading": True}
+            previous = self._previous_profile
+            return empty | {"data": None if previous is None else previous.profile, "reading": True}
         try:
-            return empty | {"data": profile.result()}
+            return empty | {"data": profile.result().profile}
         except ControlError as error:
             return empty | {"error": error.sentence, "next": error.next}
 
@@ -151,7 +154,7 @@ class DataFile:
 
     async def add_upload(
         self, name: str, chunks: AsyncIterable[bytes], selector: str = ""
-    ) -> Mapping[str, Any]:
+    ) -> AdditionFields:
         """Store an uploaded file as a further dataset, and return its description. It replaces no
         other file.
 
@@ -259,10 +262,10 @@ class DataFile:
                 key: {about: meaning for about, meaning in entries.items() if meaning}
                 for key, entries in merged.items()
             }
-            profile = await self._read(ProfileFile(source, target, merged, require_target=True))
+            result = await self._read(ProfileFile(source, target, merged, require_target=True))
             self._rows.set_target(target)
-            await self._cache_profile(profile, merged)
-            return profile
+            await self._cache_profile(result, merged)
+            return result.profile
 
     async def set_layout(self, layout: Mapping[str, str]) -> Mapping[str, Any]:
         """Change how the default data file is parsed, such as which row is its header, and return
@@ -272,11 +275,11 @@ class DataFile:
         """
         async with self._lock:
             source = str(replace(Source.parse(self._require_source()), layout=layout))
-            profile, follows = await self._profile_replacement(source, Source.parse(source).path)
-            self._rows.replace(source, profile["target"], follows)
+            result, follows = await self._profile_replacement(source, Source.parse(source).path)
+            self._rows.replace(source, result.target, follows)
             await self._datasets.register([source], adopt_layout=True)
-            await self._cache_profile(profile, NO_OVERRIDES)
-            return profile
+            await self._cache_profile(result, NO_OVERRIDES)
+            return result.profile
 
     async def profile_with_target(self, target: str) -> Mapping[str, Any]:
         """Return the default data file's profile with `target` as its target column, without saving
@@ -289,7 +292,7 @@ class DataFile:
         if target not in profiles:
             job = ProfileFile(self._require_source(), target, self._overrides, require_target=True)
             profiles[target] = await self._read(job)
-        return profiles[target]
+        return profiles[target].profile
 
     async def profile_with_definitions(
         self, target: str | None, define: Sequence[str], where: Sequence[str]
@@ -308,20 +311,17 @@ class DataFile:
             define=list(define),
             where=list(where),
         )
-        return await self._read(job)
+        result = await self._read(job)
+        return result.profile
 
     def _require_source(self) -> str:
         if (source := self._rows.load_defaults().source) is None:
             raise ControlError("This device has no rows yet.", "choose a file", Exit.SCHEMA)
         return source
 
-    async def _read(self, job: ProfileFile) -> Mapping[str, Any]:
-        result = await self._run_job(job)
-        return result.profile
-
     async def _profile_replacement(
         self, source: str, path: Path
-    ) -> tuple[Mapping[str, Any], dict[str, bool]]:
+    ) -> tuple[FileProfiled, dict[str, bool]]:
         """Inspect a replacement for the default data file.
 
         Return its column statistics and, per affected task, whether it is compatible.
@@ -333,35 +333,34 @@ class DataFile:
             if key in cards
         }
         target = self._rows.load_defaults().target
-        profile = await self._read(ProfileFile(source, target, NO_OVERRIDES, tasks=tasks))
-        return profile, {key: key not in profile["unfit"] for key in tasks}
+        result = await self._read(ProfileFile(source, target, NO_OVERRIDES, tasks=tasks))
+        return result, {key: key not in result.unfit for key in tasks}
 
     async def _replace(self, file: PendingUpload, selector: str) -> Mapping[str, Any]:
         """Make an upload the default data file, and switch over each task that used the old file
         and fits the new one.
         """
-        profile, follows = await self._profile_replacement(
+        result, follows = await self._profile_replacement(
             f"{file.path}{selector}", file.destination
         )
-        profile = {**profile, "dataset": None}  # That id belongs to the temporary path.
+        # The id of the dataset belongs to the temporary path.
+        result = msgspec.structs.replace(result, profile={**result.profile, "dataset": None})
         used = self._rows.files(moving=[key for key, is_moved in follows.items() if is_moved])
-        if not self._is_new_export(f"{file.destination}{selector}", profile):
+        if not self._is_new_export(f"{file.destination}{selector}", result):
             used |= self._datasets.list_needed_files()
         destination = await asyncio.to_thread(file.commit, used)
-        self._rows.replace(f"{destination}{selector}", profile["target"], follows)
+        self._rows.replace(f"{destination}{selector}", result.target, follows)
         await self._datasets.register([f"{destination}{selector}"], adopt_layout=True)
         await self._delete_unused_uploads()
-        await self._cache_profile(profile, NO_OVERRIDES)
-        return profile
+        await self._cache_profile(result, NO_OVERRIDES)
+        return result.profile
 
-    def _is_new_export(self, source: str, profile: Mapping[str, Any]) -> bool:
+    def _is_new_export(self, source: str, result: FileProfiled) -> bool:
         """Return True if an upload has the name and all the columns of a dataset, whose studies may
         then read it instead.
         """
         dataset = self._datasets.registry.find(source)
-        return dataset is not None and set(dataset.columns) <= {
-            column["name"] for column in profile["columns"]
-        }
+        return dataset is not None and set(dataset.columns) <= set(result.columns)
 
     def _list_used_files(self) -> set[Path]:
         return self._rows.files() | self._datasets.list_needed_files()
@@ -370,22 +369,22 @@ class DataFile:
         await asyncio.to_thread(delete_unused_uploads, self._home.path, self._list_used_files())
         self._datasets.drop_deleted_uploads()
 
-    async def _cache_profile(self, profile: Mapping[str, Any], overrides: FormatOverrides) -> None:
+    async def _cache_profile(self, result: FileProfiled, overrides: FormatOverrides) -> None:
         """Cache the default data file's column statistics until the file or its target column
         changes.
         """
         defaults = self._rows.load_defaults()
         assert defaults.source is not None
         self._overrides, self._profile = overrides, asyncio.get_running_loop().create_future()
-        self._profile.set_result(profile)
-        self._previous_profile, self._profiles_by_target = profile, {}
+        self._profile.set_result(result)
+        self._previous_profile, self._profiles_by_target = result, {}
         self._profile_key = (
             defaults.source,
             defaults.target,
             await asyncio.to_thread(stat_source, defaults.source),
         )
 
-    def _on_profiled(self, profile: asyncio.Future[Mapping[str, Any]], started_at: float) -> None:
+    def _on_profiled(self, profile: asyncio.Future[FileProfiled], started_at: float) -> None:
         now = time.monotonic()
         self._throttled_until = now + (now - started_at) / MAX_READ_TIME_FRACTION
         error = None if profile.cancelled() else profile.exception()

@@ -8,6 +8,7 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from ..core.overlay.member_fields import PendingRevocationFields
 from ..text.formatting import format_list
 
 DAY_S: Final = 86_400
@@ -89,7 +90,7 @@ def warn_of_withheld(names: Sequence[str]) -> MembershipWarning:
     return MembershipWarning("revocation-withheld", message, "chinwag inbox", hint)
 
 
-def explain_pending_revocation(entry: Mapping[str, Any]) -> str:
+def explain_pending_revocation(entry: PendingRevocationFields) -> str:
     """Tell the founder's owner who revoked a device, and why that is not in force."""
     signer = entry["signer"] or "A former founder"
     fact = f"{signer} revoked {entry['name']}"

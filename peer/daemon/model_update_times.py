@@ -4,12 +4,19 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from ..core.custom_models.checkpoints import StoreCheckpoint
 from ..core.persisted_records import KeepResult, Saved, StoreValue
 
 NAMESPACE: Final = "model-updates"
+
+
+class StoredUpdate(TypedDict):
+    """The time of a model's last update. A custom model has no `epoch`."""
+
+    epoch: str | None
+    at: float
 
 
 class ModelUpdateTimes:
@@ -18,7 +25,7 @@ class ModelUpdateTimes:
     """
 
     def __init__(self, saved: Saved) -> None:
-        self._latest: dict[str, dict[str, Any]] = {
+        self._latest: dict[str, StoredUpdate] = {
             task: json.loads(value) for task, value in saved.values.get(NAMESPACE, {}).items()
         }
 
@@ -39,7 +46,8 @@ class ModelUpdateTimes:
                 # A result is stored again while it converges and after a restart, which does not
                 # make its rows any newer.
                 epoch = f"{record.epoch.number}/{record.epoch.starter.hex()}"
-                if self._latest.get(record.task.hex(), {}).get("epoch") != epoch:
+                latest = self._latest.get(record.task.hex())
+                if latest is None or latest["epoch"] != epoch:
                     stamps.append(self._set(record.task.hex(), epoch, now))
         return stamps
 

@@ -29,6 +29,7 @@ from ..core.events import Address, AddressSource, Event, Notify, TaskId
 from ..core.jobs import Job, JobFailed, R_co, RowsOpened
 from ..core.model_jobs import ModelQuery
 from ..core.node import Node
+from ..core.overlay.member_fields import NeighbourFields
 from ..core.overlay.membership_commands import MembershipCommands
 from ..core.persisted_records import KeepGuest
 from ..core.software_distribution import Releases
@@ -253,7 +254,7 @@ class Daemon:
         """The peer's running protocol state machine. Callers must only read from it."""
         return self._active_runtime.node
 
-    def peers(self) -> list[dict[str, Any]]:
+    def peers(self) -> list[NeighbourFields]:
         return self.node.extensions.get(Releases).add_software(self.node.peers(self.clock.now()))
 
     def guests(self) -> list[KeepGuest]:

@@ -52,6 +52,7 @@ from ..core.persisted_records import KeepAuthority, KeepLeaf, Saved
 from ..core.release_rule.jobs import DeleteCopies, LoadLegacyRows
 from ..core.software_distribution import ReleaseJob, Releases
 from ..core.studies.jobs import ReadStudyRows, StudyFileRegistered
+from ..core.tasks.status_fields import TaskStatus
 from ..discovery.interfaces import (
     InterfaceChoice,
     list_advertised_addresses,
@@ -511,7 +512,7 @@ class PeerRuntime:
         """Return the delivery status of each task whose predictions are published over MQTT."""
         return self._publishers.status() if self._publishers is not None else []
 
-    def _state(self, task: TaskId) -> dict[str, Any] | None:
+    def _state(self, task: TaskId) -> TaskStatus | None:
         return next(
             (
                 result

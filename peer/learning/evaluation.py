@@ -19,7 +19,7 @@ target has a range, they use shared units, and each squared error is clipped to 
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final, TypedDict
 
 import numpy as np
 
@@ -101,7 +101,27 @@ def score_bin(score: float) -> int:
     return int(np.clip(np.floor(score * BINS), 0, BINS - 1)) if np.isfinite(score) else 0
 
 
-def summarize_evaluation(task: Task, mean: Arrays) -> dict[str, Any] | None:
+class Calibration(TypedDict):
+    """The expected calibration error, and the points of the reliability curve."""
+
+    error: float
+    tenths: list[dict[str, float]]
+
+
+class PooledEvaluation(TypedDict, total=False):
+    """A model's test metrics over all devices, as JSON values. The last three need a classifier."""
+
+    rows: float | None
+    devices: float | None
+    spread: float
+    worst: float | None
+    score: float | None
+    recall: dict[str, float | None]
+    calibration: Calibration
+    confusion: list[list[float]]
+
+
+def summarize_evaluation(task: Task, mean: Arrays) -> PooledEvaluation | None:
     """Compute a model's test metrics over all devices from their averaged evaluation statistics.
 
     The result includes the overall `score`, and the standard deviation (`spread`) and minimum
@@ -117,7 +137,7 @@ def summarize_evaluation(task: Task, mean: Arrays) -> dict[str, Any] | None:
     # that has not converged.
     threshold = 0.5 * max(float(mean["starter"]), 0.0) * devices.sum()
     occupied = np.flatnonzero(devices > max(threshold, 1e-9 * devices.sum()))
-    metrics: dict[str, Any] = {
+    metrics: PooledEvaluation = {
         "rows": rows / starter if (starter := float(mean["starter"])) > 1e-12 else None,
         "devices": 1.0 / starter if starter > 1e-12 else None,
         "spread": float(np.sqrt(max(float(share @ (middle - centre) ** 2), 0.0))),
@@ -130,8 +150,9 @@ def summarize_evaluation(task: Task, mean: Arrays) -> dict[str, Any] | None:
         )
         return metrics
     counts, right = mean["counts"], mean["right"]
-    metrics["score"] = float(right.sum()) / rows
-    if metrics["score"] > 1.0 - 1e-9:
+    accuracy = float(right.sum()) / rows
+    metrics["score"] = accuracy
+    if accuracy > 1.0 - 1e-9:
         metrics["worst"] = 1.0  # With no errors overall, every device has a perfect score.
     recall = [float(r / n) if n > 1e-9 * rows else None for r, n in zip(right, counts, strict=True)]
     metrics["recall"] = dict(zip(task.target.classes, recall, strict=True))
@@ -141,7 +162,7 @@ def summarize_evaluation(task: Task, mean: Arrays) -> dict[str, Any] | None:
     return metrics
 
 
-def _calibration(bins: Floats, rows: float) -> dict[str, Any]:
+def _calibration(bins: Floats, rows: float) -> Calibration:
     """Compute the reliability curve and the expected calibration error (Guo 2017), with bins
     weighted by row count.
     """

@@ -174,7 +174,12 @@ def compute_diagnostics(
     truth = predictions.truth
     predicted = predictions.predicted
     probabilities = predictions.probabilities
-    result: dict[str, Any] = {"confusion": [], "calibration": [], "roc": [], "residuals": []}
+    result: dict[str, list[list[float]]] = {
+        "confusion": [],
+        "calibration": [],
+        "roc": [],
+        "residuals": [],
+    }
     if probabilities is None:
         return result | {
             "residuals": _thin(
@@ -182,7 +187,8 @@ def compute_diagnostics(
             )
         }
     k = probabilities.shape[1]
-    result["confusion"] = np.bincount(truth * k + predicted, minlength=k * k).reshape(k, k).tolist()
+    confusion: NDArray[Any] = np.bincount(truth * k + predicted, minlength=k * k)
+    result["confusion"] = confusion.reshape(k, k).tolist()
     classes = np.full(len(truth), positive) if k == 2 else predicted
     scores, is_hit = probabilities[np.arange(len(truth)), classes], truth == classes
     bins = np.searchsorted(np.linspace(0.0, 1.0, CALIBRATION_BINS + 1)[1:-1], scores)

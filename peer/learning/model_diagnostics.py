@@ -6,7 +6,7 @@ They are computed on the local held-out rows and never leave the device.
 from __future__ import annotations
 
 import time
-from typing import Any, Final, TypedDict
+from typing import Final, TypedDict
 
 import numpy as np
 
@@ -14,6 +14,7 @@ from .encoded_dataset import Rows
 from .fitted_models import Classifier, Linear, Model, Regression
 from .metrics import find_positive_class
 from .models.linear import LogLinear
+from .score_fields import ErrorMetrics
 from .stats.sufficient_statistics import Floats
 
 MAX_ROWS: Final = 500
@@ -32,13 +33,6 @@ LIMIT_S: Final = 1.0
 """CPU time budget for permutation importance, in seconds."""
 
 
-class ErrorMetrics(TypedDict):
-    """The median absolute error of a regressor, or the recall of each class of a classifier."""
-
-    error: float | None
-    recall: dict[str, float | None] | None
-
-
 def compute_error_metrics(model: Model, rows: Rows) -> ErrorMetrics:
     """Return the median absolute `error` of a regressor or the per-class `recall` of a classifier.
 
@@ -54,7 +48,16 @@ def compute_error_metrics(model: Model, rows: Rows) -> ErrorMetrics:
     return {"error": None, "recall": dict(zip(model.task.target.classes, recall, strict=True))}
 
 
-def list_coefficients(model: Model, train: Rows) -> list[dict[str, Any]]:
+class Coefficient(TypedDict):
+    """The effect of a feature on an output, per unit and per local standard deviation."""
+
+    feature: str
+    output: str
+    value: float
+    standardized: float
+
+
+def list_coefficients(model: Model, train: Rows) -> list[Coefficient]:
     """List a linear model's coefficients for display, sorted by decreasing effect per standard
     deviation of the feature.
 

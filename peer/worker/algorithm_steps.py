@@ -7,6 +7,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from numpy.typing import NDArray
+
 from protocol.tensors import Arrays
 
 from ..core.jobs import AlgorithmFailed, AlgorithmJob, JobDone, NextStep
@@ -42,7 +44,8 @@ def advance_algorithm(
         tolerates_dropouts=step.tolerates_dropouts,
         is_within_group=step.is_within_group,
     )
-    outputs: dict[str, Any] = {"values": step.values, **step.keep}
+    # The pipe keeps the dtype of integer arrays.
+    outputs: dict[str, NDArray[Any]] = {"values": step.values, **step.keep}
     return outputs, result
 
 

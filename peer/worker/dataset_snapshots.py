@@ -13,11 +13,11 @@ import hashlib
 import os
 import shutil
 import zlib
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, Literal, TypeVar, cast
 
 import msgspec
 import numpy as np
@@ -85,7 +85,7 @@ class View(msgspec.Struct):
     scope: bytes
     origin: str
     snapshot: str
-    settings: dict[str, Any]
+    settings: SnapshotSettings
     mapping: dict[str, str]
     names: tuple[str, ...]
     hashes: PackedArray
@@ -210,8 +210,10 @@ class SnapshotStore:
         settings, read = self._readers[scope]
         if base.scope == scope and base.mapping == (settings.get("map") or {}):
             return base
-        split = _select_snapshot_settings(settings)
-        own = {key: split[key] for key in split if key not in FILE_SETTINGS} | base.settings
+        own = _select_snapshot_settings(settings)
+        own.pop("source", None)
+        own.pop("test", None)
+        own |= base.settings
         wanted = scope, base.snapshot, _describe_split(own), settings.get("map") or {}, False
         known = (
             v
@@ -293,7 +295,7 @@ class SnapshotStore:
         self.copies.difference_update(snapshots)
 
     def _find_inherited_seed(
-        self, scope: bytes, snapshot: str, own: Mapping[str, Any]
+        self, scope: bytes, snapshot: str, own: SnapshotSettings
     ) -> int | None:
         """Return the train/test split seed of a legacy (release 0.2.0) task on the same data, or
         None if there is none.
@@ -313,7 +315,7 @@ class SnapshotStore:
         return seeds[0] if own.get("plans") and seeds and None not in seeds else None
 
     def _add_view(
-        self, scope: bytes, origin: str, snapshot: str, own: dict[str, Any], cells: Cells
+        self, scope: bytes, origin: str, snapshot: str, own: SnapshotSettings, cells: Cells
     ) -> View:
         hashes = cells.hashes
         mapping = dict(self._readers[scope][0].get("map") or {})
@@ -344,7 +346,7 @@ class SnapshotStore:
         return array.tobytes()
 
     def _capture(
-        self, own: dict[str, Any], settings: ReadSettings, read: Reader[T]
+        self, own: SnapshotSettings, settings: ReadSettings, read: Reader[T]
     ) -> tuple[str, str, tuple[T, Cells]]:
         """Register a snapshot of a data source and load it with the callback `read`. Return (source
         id, snapshot id, loaded data).
@@ -352,11 +354,11 @@ class SnapshotStore:
         self.copies.add(str(own["source"]))
         return "memory", str(own["source"]), read(settings)
 
-    def _locate(self, snapshot: str, own: Mapping[str, Any]) -> SnapshotSettings:
+    def _locate(self, snapshot: str, own: SnapshotSettings) -> SnapshotSettings:
         """Return the data loading settings `own` unchanged, because an in-memory snapshot is read
         from its original source.
         """
-        return cast(SnapshotSettings, own)
+        return own
 
 
 class SnapshotFolder(SnapshotStore):
@@ -433,9 +435,9 @@ class SnapshotFolder(SnapshotStore):
             return self._pool.pack(array)
 
     def _capture(
-        self, own: dict[str, Any], settings: ReadSettings, read: Reader[T]
+        self, own: SnapshotSettings, settings: ReadSettings, read: Reader[T]
     ) -> tuple[str, str, tuple[T, Cells]]:
-        sources = {key: own[key] for key in FILE_SETTINGS if _is_file(own.get(key))}
+        sources = _select_files(own)
         stamps = [stat_source(source) for source in sources.values()]
         # Reading the original first makes errors and notes name the owner's file.
         loaded = read(settings)
@@ -463,7 +465,7 @@ class SnapshotFolder(SnapshotStore):
             read({**settings, **self._locate(snapshot, own)}) if has_changed else loaded,
         )
 
-    def _locate(self, snapshot: str, own: Mapping[str, Any]) -> SnapshotSettings:
+    def _locate(self, snapshot: str, own: SnapshotSettings) -> SnapshotSettings:
         """Return data loading settings that point to a dataset snapshot on disk, after verifying
         its hash.
 
@@ -473,13 +475,16 @@ class SnapshotFolder(SnapshotStore):
         folder = self._folder / snapshot
         with contextlib.suppress(OSError):
             if _hash_snapshot(folder, own) == snapshot:
-                names = {key: own[key] for key in FILE_SETTINGS if _is_file(own.get(key))}
+                names = _select_files(own)
                 roots = {
                     key: glob.escape(str(folder)) if name.startswith(f"{key}-*") else folder
                     for key, name in names.items()
                 }
                 paths = {key: f"{roots[key]}{os.sep}{name}" for key, name in names.items()}
-                return cast(SnapshotSettings, {**own, **paths})
+                located = own.copy()
+                for key, path in paths.items():
+                    located[key] = path
+                return located
         self.delete_copies([snapshot])
         raise DataError("The kept copy of the rows is damaged.", REREAD_ADVICE)
 
@@ -518,11 +523,12 @@ def _unpack_indices(packed: PackedArray) -> Indices:
     return indices
 
 
-def _select_snapshot_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
-    return {key: settings[key] for key in SNAPSHOT_SETTINGS if key in settings}
+def _select_snapshot_settings(settings: ReadSettings) -> SnapshotSettings:
+    selected = {key: settings[key] for key in SNAPSHOT_SETTINGS if key in settings}
+    return cast(SnapshotSettings, selected)
 
 
-def _describe_split(settings: Mapping[str, Any]) -> list[Any]:
+def _describe_split(settings: SnapshotSettings) -> list[Any]:
     """Return the settings that decide which rows of a snapshot are training rows."""
     is_seeded = not settings.get("plans") and not settings.get("test") and settings.get("holdout")
     return [
@@ -533,8 +539,14 @@ def _describe_split(settings: Mapping[str, Any]) -> list[Any]:
     ]
 
 
-def _is_file(source: str | None) -> bool:
-    return bool(source) and not str(source).startswith("sklearn:")
+def _select_files(own: SnapshotSettings) -> dict[Literal["source", "test"], str]:
+    """Return the settings that name a file, which a bundled dataset is not."""
+    files: dict[Literal["source", "test"], str] = {}
+    for key in FILE_SETTINGS:
+        source = own.get(key)
+        if isinstance(source, str) and source and not source.startswith("sklearn:"):
+            files[key] = source
+    return files
 
 
 def _copy_source(source: str, folder: Path, stem: str) -> str:
@@ -566,7 +578,7 @@ def _get_extension(path: Path) -> str:
     return "".join(suffix for suffix in path.suffixes[-2:] if suffix[1:].isalnum())
 
 
-def _hash_snapshot(folder: Path, own: Mapping[str, Any]) -> str:
+def _hash_snapshot(folder: Path, own: SnapshotSettings) -> str:
     """Hash the copied files and their layout options, ignoring the files that SQLite creates when
     it reads a database.
     """

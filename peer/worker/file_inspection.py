@@ -37,7 +37,8 @@ def profile_file(
         where=job.where,
     )
     profile["dataset"] = predict_budget(home, source)
-    return FileProfiled(profile)
+    columns = [column["name"] for column in profile["columns"]]
+    return FileProfiled(profile, profile["target"], columns, list(profile["unfit"]))
 
 
 def preview_rows(

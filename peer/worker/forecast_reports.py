@@ -112,7 +112,7 @@ class LiveForecast:
 
 
 def fit_from_arrays(task: Task, arrays: Arrays) -> FleetModel | None:
-    """Return the model in the arrays of the job `forecasts.compute`, if any."""
+    """Return the model in the arrays of a forecast job, if any."""
     return fit_fleet_model(
         task, {name.removeprefix("statistics/"): array for name, array in arrays.items()}
     )

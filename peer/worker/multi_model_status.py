@@ -5,7 +5,6 @@ unused columns.
 from __future__ import annotations
 
 import shlex
-from typing import TypedDict
 
 import numpy as np
 
@@ -30,16 +29,7 @@ from ..learning.multi_model_tasks.submodel_selection import (
     score_targets,
     select_models,
 )
-
-
-class TargetScore(TypedDict):
-    """The status of one target's model."""
-
-    name: str
-    metric: str | None
-    score: float | None
-    devices: int
-    has_model: bool
+from ..learning.score_fields import SubmodelReport, TargetScore
 
 
 def score_submodels(
@@ -74,7 +64,7 @@ def score_submodels(
         summary += _describe_withheld(task, overall, train) if task.has_private_sums else []
     if task.optional_columns:
         summary += _describe_columns(task, next(iter(models.values())), statistics, train)
-    report = None
+    report: SubmodelReport | None = None
     if statistics["starter"] < 1.0:
         report = {"cluster": cluster, "targets": targets, "summary": summary}
     if 0 not in scores:

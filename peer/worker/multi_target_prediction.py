@@ -5,7 +5,7 @@ an ordinary task.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, cast
+from typing import cast
 
 import msgspec
 
@@ -28,6 +28,7 @@ from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Model
 from ..learning.multi_model_tasks.submodel_selection import select_models
+from ..learning.score_fields import Assessment
 from .prediction import RowPredictor, are_arrays_equal, write_predictions
 from .serving import get_target_serving
 
@@ -89,7 +90,7 @@ class MultiTargetPredictor:
 
     def assess(
         self, statistics: Arrays, weights: Arrays | None, *, is_settled: bool
-    ) -> dict[str, Any] | None:
+    ) -> Assessment | None:
         """Summarize the scores of the first target for status output, or return None if it has no
         model or no test rows.
         """

@@ -41,6 +41,7 @@ from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Classifier, Model, Transformer
 from ..learning.models import fit
+from ..learning.score_fields import Assessment
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.encoding.encoders import HOURS, CategoryEncoder, add_conventions
 from ..tabular.io.output_format import write_table
@@ -105,11 +106,9 @@ class RowPredictor:
         """Return the federated, personalized or local model, as the `serving` settings specify.
         Without labelled rows, return `shared`.
         """
-        return (
-            self.server.select(shared, msgspec.structs.asdict(serving))
-            if self.server is not None
-            else shared
-        )
+        if self.server is None:
+            return shared
+        return self.server.select(shared, msgspec.structs.asdict(serving))
 
     def run(self, query: ModelQuery[JobResult], serving: Serving, shared: Model) -> JobResult:
         """Answer a query with the federated model `shared`, or the variant that is served."""
@@ -149,7 +148,7 @@ class RowPredictor:
 
     def assess(
         self, statistics: Arrays, weights: Arrays | None, *, is_settled: bool
-    ) -> dict[str, Any] | None:
+    ) -> Assessment | None:
         """Summarize the shared model's scores for status output, or return None without labelled
         test rows.
         """

@@ -75,9 +75,13 @@ class MappedTask(Struct, frozen=True):
 
 
 class FileProfiled(JobResult, frozen=True):
-    """The JSON profile of `peer.tabular.preview.inspect_source`."""
+    """The JSON profile of `peer.tabular.preview.inspect_source`, and what the daemon acts on."""
 
     profile: Mapping[str, Any]
+    target: str | None
+    columns: list[str]
+    unfit: list[str]
+    """The keys of the tasks that cannot read the file."""
 
 
 class ProfileFile(Job[FileProfiled], frozen=True):

@@ -18,6 +18,7 @@ from ..learning.model_comparison import Comparison
 from ..learning.model_diagnostics import list_coefficients
 from ..learning.model_selection import ModelVariants
 from ..learning.personalization import has_all_classes
+from ..learning.score_fields import Assessment, RareClass
 from .dataset_split import DatasetSplit
 
 VARIANTS: Final = ("local", "shared", "personalized")
@@ -53,7 +54,7 @@ class ModelServer:
         """
         return self._get_variants(shared).get(**serving)
 
-    def assess(self, shared: Model, *, is_settled: bool) -> dict[str, Any] | None:
+    def assess(self, shared: Model, *, is_settled: bool) -> Assessment | None:
         """Score the federated model against the local model and a constant baseline, or return None
         without test rows.
 
@@ -67,9 +68,7 @@ class ModelServer:
         comparison = Comparison(models, train, self.split.test, self.split.test_groups)
         if is_settled:
             self._better = self._find_better(shared, comparison)
-        return self._summarize(comparison, "shared", ("baseline", "local", "shared")) | {
-            "better": self._better
-        }
+        return self._summarize(comparison, "shared", ("baseline", "local", "shared"), self._better)
 
     def _find_better(self, shared: Model, comparison: Comparison) -> str | None:
         """Return "personalized" or "local" if that variant is significantly better than the
@@ -110,11 +109,9 @@ class ModelServer:
         models = {name: variants.get(**{**serving, "use": name}) for name in VARIANTS}
         comparison = Comparison(models, self.split.train, self.split.test, self.split.test_groups)
         rivals = VARIANTS[::-1] if has_all_classes(shared, self.split.train) else VARIANTS[:0:-1]
+        better = next((name for name in rivals if comparison.judge(name, served) == "better"), None)
         return {
-            **self._summarize(comparison, served, ("baseline", *VARIANTS)),
-            "better": next(
-                (name for name in rivals if comparison.judge(name, served) == "better"), None
-            ),
+            **self._summarize(comparison, served, ("baseline", *VARIANTS), better),
             "served": served,
             "suggested_split": self.split.suggested,
             "classes": list(comparison.classes),
@@ -132,8 +129,8 @@ class ModelServer:
         return self._variants
 
     def _summarize(
-        self, comparison: Comparison, subject: str, names: tuple[str, ...]
-    ) -> dict[str, Any]:
+        self, comparison: Comparison, subject: str, names: tuple[str, ...], better: str | None
+    ) -> Assessment:
         baseline, classes = comparison.predictions["baseline"], comparison.classes
         baseline_error = None
         if not classes:
@@ -147,6 +144,7 @@ class ModelServer:
             "versus_baseline": comparison.judge(subject, "baseline"),
             "versus_local": comparison.judge(subject, "local"),
             "baseline_error": baseline_error,
+            "better": better,
         }
 
 
@@ -169,7 +167,7 @@ def require_test_rows(server: ModelServer | None, task: str) -> ModelServer:
     return server
 
 
-def find_rare_class(classes: tuple[str, ...], rows: Rows) -> dict[str, Any] | None:
+def find_rare_class(classes: tuple[str, ...], rows: Rows) -> RareClass | None:
     """Return the rarest class's `name` and fraction of the rows (`share`) if that is below
     `RARE_SHARE / n_classes`, or else None.
     """

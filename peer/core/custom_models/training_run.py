@@ -27,6 +27,7 @@ from ...status.wording import Subject, describe_wait
 from ...text.formatting import format_bytes
 from ..events import TaskId
 from ..tasks.participation_status import TaskState, explain_denial
+from ..tasks.status_fields import TaskStatus, TrainingFields
 from ..tasks.summary import build_empty_status, describe_common_fields
 from .checkpoints import Checkpoint
 
@@ -191,7 +192,7 @@ class CustomRun:
 
     def status(
         self, explain: Callable[[Wait | None], Wait | None] = lambda wait: wait
-    ) -> dict[str, Any]:
+    ) -> TaskStatus:
         """Return the task's run state, current round, traffic and per-round metrics as JSON
         values. `explain` replaces a wait with its underlying cause.
         """
@@ -212,7 +213,7 @@ class CustomRun:
         devices = []
         if self.protocol is not None and self.decision == "accepted":
             devices = sorted(self.protocol.list_devices(), key=lambda device: device.name)
-        training = {
+        training: TrainingFields = {
             "round": earlier + completed,
             "rounds": earlier + max(settings.rounds, completed),
             "is_endless": settings.is_endless,
@@ -230,7 +231,9 @@ class CustomRun:
                 for s in history
             ],
         }
-        return build_empty_status(self.task_id, self.task, state, explain(wait)) | {
+        status = build_empty_status(self.task_id, self.task, state, explain(wait))
+        return {
+            **status,
             "notice": self.notice,
             "peers": history[-1].devices if history else None,
             "rows_total": history[-1].examples if history else None,

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from hashlib import sha256
-from typing import Any, Final
+from typing import Final
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -72,6 +72,7 @@ from ..persisted_records import (
 )
 from .clone_detection import CloneDetector, CloneVerdict
 from .invites import CONFIRMATION_PREFIX, RECOVERY_PREFIX, InviteTable, get_token_prefix, hash_token
+from .member_fields import IdentityFields
 
 RECORD_LIFE_S: Final = 7 * 86_400
 """Validity of a peer record in seconds. A laptop may be switched off for a week."""
@@ -607,7 +608,7 @@ class Membership:
             *self.renew_self(now),
         ]
 
-    def status(self, now: Seconds) -> dict[str, Any]:
+    def status(self, now: Seconds) -> IdentityFields:
         copy = self.clones.status(now)
         return {
             "may_invite": self.identity.may_invite,

@@ -4,8 +4,8 @@ recovery (SPEC 21).
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -40,6 +40,7 @@ from ..owner_commands import OwnerCommands
 from ..persisted_records import Saved
 from ..protocol_extension import Extension, NodeContext
 from .connection_table import Link
+from .member_fields import MemberFields, MembershipFields, PendingRevocationFields
 from .membership import INVITER
 
 MAX_REPORTS_PER_LINK: Final = 256
@@ -249,7 +250,7 @@ class MembershipCommands(Extension):
 
     # Status
 
-    def describe(self, members: Sequence[Mapping[str, Any]], now: Seconds) -> dict[str, Any]:
+    def describe(self, members: Sequence[MemberFields], now: Seconds) -> MembershipFields:
         """Return the network's inviters, the progress of a recovery and the revocations that wait
         for the owner, as JSON values.
 
@@ -279,7 +280,7 @@ class MembershipCommands(Extension):
         founder = self._find_founder()
         return {
             "is_founder": identity.may_make_inviters,
-            "founder": founder and founder.hex(),
+            "founder": founder.hex() if founder else None,
             "former_founders": sorted(peer.hex() for peer in self._find_former_founders()),
             "inviters": names,
             "awaiting_recovery": awaiting_recovery,
@@ -304,19 +305,16 @@ class MembershipCommands(Extension):
                     founders.add(MemberCertificate.from_der(leaf).invited_by)
         return founders
 
-    def _describe_pending(self, peer: PeerId, claim: Claim) -> dict[str, Any]:
+    def _describe_pending(self, peer: PeerId, claim: Claim) -> PendingRevocationFields:
         get_name = self.context.view.name
-        description: dict[str, Any] = {
+        return {
             "id": peer.hex(),
             "short": format_short_id(peer),
             "name": get_name(peer),
+            "signer": get_name(claim.inviter) if claim.inviter else None,
+            "reporter": get_name(claim.reporter) if claim.reporter else None,
+            "revoked_inviter": None if claim.subject == peer else get_name(claim.subject),
         }
-        description["signer"] = claim.inviter and get_name(claim.inviter)
-        description["reporter"] = claim.reporter and get_name(claim.reporter)
-        description["revoked_inviter"] = None
-        if claim.subject != peer:
-            description["revoked_inviter"] = get_name(claim.subject)
-        return description
 
 
 def _refuse(reason: str) -> list[Action]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field
 from random import Random
-from typing import Any, Final
+from typing import Final
 
 from protocol.light_dataclasses import dataclass
 from protocol.membership.identity import PeerId, format_short_id
@@ -17,6 +17,7 @@ from protocol.membership.peer_records import PeerRecord, format_address
 
 from ..events import Address, TaskId, is_relayed
 from .address_book import AddressBook
+from .member_fields import NeighbourFields
 
 MIN_BACKOFF_S: Final = 1.0
 MAX_BACKOFF_S: Final = 60.0
@@ -131,7 +132,7 @@ class Neighbour:
 
     def describe(
         self, name: str, tasks: Mapping[TaskId, str], *, is_revoked: bool
-    ) -> dict[str, Any]:
+    ) -> NeighbourFields:
         """Describe the neighbour as JSON values, under its display name. `tasks` maps known task
         ids to names.
         """

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import field
 from random import Random
-from typing import Any, Final
+from typing import Final
 
 from protocol.light_dataclasses import dataclass
 from protocol.membership.identity import PeerId, format_short_id
@@ -22,6 +22,7 @@ from protocol.messages import MAX_CARDS
 from protocol.wire import WireError
 
 from ..events import Address, AddressSource, TaskId, is_relayed
+from .member_fields import NeighbourFields
 from .neighbour import LOST_AFTER_DIALS as LOST_AFTER_DIALS
 from .neighbour import MAX_BACKOFF_S as MAX_BACKOFF_S
 from .neighbour import MIN_BACKOFF_S as MIN_BACKOFF_S
@@ -530,7 +531,7 @@ class View:
 
     def describe(
         self, tasks: Mapping[TaskId, str], revoked: Iterable[PeerId]
-    ) -> list[dict[str, Any]]:
+    ) -> list[NeighbourFields]:
         """Describe all neighbours and revoked peers as JSON values. `tasks` maps known task ids to
         names.
         """

@@ -4,7 +4,7 @@ offline.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from protocol.cards.task_notices import NOTICES
 from protocol.secagg.session import SUMS
@@ -12,6 +12,7 @@ from protocol.secagg.session import SUMS
 from ..events import Action, Persist, Seconds
 from ..persisted_records import Saved, StoreValue
 from .connection_table import Link, Links
+from .member_fields import MemberFields
 from .membership import INVITER
 from .partial_view import View
 
@@ -74,7 +75,7 @@ class MemberVersions:
             if link.peer is not None and self._first_met.get(link.peer.hex(), 0) >= since
         ]
 
-    def describe(self) -> list[dict[str, Any]]:
+    def describe(self) -> list[MemberFields]:
         """Describe the other members as JSON values. `is_capable` means that a member supports
         secure aggregation.
         """

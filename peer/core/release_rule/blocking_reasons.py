@@ -5,7 +5,6 @@ which command to run.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
 
 from protocol.membership.identity import PeerId
 from protocol.release_rule.statements import Stage, Status, get_owner
@@ -15,6 +14,7 @@ from ...status.waits import Remedy, RemedyKind, Wait
 from ...status.wording import Subject, describe_block
 from ...text.formatting import join_names
 from ..events import TaskId
+from ..tasks.status_fields import ApprovalFields, LedgerStatus, SnapshotFields
 from .exposure_text import (
     PER_SITE_EXPOSURE,
     WAIVER_EXPOSURE,
@@ -49,7 +49,7 @@ class LedgerReporter:
             return scope.hex()[:8]
         return known.task.name
 
-    def describe(self, scope: bytes, now: float) -> dict[str, Any]:
+    def describe(self, scope: bytes, now: float) -> LedgerStatus:
         state = self._ledger.scopes.get(scope)
         dataset = self._ledger.datasets.by_scope.get(scope)
         number, members = self._ledger.get_latest(scope)
@@ -72,7 +72,7 @@ class LedgerReporter:
 
     def _describe_snapshot(
         self, dataset: DatasetLedger, state: ScopeState | None
-    ) -> dict[str, Any]:
+    ) -> SnapshotFields:
         has_copy = dataset.record.has_copy or (state is not None and state.has_current_copy)
         waiting_rows = 0
         if state is not None and state.status != Status.LEFT:
@@ -101,13 +101,13 @@ class LedgerReporter:
             )
         return " ".join(sentences)
 
-    def _describe_approval(self, scope: bytes) -> dict[str, Any] | None:
+    def _describe_approval(self, scope: bytes) -> ApprovalFields | None:
         pending = self._ledger.pending.get(self._ledger.find_requester(scope))
         if pending is None or pending.kind is None:
             return None
         return self.describe_request(scope, pending)
 
-    def describe_request(self, scope: bytes, pending: PendingApproval) -> dict[str, Any]:
+    def describe_request(self, scope: bytes, pending: PendingApproval) -> ApprovalFields:
         """Describe an approval that the owner can give. `per_site` says what a waiver would expose
         in its milder form.
         """

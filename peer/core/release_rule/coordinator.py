@@ -11,7 +11,7 @@ from __future__ import annotations
 import hashlib
 import math
 from collections.abc import Collection, Iterable
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from protocol.membership.identity import PeerId
 from protocol.release_rule.absence_planner import plan_aggregate, plan_without
@@ -30,6 +30,7 @@ from ..jobs import JobFailed, LoadRows
 from ..notifications import ApprovalGiven, CommandRejected, IdentityRestored
 from ..persisted_records import Saved
 from ..protocol_extension import NodeContext
+from ..tasks.status_fields import LedgerStatus
 from . import accounts
 from .approval_notices import ApprovalNotices
 from .blocking_reasons import LedgerReporter
@@ -201,7 +202,7 @@ class LedgerCoordinator(LedgerState):
         """Return True if a study may ask a further question of its frozen rows without `peers`."""
         return may_omit(scope, peers, self.graph)
 
-    def describe(self, scope: bytes, now: Seconds) -> dict[str, Any]:
+    def describe(self, scope: bytes, now: Seconds) -> LedgerStatus:
         """Return why a task or study is blocked, any approval request and its contributors, as JSON
         values.
         """

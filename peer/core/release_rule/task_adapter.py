@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from protocol.membership.identity import PeerId
 from protocol.release_rule.plans import ACTIVE, Terms
@@ -20,6 +20,7 @@ from ..secagg.absence.absence_waits import refine_absence_wait
 from ..secagg.absence.model_coverage import CoverageReporter
 from ..secagg.statistics import SecureStatistics
 from ..tasks.participation import Participation
+from ..tasks.status_fields import TaskStatus
 
 if TYPE_CHECKING:
     from .coordinator import LedgerCoordinator
@@ -29,19 +30,17 @@ STALE_BOUND_S: Final = 3600
 clock skew.
 """
 
-NO_LEDGER_STATUS: Final[Mapping[str, None]] = dict.fromkeys(
-    (
-        "blocked",
-        "approval",
-        "contributors",
-        "is_included",
-        "is_current",
-        "snapshot",
-        "warning",
-        "coverage",
-    )
-)
-"""The status keys of the ledger, for a task that does not use it."""
+NO_LEDGER_STATUS: Final[TaskStatus] = {
+    "blocked": None,
+    "approval": None,
+    "contributors": None,
+    "is_included": None,
+    "is_current": None,
+    "snapshot": None,
+    "warning": None,
+    "coverage": None,
+}
+"""The status fields that are None for a task outside the release rule."""
 
 
 class LedgerTasks:
@@ -218,13 +217,14 @@ class LedgerTasks:
         return self._states[scope]
 
     def describe(
-        self, participation: Participation, status: Mapping[str, Any], now: Seconds
-    ) -> dict[str, Any]:
+        self, participation: Participation, status: TaskStatus, now: Seconds
+    ) -> TaskStatus:
         """Return the status fields that list a task's contributors and any request for approval."""
         report = self._ledger.describe(participation.task_id, now)
-        return report | CoverageReporter(
+        coverage = CoverageReporter(
             self._ledger, participation, self.get_tracker(participation), now
-        ).describe(status)
+        )
+        return {**report, **coverage.describe(status)}
 
     def find_block(self, participation: Participation, now: Seconds) -> Wait | None:
         """Return why a task's next aggregate cannot run, or None if nothing holds it up."""

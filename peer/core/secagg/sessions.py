@@ -45,6 +45,7 @@ from ..release_rule.legacy_task_status import find_legacy_wait
 from ..release_rule.legacy_tasks import LegacyTasks
 from ..release_rule.task_adapter import NO_LEDGER_STATUS, LedgerTasks, get_scope_status
 from ..tasks.participation import CATCH_UP_FETCHES, EPOCH_SLACK_S, Participation
+from ..tasks.status_fields import TaskStatus
 from .differential_privacy import NoisyTasks
 from .groups.group_assignment import GroupAssigner
 from .groups.group_run_status import describe_group_runs, refine_group_wait
@@ -361,8 +362,8 @@ class SecAggCoordinator:
         return []
 
     def describe(
-        self, participation: Participation, status: dict[str, Any], now: Seconds
-    ) -> dict[str, Any]:
+        self, participation: Participation, status: TaskStatus, now: Seconds
+    ) -> TaskStatus:
         """Return a task's status, completed with the state of its secure aggregation."""
         status = {**status, **NO_LEDGER_STATUS}
         if participation.task.has_private_sums:

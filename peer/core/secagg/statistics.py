@@ -25,6 +25,7 @@ from protocol.secagg.masking import FixedPointVector
 from protocol.tensors import Arrays
 
 from ...learning import evaluation
+from ...learning.evaluation import PooledEvaluation
 from ...learning.local_statistics import StateRefused, secagg_layout, validate
 from ...learning.secagg.total_checks import check_total
 from ...learning.secagg.wide_range_sums import decode_wide, encode_wide
@@ -399,7 +400,7 @@ class SecureEvaluation(EvaluationPart):
         self._epoch, self.mixed = Epoch(cohort.number, cohort.starter), dict(mean)
         return [self._make_state_record()]
 
-    def summary(self) -> dict[str, Any] | None:
+    def summary(self) -> PooledEvaluation | None:
         if self.mixed is not None:
             return evaluation.summarize_evaluation(self._task, self.mixed)
         return None

@@ -105,7 +105,7 @@ class TaskRun:
         self.is_finishing_early = False
         self.is_computing = True
         """True while the trainer works on the next step or on the result."""
-        self.progress: dict[str, Any] = {"sums": 0}
+        self.progress: dict[str, int] = {"sums": 0}
         """The number of completed sums, and whatever else the algorithm reports."""
 
     @property

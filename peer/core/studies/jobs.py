@@ -42,13 +42,13 @@ class StudyPreviewed(JobResult, frozen=True):
     notes: list[str]
     unmatched: Sequence[Mapping[str, Any]]
     has_doubtful_labels: bool
-    unconfirmed_units: Sequence[Mapping[str, Any]]
+    unconfirmed_units: Sequence[Mapping[str, str]]
 
 
 class UnitsUnknown(JobResult, frozen=True):
     """The file cannot be read until the owner has answered the questions about `units`."""
 
-    units: Sequence[Mapping[str, Any]]
+    units: Sequence[Mapping[str, str]]
     error: str
     next: str | None
 

@@ -14,6 +14,7 @@ from typing import Any, Final, Literal, Protocol
 from protocol.light_dataclasses import dataclass
 
 from ...status.references import format_reference
+from ...status.status_fields import BlockFields
 
 ActivityKind = Literal["task", "custom", "vertical", "study"]
 
@@ -40,7 +41,7 @@ class Blocker:
     devices: Sequence[str] = ()
     tasks: Sequence[str] = ()
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> BlockFields:
         """Return the value of `blocked` in a status response."""
         return {
             "cause": self.cause,
@@ -51,7 +52,7 @@ class Blocker:
         }
 
     @classmethod
-    def from_json(cls, blocked: Mapping[str, Any]) -> Blocker:
+    def from_json(cls, blocked: BlockFields) -> Blocker:
         """Read the value of `blocked` in a status response."""
         return cls(
             blocked["cause"], blocked["why"], blocked["next"], blocked["devices"], blocked["tasks"]

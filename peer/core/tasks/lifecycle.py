@@ -112,7 +112,7 @@ class TaskLifecycle(Extension):
             None,
         )
 
-    def describe_maintainer(self, task: TaskId) -> dict[str, Any]:
+    def describe_maintainer(self, task: TaskId) -> dict[str, str | None]:
         """Return the id and name of the member that answers for a task, as JSON values."""
         maintainer = self.find_maintainer(task)
         if maintainer is None:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from ...consent.grants import DenialReason
 from ...learning.models import kind_of
 from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
 from ..model_state.model_count import count_model
 from .participation import Participation
+from .status_fields import TaskStatus
 
 
 class TaskState(NamedTuple):
@@ -74,14 +75,14 @@ def _await_peers(participation: Participation, devices: int) -> Wait:
     return Wait(WaitCause.FROZEN, progress=progress)
 
 
-def describe_status(participation: Participation, in_doubt: int) -> dict[str, Any]:
+def describe_status(participation: Participation, in_doubt: int) -> TaskStatus:
     """Return a task's progress and scores as JSON values. `in_doubt` is the number of exchanges
     with an unknown outcome.
     """
     task = participation.task
     opened = participation.opened
     scoring = participation.scoring
-    status = {
+    status: TaskStatus = {
         "id": participation.task_id.hex(),
         "name": task.name,
         "model": task.model,
@@ -109,7 +110,7 @@ def describe_status(participation: Participation, in_doubt: int) -> dict[str, An
     return status
 
 
-def _describe_result(participation: Participation) -> dict[str, Any]:
+def _describe_result(participation: Participation) -> TaskStatus:
     """Return the numbers of devices and rows in the task's current model, and whether it has
     converged.
     """
@@ -122,10 +123,11 @@ def _describe_result(participation: Participation) -> dict[str, Any]:
         count = count_model(result, None, result.arrays)
     else:
         count = count_model(result, weights.result, model["statistics"])
-    return {
-        "peers": count.peers,
-        "rows_total": round(count.rows),
-        **count.to_flags(),
-        "is_settled": bool(result.facts["is_settled"]),
-        "notice": kind_of(participation.task).notice(participation.task, result.arrays),
-    }
+    status: TaskStatus = {"peers": count.peers, "rows_total": round(count.rows)}
+    if count.is_peers_estimated:
+        status["is_peers_estimated"] = True
+    if count.is_rows_estimated:
+        status["is_rows_estimated"] = True
+    status["is_settled"] = bool(result.facts["is_settled"])
+    status["notice"] = kind_of(participation.task).notice(participation.task, result.arrays)
+    return status

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from statistics import median
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -18,12 +18,13 @@ from protocol.exchange import Epoch
 from protocol.tensors import Arrays
 
 from ...learning.measurement_units import split_unit_suffix
-from ...learning.model_diagnostics import ErrorMetrics
+from ...learning.score_fields import ErrorMetrics
 from ..events import Action, Persist, Seconds, TaskId, Trained
 from ..jobs import JobFailed, ModelScored, RowsOpened, ScoreModel
 from ..notifications import ScoreFell, ScoreRecorded, TaskFailed
 from ..persisted_records import AddScore, KeepResult
 from .score_history import ScoreHistory
+from .status_fields import TaskStatus
 
 SCORE_EVERY_S: Final = 1.0
 """Minimum seconds between scoring jobs. Faster updates are unreadable, and a fit costs more than an
@@ -174,7 +175,7 @@ class ScoreTracker:
         """Return recent [time, exchange count, score] points for status output."""
         return [[s.at, s.exchanges, s.now] for s in self.past[-MAX_SHOWN:]]
 
-    def describe_metrics(self, opened: RowsOpened | None) -> dict[str, Any]:
+    def describe_metrics(self, opened: RowsOpened | None) -> TaskStatus:
         """Return the typical error, recall, feature importances and score history for local display
         only.
 
@@ -189,17 +190,19 @@ class ScoreTracker:
             "now": now["error"],
             "unit": split_unit_suffix(self._task.target.name)[1] or None,
         }
-        return {
+        status: TaskStatus = {
             "typical_error": errors if errors["now"] is not None else None,
             "recall_alone": alone["recall"],
             "recall": now["recall"],
             "importance": self._detail.importance,
             "assessment": self._detail.assessment,
-            **({"submodels": self._detail.submodels} if self._task.has_submodels else {}),
-            "history_alone": [list(point) for point in self.history.alone],
-            "history_now": [list(point) for point in self.history.now],
-            "joined": self.history.joined,
         }
+        if self._task.has_submodels:
+            status["submodels"] = self._detail.submodels
+        status["history_alone"] = [list(point) for point in self.history.alone]
+        status["history_now"] = [list(point) for point in self.history.now]
+        status["joined"] = self.history.joined
+        return status
 
     def _update_alarm(self, score: float, rows: int) -> list[Action]:
         """Raise the alarm if the score dropped significantly, which suggests distribution shift or

@@ -21,6 +21,7 @@ from ...status.waits import Wait, WaitCause
 from ...status.wording import Subject, describe_wait
 from ..events import TaskId
 from .consent_text import WAIVER_SCOPE, describe_removal, describe_withdrawal, disclosure_summary
+from .status_fields import TaskStatus
 
 UNLIMITED_ROWS: Final = 2**40
 """The `max_rows` reported for a secure aggregation task without a row limit. It is the largest
@@ -59,7 +60,7 @@ class UnsupportedTaskOffer:
         obstacle = describe_obstacle(self.task)
         return description | {"obstacle": obstacle, "unknown": list(self.task.unknown)}
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> TaskStatus:
         """Return the status of a task that needs newer software.
 
         If accepted, it is reported as failed so that callers do not wait forever.
@@ -113,39 +114,45 @@ def describe_common_fields(task_id: TaskId, task: UnsupportedTask, decision: str
 
 def build_empty_status(
     task_id: TaskId, task: UnsupportedTask, state: str, wait: Wait | None
-) -> dict[str, Any]:
+) -> TaskStatus:
     """Return the status of a task without a built-in model as JSON values. Its progress and scores
     are present but empty.
     """
+    explanation = describe_wait(wait, Subject(task.name, task_id))
     return {
         "id": task_id.hex(),
         "name": task.name,
         "model": task.model,
         "state": state,
-        **describe_wait(wait, Subject(task.name, task_id)),
+        "wait": explanation["wait"],
+        "why": explanation["why"],
+        "next": explanation["next"],
         "epoch": 0,
         "exchanges": 0,
         "bytes_sent": 0,
         "bytes_received": 0,
-        **{name: [] for name in ("history", "history_alone", "history_now", "joined")},
+        "history": [],
+        "history_alone": [],
+        "history_now": [],
+        "joined": [],
         "is_settled": False,
         "in_doubt": 0,
         "is_forgotten": None,
-        **dict.fromkeys(
-            (
-                "rows",
-                "test_rows",
-                "peers",
-                "rows_total",
-                "metric",
-                "alone",
-                "now",
-                "alarm",
-                "notice",
-                "evaluation",
-            )
-        ),
-        **dict.fromkeys(("typical_error", "recall_alone", "recall", "importance", "assessment")),
+        "rows": None,
+        "test_rows": None,
+        "peers": None,
+        "rows_total": None,
+        "metric": None,
+        "alone": None,
+        "now": None,
+        "alarm": None,
+        "notice": None,
+        "evaluation": None,
+        "typical_error": None,
+        "recall_alone": None,
+        "recall": None,
+        "importance": None,
+        "assessment": None,
     }
 
 

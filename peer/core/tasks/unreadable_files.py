@@ -4,20 +4,18 @@ unreadable (SPEC 12.1.3).
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
 from protocol.membership.identity import PeerId
 
 from ...text.formatting import join_names
 from ...text.user_messages import join_messages
 from ..overlay.partial_view import View
 from .participation import Participation
+from .status_fields import TaskStatus
 
 
 def describe_unreadable_files(
-    participation: Participation, status: Mapping[str, Any], me: PeerId, view: View
-) -> dict[str, Any]:
+    participation: Participation, status: TaskStatus, me: PeerId, view: View
+) -> TaskStatus:
     """Return the status fields to add or replace. `status` is the task's status so far."""
     if participation.decision != "accepted" or participation.is_closed:
         return {"unreadable": []}
@@ -36,7 +34,7 @@ def describe_unreadable_files(
             f"The data file on {join_names(others)} is short or cannot be read, so no new rows come from there."
         )
 
-    changes: dict[str, Any] = {"unreadable": sorted(names)}
+    changes: TaskStatus = {"unreadable": sorted(names)}
     if sentences:
         changes["warning"] = join_messages(*filter(None, [status["warning"], *sentences]))
     coverage = status["coverage"]

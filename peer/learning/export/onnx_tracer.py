@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 from numpy.lib.mixins import NDArrayOperatorsMixin
+from numpy.typing import NDArray
 
 if TYPE_CHECKING:
     from onnx import ModelProto, NodeProto
@@ -39,7 +40,7 @@ class OnnxGraph:
 
     def __init__(self) -> None:
         self.nodes: list[NodeProto] = []
-        self.constants: dict[str, Any] = {}
+        self.constants: dict[str, NDArray[Any]] = {}
         self._constant_names: dict[tuple[str, tuple[int, ...], bytes], str] = {}
 
     def add_input(self, name: str, sample: Any) -> TracedArray:

@@ -203,7 +203,7 @@ def _repeat_rows(rows: Rows) -> Rows:
     return replace(rows, weight=None).take(np.arange(len(rows)).repeat(rows.weight.astype(np.intp)))
 
 
-def _describe_trees(splits: Floats) -> dict[str, Any]:
+def _describe_trees(splits: Floats) -> dict[str, int | str]:
     return {
         "trees": int((splits[:, SLOT] == ROOT).sum()),
         "predicts": "base + the leaf values of the trees in splits",

@@ -57,7 +57,7 @@ class Step:
     part
         The name of the sum on the wire and in the audit log.
     progress
-        JSON values for the owner's status display. They stay on the device.
+        Counters for the owner's status display. They stay on the device.
     rho
         The step's cost in zero-concentrated differential privacy, or None for an exact sum.
     keep
@@ -76,7 +76,7 @@ class Step:
     values: FixedPointVector
     point: bytes = NO_POINT
     part: str = "statistics"
-    progress: Mapping[str, Any] = field(default_factory=dict)
+    progress: Mapping[str, int] = field(default_factory=dict)
     rho: float | None = None
     keep: Mapping[str, FixedPointVector] = field(default_factory=dict)
     is_replayable: bool = True
@@ -91,7 +91,7 @@ Algorithm = Generator[Step, FixedPointVector, R]
 def sum_arrays(
     arrays: Sequence[FixedPointVector],
     point: bytes = NO_POINT,
-    progress: Mapping[str, Any] | None = None,
+    progress: Mapping[str, int] | None = None,
 ) -> Algorithm[list[FixedPointVector]]:
     """Sum several integer arrays over all devices in a single secure aggregation step, and return
     totals of the same shapes.

@@ -84,7 +84,7 @@ class Cells:
         """Build a table of per-cell hashes from a task's features, targets and sample weights, for
         recognizing the same rows later.
         """
-        columns: dict[str, Any] = {
+        columns: dict[str, NDArray[Any]] = {
             _name_feature(column): rows.X[:, k] for k, column in enumerate(task.columns)
         }
         if task.optional_columns:

@@ -13,9 +13,7 @@ from tests.promises.promised import RELEASES
 
 ROOT = Path(__file__).parents[3]
 
-NAME_IN_HOME = re.compile(
-    r'(?:home|home\.path) / "([\w.-]+)"|Path\(settings\["home"\], "([\w.-]+)"'
-)
+NAME_IN_HOME = re.compile(r'(?:home|home\.path) / "([\w.-]+)"|Path\(home, "([\w.-]+)"')
 
 
 @pytest.mark.parametrize("release", RELEASES)

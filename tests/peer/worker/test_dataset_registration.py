@@ -93,7 +93,7 @@ def test_file_that_repeats_rows_shares_the_budget(home, write, first, count, is_
     )
     assert (DatasetRegistry(home).get("april").budget == original.budget) == is_shared
     assert (
-        result["notes"]
+        result.notes
         == ["april.csv repeats rows of the dataset march, so the two share one privacy budget."]
         * is_shared
     )

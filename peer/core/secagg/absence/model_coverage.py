@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from protocol.membership.identity import PeerId
 from protocol.release_rule.plans import ACTIVE
@@ -11,6 +11,7 @@ from protocol.secagg.groups import is_in_group
 
 from ....text.formatting import format_duration, join_names
 from ...tasks.participation import Participation
+from ...tasks.status_fields import CoverageFields, CoveredDevice, TaskStatus
 from ..statistics import SecureStatistics
 
 if TYPE_CHECKING:
@@ -39,12 +40,12 @@ class CoverageReporter:
         self._offers = ledger.offers.get(participation.task_id, {})
         self._facts = self._part.result.facts if self._part.result is not None else {}
 
-    def describe(self, status: Mapping[str, Any]) -> dict[str, Any]:
+    def describe(self, status: TaskStatus) -> TaskStatus:
         """Return the status fields to add or replace."""
         times = self._find_contributors()
         if not times:
             return {}
-        changes: dict[str, Any] = {"coverage": self._describe_coverage(times)}
+        changes: TaskStatus = {"coverage": self._describe_coverage(times)}
         if self._part.is_shared and self._part.result is not None:
             # A device that slept through an update has downloaded a model that is newer than its
             # own last session.
@@ -88,10 +89,10 @@ class CoverageReporter:
                 times |= {snapshot.peer: snapshot.at for snapshot in offer.attendance.total}
         return times
 
-    def _describe_coverage(self, times: Mapping[PeerId, int | None]) -> dict[str, Any]:
+    def _describe_coverage(self, times: Mapping[PeerId, int | None]) -> CoverageFields:
         view = self._ledger.context.view
         offline = self._select_offline(times)
-        devices: list[dict[str, Any]] = [
+        devices: list[CoveredDevice] = [
             {"name": view.name(peer), "as_of": at, "is_online": peer not in offline}
             for peer, at in times.items()
         ]

@@ -5,13 +5,14 @@ run waits for.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from protocol.membership.identity import PeerId
 from protocol.secagg.group_run_messages import CALLING, FORMING, RUNNING, shorten_id
 
 from ....status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ....text.formatting import join_names
+from ...tasks.status_fields import CoveredDevice, TaskStatus
 
 if TYPE_CHECKING:
     from ...protocol_extension import NodeContext
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
     from .group_run_schedule import RunSchedule
 
 
-def describe_group_runs(context: NodeContext, schedule: RunSchedule) -> dict[str, Any]:
+def describe_group_runs(context: NodeContext, schedule: RunSchedule) -> TaskStatus:
     """Return the status fields to replace in a task with several groups. The ledger's own fields
     describe this device's group only.
     """
@@ -36,7 +37,7 @@ def describe_group_runs(context: NodeContext, schedule: RunSchedule) -> dict[str
     )
     known = {shorten_id(peer): peer for peer in (context.me, *context.view.neighbours)}
     online = {context.me, *schedule.readiness.list_participants()}
-    devices: list[dict[str, Any]] = []
+    devices: list[CoveredDevice] = []
     for short_id in schedule.contributors:
         peer = known.get(short_id)
         name = context.view.name(peer) if peer is not None else short_id.hex()
@@ -44,7 +45,7 @@ def describe_group_runs(context: NodeContext, schedule: RunSchedule) -> dict[str
     devices.sort(key=lambda device: device["name"])
     summary = f"the model lacks the rows of {join_names(missing)}" if missing else None
     is_included = shorten_id(context.me) in schedule.contributors
-    changes = {
+    changes: TaskStatus = {
         "contributors": [device["name"] for device in devices],
         "is_included": is_included,
         "coverage": {

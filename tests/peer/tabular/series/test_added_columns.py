@@ -54,7 +54,8 @@ def test_running_forecast_follows_the_longer_lines(tmp_path, monkeypatch):
     lines = format_lines(range(600), "iso") + format_lines(range(600, 1200), "iso", ",231.2")
     path.write_text("time,power\n" + lines)
     job = ComputeForecast(TASK, str(path), {})
-    outputs, _ = forecast_jobs.compute_forecast(job, {}, None)
+    settings = {"card": TASK, "source": str(path), "map": {}}
+    outputs, _ = forecast_jobs.run_job("forecasts.compute", b"", settings, {})
     live = forecast_reports.LiveForecast(job, outputs["tail"])
     with path.open("a") as file:
         file.write(format_lines([1200], "iso", ",231.2"))

@@ -1,0 +1,57 @@
+"""The JSON values that describe a model's scores on this device.
+
+The core holds them for a task's status, so this module imports none of the code that computes them.
+"""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+
+class ErrorMetrics(TypedDict):
+    """The median absolute error of a regressor, or the recall of each class of a classifier."""
+
+    error: float | None
+    recall: dict[str, float | None] | None
+
+
+class RareClass(TypedDict):
+    """The rarest class, and its fraction of the rows."""
+
+    name: str
+    share: float
+
+
+class Assessment(TypedDict):
+    """A model's test scores beside those of its baselines, as JSON values.
+
+    `better` names a variant that is significantly better, if there is one.
+    """
+
+    test_rows: int
+    metric: str
+    positive: str | None
+    rare_class: RareClass | None
+    scores: dict[str, dict[str, dict[str, float | None]]]
+    versus_baseline: str | None
+    versus_local: str | None
+    baseline_error: float | None
+    better: str | None
+
+
+class TargetScore(TypedDict):
+    """The status of the model for one of a task's targets."""
+
+    name: str
+    metric: str | None
+    score: float | None
+    devices: int
+    has_model: bool
+
+
+class SubmodelReport(TypedDict):
+    """This device's cluster and its scores per target, with sentences that explain them."""
+
+    cluster: str | None
+    targets: list[TargetScore]
+    summary: list[str]
