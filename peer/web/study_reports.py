@@ -325,8 +325,8 @@ class StudyReporter:
         if not self.log.record.grant_name:
             return None
         report = self.member.ledger.describe(self.log.id, self._now)
-        approval: dict[str, Any] | None = report["approval"]
-        return approval
+        approval = report["approval"]
+        return None if approval is None else dict(approval)
 
     def _list_unreadable(self) -> list[str]:
         """Return the names of the devices for whose data file a start or refresh waits."""

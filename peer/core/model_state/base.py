@@ -19,6 +19,7 @@ from protocol.light_dataclasses import dataclass
 from protocol.membership.identity import PeerId
 from protocol.tensors import Arrays, Manifest
 
+from ...learning.evaluation import PooledEvaluation
 from ...learning.local_statistics import layout
 from ..events import TaskId, Train
 from ..jobs import Job, JobResult
@@ -274,7 +275,7 @@ class Part(ABC):
         model = self.get_current_model()
         return model.arrays if model is not None else None
 
-    def summary(self) -> dict[str, Any] | None:
+    def summary(self) -> PooledEvaluation | None:
         """Summarize this component of task state as JSON values for status output, or return None
         if it has nothing to report.
         """

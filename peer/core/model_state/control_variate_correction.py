@@ -22,7 +22,7 @@ from random import Random
 from typing import Any, Final
 
 from protocol.exchange import Epoch
-from protocol.tensors import Arrays
+from protocol.tensors import Array, Arrays
 
 from ...learning.training.control_variate_drift import (
     compute_correction,
@@ -127,7 +127,7 @@ class DriftPart(AveragedPart):
         )
 
     @property
-    def shift(self) -> dict[str, Any] | None:
+    def shift(self) -> dict[str, Array] | None:
         """Correction to subtract from the control variate, or None until the average converges."""
         if not self.weights.run.follows_epochs:
             return None

@@ -14,6 +14,7 @@ from protocol.exchange import Epoch
 from protocol.tensors import Arrays
 
 from ...learning import evaluation
+from ...learning.evaluation import PooledEvaluation
 from .gossip_average import AveragedPart
 
 ENOUGH_EXCHANGES: Final = 6
@@ -48,7 +49,7 @@ class EvaluationPart(AveragedPart):
         super().withdraw()
         self._ready = None  # Pending scores must not be shared after withdrawal.
 
-    def summary(self) -> dict[str, Any] | None:
+    def summary(self) -> PooledEvaluation | None:
         """Return the federated evaluation metrics, or None until enough devices are included."""
         if self.mixed is None or not (
             self.rounds.is_settled or self.exchanges_in_epoch >= ENOUGH_EXCHANGES

@@ -21,7 +21,7 @@ import numpy as np
 from protocol.exchange import Epoch, Refusal
 from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.stored_statistics import MAX_CONTRIBUTORS
-from protocol.tensors import Arrays
+from protocol.tensors import Array, Arrays
 
 from ...learning.models import kind_of
 from ...learning.stats.sufficient_statistics import estimate_peer_count
@@ -114,7 +114,7 @@ class IterativeStatistics(StatisticsPart):
         self._saved_progress = self._progress
 
     @property
-    def parameters(self) -> dict[str, Any] | None:
+    def parameters(self) -> dict[str, Array] | None:
         """The model parameters, such as k-means centroids, of the current iteration, or None if
         there are no local statistics yet.
         """

@@ -28,7 +28,7 @@ from protocol.stored_statistics import (
     WITHDRAWN,
     DeviceStatistics,
 )
-from protocol.tensors import Arrays, decode
+from protocol.tensors import Array, Arrays, decode
 
 from ...learning.local_statistics import layout
 from ..persisted_records import KeepResult
@@ -140,7 +140,7 @@ class StoredStatistics(StatisticsPart):
         if not remaining.issuperset(self._shared.facts.get("devices", ())):
             self._shared = None
 
-    def _compute_mean(self, inputs: list[dict[str, Any]]) -> dict[str, Any]:
+    def _compute_mean(self, inputs: list[dict[str, Array]]) -> dict[str, Array]:
         """Return the arrays to which pairwise averaging of `inputs` would converge."""
         total = inputs[0]
         for arrays in inputs[1:]:

@@ -25,7 +25,7 @@ import numpy as np
 
 from protocol.exchange import TERMS_PREFIX, Epoch, Refusal
 from protocol.membership.identity import PeerId
-from protocol.tensors import Arrays
+from protocol.tensors import Array, Arrays
 from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
 from ...learning.local_statistics import MAX_ROWS, MAX_WEIGHT_NORM
@@ -418,7 +418,7 @@ class WeightsPart(Part):
         return [self._make_state_record()]
 
     @property
-    def uncentred(self) -> dict[str, Any]:
+    def uncentred(self) -> dict[str, Array]:
         """This peer's SGD control variate without centring, that is, with the estimated mean over
         all peers added back.
         """
@@ -784,11 +784,11 @@ def _has_data_changed(before: Arrays, after: Arrays) -> bool:
     )
 
 
-def _add_prefix(prefix: str, arrays: Arrays) -> dict[str, Any]:
+def _add_prefix(prefix: str, arrays: Arrays) -> dict[str, Array]:
     return {prefix + name: np.array(value) for name, value in arrays.items()}
 
 
-def _select_prefix(arrays: Arrays, prefix: str) -> dict[str, Any]:
+def _select_prefix(arrays: Arrays, prefix: str) -> dict[str, Array]:
     return {
         name.removeprefix(prefix): value
         for name, value in arrays.items()

@@ -2,24 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from protocol.membership.identity import PeerId
 from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
 from ...text.formatting import format_duration, join_names
 from ..overlay.partial_view import View
 from .participation import Participation
+from .status_fields import CoveredDevice, TaskStatus
 
 
 def describe_stored_coverage(
     participation: Participation, me: PeerId, view: View, now: float
-) -> dict[str, Any]:
+) -> TaskStatus:
     """Return the status field `coverage` if the model's contributors are known, or else {}."""
     contributors = _list_contributors(participation, me)
     if not contributors:
         return {}
-    devices: list[dict[str, Any]] = []
+    devices: list[CoveredDevice] = []
     for peer, signed in contributors.items():
         devices.append(
             {
@@ -39,8 +38,8 @@ def describe_stored_coverage(
     if offline:
         names = join_names([device["name"] for device in offline])
         clause = f"the model holds the rows of {names} (not connected)"
-        times = [device["as_of"] for device in offline]
-        if None not in times:
+        times = [device["as_of"] for device in offline if device["as_of"] is not None]
+        if len(times) == len(offline):
             clause += f" as of up to {format_duration(now - min(times))} ago"
         clauses.append(clause)
     if missing:

@@ -6,12 +6,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 from hashlib import sha256
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 
 from protocol.secagg.masking import hash_arrays
-from protocol.tensors import Arrays
+from protocol.tensors import Array, Arrays
 
 from ..encoded_dataset import Rows
 from ..stats.sufficient_statistics import Floats
@@ -76,7 +76,7 @@ def hash_fingerprints(arrays: Arrays) -> bytes:
     return arrays["marks_hash"].astype(np.uint8).tobytes()
 
 
-def drop_fingerprints(arrays: Arrays) -> dict[str, Any]:
+def drop_fingerprints(arrays: Arrays) -> dict[str, Array]:
     """Return the arrays of a contribution with a hash in place of the fingerprints, which take
     eight bytes per row.
     """

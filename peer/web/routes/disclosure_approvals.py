@@ -222,7 +222,8 @@ def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[OpenAp
                 approval = None
         if approval is not None:
             name = reporter.get_name(scope)
-            why = (report["blocked"] or {}).get("why")
+            blocked = report["blocked"]
+            why = None if blocked is None else blocked["why"]
             request = msgspec.convert(approval, PendingApproval)
             approvals.append(_describe_approval(daemon, scope, name, request, why))
     return approvals

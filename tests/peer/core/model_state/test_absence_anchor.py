@@ -73,7 +73,7 @@ def test_network_is_not_held_for_a_device_that_is_not_in_the_run():
 def test_steps_grow_as_the_rate_decays_unless_a_device_is_absent(age, n_unreachable, steps):
     weights = make_parts(age=age)["weights"]
     weights.n_unreachable = n_unreachable
-    assert weights.next_job().settings["steps"] == steps
+    assert weights.next_job().job.steps == steps
 
 
 @pytest.mark.parametrize("settings", [{"model": "logistic"}, {"age": 10}])
