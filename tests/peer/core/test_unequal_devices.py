@@ -6,7 +6,7 @@ import pytest
 from peer.core import events as ev
 from peer.core.jobs import ComputeStatistics
 from peer.core.model_state.disagreement import MAX_EXTRA_EXCHANGES, Disagreement
-from peer.core.model_state.weights import FULL_RATE_EXCHANGES
+from peer.core.model_state.weights import FULL_RATE_EXCHANGES, HANDOVER_EXCHANGES
 from peer.learning.encoded_dataset import Rows
 from peer.learning.training import gossip_sgd
 from scenarios.sim.simulator import START, NetworkConditions, PeerPlan, Simulation, World
@@ -147,14 +147,16 @@ def test_run_does_not_slow_down_while_devices_disagree():
     assert weights.has_plateaued
 
 
-@pytest.mark.parametrize("is_edited", [False, True])
-def test_device_with_edited_rows_serves_the_next_run_sooner(is_edited):
+@pytest.mark.parametrize("has_deleted_rows", [False, True])
+def test_next_run_is_served_only_after_the_handover(has_deleted_rows):
     weights = get_weights(start_regression())
     weights.round += FULL_RATE_EXCHANGES
     scaling = weights.scale
     weights.publish()
-    weights.run.is_damaged = is_edited
+    weights.run.is_damaged = has_deleted_rows
     weights.begin_run(1)
     weights.prepare(scaling, START + 1.0)
     weights.round += 20
-    assert (weights.publish() is not None) == is_edited
+    assert weights.publish() is None
+    weights.round += HANDOVER_EXCHANGES
+    assert weights.publish() is not None
