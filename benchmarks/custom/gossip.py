@@ -34,7 +34,7 @@ def measure_worlds() -> list[Row]:
             plain.append(run_plain_gossip(world, create(seed), result.seconds, seed))
         traffic = fmean(result.traffic for result in results)
         measured = (
-            f"{format_scores(results)}; 0.6.0 {fmean(result.end for result in earlier):.1f}; "
+            f"{format_scores(results)}; uncorrected {fmean(result.end for result in earlier):.1f}; "
             f"plain {fmean(plain):.1f}; {traffic:.3f} models per epoch"
         )
         rows.append(Row(name, measured, "≥ 86 (within 3), above both less 1; ≤ 0.55"))
@@ -49,7 +49,7 @@ def measure_masked_rounds() -> list[Row]:
         results = simulate(WORLDS[name], create, n_samples=0, bits=8, **settings)
         earlier = simulate(WORLDS[name], create, n_samples=0, control_variates=False, **settings)
         end = fmean(result.end for result in results)
-        measured = f"{end:.1f}; 0.6.0 {fmean(result.end for result in earlier):.1f}"
+        measured = f"{end:.1f}; uncorrected {fmean(result.end for result in earlier):.1f}"
         rows.append(Row(f"masked 8-bit rounds: {name}", measured, "a sleeper costs ≤ 4"))
     return rows
 
@@ -80,8 +80,8 @@ def compare_with_earlier(
     end = fmean(result.end for result in results)
     earlier_end = fmean(result.end for result in earlier)
     traffic = fmean(result.traffic for result in results)
-    measured = f"{end:.1f}; 0.6.0 {earlier_end:.1f}; {traffic:.3f} models per epoch"
-    return Row(label, measured, "above 0.6.0 less 1")
+    measured = f"{end:.1f}; uncorrected {earlier_end:.1f}; {traffic:.3f} models per epoch"
+    return Row(label, measured, "above uncorrected less 1")
 
 
 def simulate(
