@@ -183,7 +183,7 @@ def _load_grant_terms(
 
     A missing or wrongly signed record maps to None.
     """
-    terms: dict[str, SignedTerms | None] = dict.fromkeys(names)
+    terms: dict[str, SignedTerms | None] = dict.fromkeys(sorted(names))
     for text, signature in (
         database.execute("SELECT CAST(text AS BLOB), signature FROM grants") if names else ()
     ):
