@@ -260,7 +260,7 @@ def stall_session(fault, size):
     return Situation(world, task, world.devices[0], restart)
 
 
-@produces("error", "repair", job="open")
+@produces("error", "repair", job=LoadRows)
 @produces("storage", "repair", job=CompareRows)
 def fail_job(job):
     world = Consortium(3)
