@@ -6,7 +6,7 @@ from msgspec import Struct
 
 
 class Instruction(Struct, frozen=True):
-    """What a script should do next. The answer to an upload may have no action.
+    """An instruction from the daemon to a training script. After an upload, it may have no action.
 
     Attributes
     ----------

@@ -36,7 +36,7 @@ class InferStudyColumns(Job[StudyColumnsInferred], frozen=True):
 
 
 class StudyPreviewed(JobResult, frozen=True):
-    """What the owner must be asked or told before accepting a study."""
+    """The result of checking a file against a study, for its owner to review before accepting."""
 
     rows: int
     notes: list[str]
