@@ -7,7 +7,8 @@ from __future__ import annotations
 import shlex
 import sys
 import time
-from typing import TYPE_CHECKING, Any, NamedTuple
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
@@ -20,6 +21,9 @@ if TYPE_CHECKING:
     from ...local_api.api_client import Control
     from ...service.service_definition import ServicePlan
     from ...web.responses import Status
+
+UNUSABLE_FOLDER_ERRORS: Final = (OSError, RuntimeError)
+"""The errors for an account whose home folder is unreadable or, from `Path.home`, unknown."""
 
 system_option = click.option(
     "--system",
@@ -185,16 +189,24 @@ def starts_at_boot(out: CommandOutput) -> bool:
     """Return True if a service of the user or of the system starts this peer."""
     from ...service import install as installer
 
-    plans = [_build_plan(out, is_system) for is_system in (False, True)]
-    return any(map(installer.has_service_file, plans))
+    for is_system in (False, True):
+        with suppress(*UNUSABLE_FOLDER_ERRORS):
+            plan = _build_plan(out, is_system)
+            if installer.has_service_file(plan):
+                return True
+    return False
 
 
 def can_start_at_boot(out: CommandOutput) -> bool:
     """Return True if this peer has no service yet, and its user can install one that runs."""
     from ...service import install as installer
 
-    plan = _build_plan(out, is_system=False)
-    return plan.is_manager_running and installer.may_write(plan) and not starts_at_boot(out)
+    try:
+        plan = _build_plan(out, is_system=False)
+        is_possible = plan.is_manager_running and installer.may_write(plan)
+    except UNUSABLE_FOLDER_ERRORS:
+        return False
+    return is_possible and not starts_at_boot(out)
 
 
 def _format_command(verb: str, is_system: bool) -> str:

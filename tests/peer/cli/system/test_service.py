@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 
+from peer.cli.system.service import can_start_at_boot, starts_at_boot
 from peer.cli.system.start import has_exited
 from peer.local_api.api_client import Control, ControlError
 from peer.service import install, windows
@@ -242,3 +243,23 @@ def test_install_on_macos_checks_access_through_the_daemon(chinwag, peer, system
     (system / "awake").mkdir()
     monkeypatch.setattr("peer.cli.system.service.sys", SimpleNamespace(platform="darwin"))
     assert chinwag("service", "install", "--json").json["warnings"] == []
+
+
+@pytest.mark.parametrize("error", [PermissionError, RuntimeError])
+def test_account_without_a_usable_home_folder_has_no_start_at_boot(
+    system: Path, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
+) -> None:
+    def fail(*arguments: object) -> None:
+        raise error
+
+    (system / "awake").mkdir()
+    monkeypatch.delenv("XDG_CONFIG_HOME")
+    monkeypatch.setattr(Path, "home", fail)
+    out = SimpleNamespace(home=system)
+    assert not starts_at_boot(out)
+    assert not can_start_at_boot(out)
+
+
+def test_unreadable_service_file_does_not_start_at_boot(system: Path) -> None:
+    (system / "settings").write_text("a file in place of the folder")
+    assert not starts_at_boot(SimpleNamespace(home=system))
