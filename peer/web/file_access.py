@@ -17,11 +17,19 @@ from ..tabular.io.source_spec import Source
 from .auth import RequestRefused
 
 PATH_FIELDS: Final = ("source", "test")
-"""The fields of request bodies that can hold a path."""
+"""The fields of request bodies that can hold the path of a table."""
+
+CERTIFICATE_FIELDS: Final = ("authority", "certificate", "key")
+"""The fields that hold the path of a broker's certificate or key. The daemon would otherwise log in
+to any server with any key of its owner.
+"""
 
 
 def require_known_files(home: Home, body: object) -> None:
     """Raise RequestRefused if a request body names a file that the owner has not added."""
+    if any(getattr(body, field, None) for field in CERTIFICATE_FIELDS):
+        message = "A certificate or key can be named by its path only on the device itself."
+        raise RequestRefused(403, message, None, Exit.REFUSED)
     for field in PATH_FIELDS:
         reference = getattr(body, field, None)
         if isinstance(reference, str) and reference and not _is_known(home, reference):

@@ -247,3 +247,22 @@ def test_password_does_not_permit_naming_a_file(tmp_path: Path, settings: Contro
         assert send_request(remote, "/tasks/any/accept", session, requests[0][1])[0] == 404
 
     run_with_clients(tmp_path, settings, act)
+
+
+@pytest.mark.parametrize("field", ["authority", "certificate", "key"])
+def test_password_does_not_permit_naming_a_certificate_for_a_broker(
+    tmp_path: Path, settings: ControlTable, field: str
+) -> None:
+    ensure_peer(Home(tmp_path))
+    # The URL is invalid, so a request that passes the guard ends before any connection.
+    body = {"url": "ftp://", field: str(tmp_path / "page.key")}
+
+    def act(control: Control, remote: http.client.HTTPSConnection) -> None:
+        cookie = send_request(remote, "/session", PAGE, {"password": PASSWORD})[2]
+        session = PAGE | {"Cookie": cookie.partition(";")[0]}
+        token = {"Authorization": f"Bearer {control.token}"}
+        assert send_request(remote, "/relays", token, body)[0] == 400
+        assert send_request(remote, "/relays", session, {"url": "ftp://"})[0] == 400
+        assert send_request(remote, "/relays", session, body)[0] == 403
+
+    run_with_clients(tmp_path, settings, act)
