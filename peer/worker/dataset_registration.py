@@ -1,7 +1,7 @@
 """Registration of data files as datasets. It reads the files, so it runs in the trainer or in a
 command, but not in the daemon.
 
-    A new dataset takes its file's `source_id` as its id. Releases up to 0.3.0 keyed budgets by that
+A new dataset takes its file's `source_id` as its id. Releases up to 0.3.0 keyed budgets by that
 value, so their budgets carry over.
 """
 
