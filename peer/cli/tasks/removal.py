@@ -82,9 +82,19 @@ def _describe_open_removal(control: Control, card: Task) -> Removal:
         return Removal(lines, True, REMOVED, "chinwag status")
     if _is_unheard(status):
         return _describe_unheard(card)
-    heard = "Another participant has heard, so this device need not stay on."
     reason = card.removal or ""
+    if not _tracks_departures(control):
+        return Removal([reason], False, reason)
+    heard = "Another participant has heard, so this device need not stay on."
     return Removal([heard, reason], False, reason)
+
+
+def _tracks_departures(control: Control) -> bool:
+    """Return False for a daemon older than 0.7.0, which never reports a departure as unheard."""
+    from protocol.versions import parse_version
+
+    status = routes.STATUS.call(control)
+    return parse_version(status.version) >= (0, 7, 0)
 
 
 def _is_brief(card: Task, blocked: BlockedCause) -> bool:
