@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ..learning.embeddings import summarize_columns
 from .disclosures import TRUST_WARNING, Kind
 from .short_forms import FORMAT_DISCLOSURE, PERMANENCE, ShortForm, describe_participants
 from .standing_consent import MIN_CELL, StandingTerms, list_covered_kinds
@@ -40,7 +41,7 @@ def build_standing_form(
         request=f"accept requests from {terms.device_name} automatically",
         purpose=f"Until {last_day or 'revoked'}: {requests}. Anything else still asks.",
         who=describe_participants(),
-        columns=list(terms.columns),
+        columns=summarize_columns(terms.columns),
         also_reads=_describe_later_columns(terms),
         sends=f"{content} {_AUDIENCES[terms.updates]}",
         risk=risk,

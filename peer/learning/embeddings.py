@@ -70,3 +70,17 @@ def parse_embedding(names: Sequence[str]) -> Embedding | None:
 def find_embedding(task: TaskRecord) -> Embedding | None:
     """Return the embedding from which a task learns, or None for an ordinary table."""
     return parse_embedding([column.name for column in task.columns])
+
+
+def summarize_columns(names: Sequence[str]) -> list[str]:
+    """Return the column names for a reader, with one description in place of a vector's columns."""
+    summary = []
+    numbered: set[str] = set()
+    for name in names:
+        embedding = parse_embedding([name])
+        if embedding is not None:
+            numbered.update(embedding.name_columns(len(names)))
+            summary.append(f"{NOUNS[embedding.medium]}s encoded by {embedding.encoder}")
+        elif name not in numbered:
+            summary.append(name)
+    return summary

@@ -27,6 +27,7 @@ from peer.core.tasks import consent_text, summary
 from peer.core.vertical import task_summary
 from peer.core.vertical.stored_state import TableSettings, VerticalTask
 from peer.expressions.task_definitions import parse_definitions
+from peer.learning.embeddings import Embedding
 from peer.tabular.series.forecast_proposal import build_columns
 from peer.terminal.output import CommandOutput, GlobalOptions
 from peer.terminal.short_form import format_columns, format_request
@@ -427,3 +428,17 @@ def test_study_form_says_that_a_plan_is_no_limit(terms):
     form, _ = make_study(LONG_ABOUT, plan=b"title = 'Cohort'", **terms)
     assert "beyond its plan" in form.purpose
     assert count_words({"form": form.to_dict()}) <= short_forms.MAX_WORDS
+
+
+def test_standing_form_names_the_encoder_instead_of_numbered_columns():
+    vector = Embedding("image", "facebook/dinov2-small", "0123456789abcdef").name_columns(384)
+    terms = StandingTerms(
+        device="",
+        device_name="north",
+        dataset="",
+        dataset_name="photos",
+        columns=[*vector, "class"],
+        until=None,
+    )
+    form = build_standing_form(terms, None)
+    assert form.columns == ["pictures encoded by facebook/dinov2-small", "class"]
