@@ -199,17 +199,21 @@ def _format_accept_command(control: Control, name: str, task_id: str) -> str:
 def _describe_publication(card: dict[str, Any], *, has_observed_ranges: bool) -> str:
     """Return sentences on what a task definition reveals about the author's table."""
     texts = {text for column in card["columns"] for text in column.get("texts", ()) if text}
-    published = "Every member sees the task's column names"
+    parts = ["the task's column names"]
     if "definitions" in card:
         texts.update(
             level for column in card["definitions"]["columns"] for level in column.get("levels", ())
         )
-        published += ", its definitions"
+        parts.append("its definitions")
     categories = sorted(texts)
     if card["target"]["classes"]:
-        published += f", its classes ({format_list(card['target']['classes'])})"
+        parts.append(f"its classes ({format_list(card['target']['classes'])})")
     if categories:
-        published += f", and these categories: {', '.join(categories)}"
+        parts.append(f"these categories: {', '.join(categories)}")
+    if len(parts) > 1:
+        parts[-1] = f"and {parts[-1]}"
+    separator = ", " if len(parts) > 2 else " "
+    published = f"Every member sees {separator.join(parts)}"
     if has_observed_ranges:
         return f"{published}. Its ranges reveal only the rough magnitude of your values."
     return f"{published}. It contains no counts or measurements from your rows."
