@@ -123,6 +123,14 @@ def test_relative_links_resolve(document: str) -> None:
     assert broken == []
 
 
+@pytest.mark.parametrize("document", DOCUMENTS)
+def test_table_rows_are_whole(document: str) -> None:
+    """A row that lacks its first cells breaks its table, and the site builds without a warning."""
+    prose = re.sub(r"^```.*?^```", "", read_document(document), flags=re.MULTILINE | re.DOTALL)
+    rows = [line.strip() for line in prose.splitlines() if line.endswith(" |")]
+    assert [row for row in rows if not row.startswith("|")] == []
+
+
 def test_index_lists_every_page() -> None:
     listed = re.findall(r"^\| \[[^]]+\]\(([^)]+)\)", read_document("docs/index.md"), re.MULTILINE)
     pages = {name.removeprefix("docs/") for name in DOCUMENTS if name.startswith("docs/")}
