@@ -241,6 +241,23 @@ class AsynchronousGossip(GossipCheckpoints):
 
     # Rounds
 
+    def advance(self, now: Seconds) -> list[Action]:
+        actions = self._discard_erased_state(now)
+        return actions + super().advance(now)
+
+    def _discard_erased_state(self, now: Seconds) -> list[Action]:
+        """Discard the state that belongs to the checkpoint, if the owner has erased that.
+
+        This cannot wait for a timer or a change of consent, because the owner may have left before.
+        """
+        has_state = self._training is not None or self.run.gossip_record is not None
+        if self.run.checkpoint is not None or not has_state:
+            return []
+        actions = self._cancel_round(now)
+        self._reset()
+        self.run.gossip_record = None
+        return [*actions, Persist((StoreValue(CUSTOM, self.run.gossip_key, None),))]
+
     def _advance_round(self, now: Seconds) -> list[Action]:
         self._server.expire(now)
         actions = self._fetch_checkpoint(now)
@@ -264,11 +281,6 @@ class AsynchronousGossip(GossipCheckpoints):
         if self._training is not None:
             actions = self._training.exchanges.cancel(now)
             self._training.commons.cancel()
-        if self.run.checkpoint is None and self.run.gossip_record is not None:
-            # The owner has erased the task.
-            self._reset()
-            self.run.gossip_record = None
-            actions.append(Persist((StoreValue(CUSTOM, self.run.gossip_key, None),)))
         return actions
 
     def _note_departures(self, replica: Replica) -> None:

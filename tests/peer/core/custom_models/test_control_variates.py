@@ -138,6 +138,30 @@ def test_clean_stop_saves_the_last_round(protocol):
     assert get_checkpoint(run, 0).progress.round == len(list_times(run, 0, "round.completed")) > 5
 
 
+@pytest.mark.parametrize("rounds", [3, 100])
+def test_erasing_after_leaving_deletes_the_gossip_record(rounds):
+    run = build(make_scripts([1, 2, 3]), protocol="gossip", rounds=rounds, seconds=2.5)
+    host = run.hosts[2]
+    run.queue.at(1.5, host.feed, (ev.LeaveTask(run.task_id, erase=False),))
+    run.queue.at(1.6, run.command, (run.hosts[0], "attach", False))
+    run.queue.at(1.6, run.command, (run.hosts[1], "attach", False))
+    run.queue.at(2.0, host.feed, (ev.LeaveTask(run.task_id, erase=True),))
+    finish(run)
+    assert run.get_protocol(host).run.gossip_key not in host.disk.values[CUSTOM]
+
+
+@pytest.mark.parametrize("erases_at_once", [False, True])
+def test_device_rejoins_gossip_after_erasing(erases_at_once):
+    run = build(make_scripts([1, 2, 3]), protocol="gossip", rounds=100, seconds=3)
+    host = run.hosts[2]
+    for start in (0.8, 1.6):
+        run.queue.at(start, host.feed, (ev.LeaveTask(run.task_id, erase=erases_at_once),))
+        run.queue.at(start + 0.1, host.feed, (ev.LeaveTask(run.task_id, erase=True),))
+        run.queue.at(start + 0.1001, run.rejoin, (host,))
+    finish(run)
+    assert max(list_times(run, 2, "round.completed")) > 2
+
+
 def test_8_bit_sums_are_unbiased_and_small():
     goals = np.random.default_rng(0).standard_normal((4, 40_000), np.float32)
     scripts = [make_training_script(goal, 1.0) for goal in goals]
