@@ -176,6 +176,11 @@ class RowPattern:
         )
 
 
+def _compute_damage_limit(line: int) -> int:
+    """Return the number of rows of the wrong width that count as damage up to a line."""
+    return MAX_DAMAGED_LINES + int(MAX_DAMAGED_FRACTION * line)
+
+
 def _has_total_column(rows: Rows) -> bool:
     """Return True if the first column is empty except for a label such as Total in rows that omit a
     key, which all other rows have.
@@ -228,6 +233,9 @@ class RowFilter:
         self._pending: list[Record] = []
         self._follows_blank = self._follows_header = self._is_pending_detached = False
         self._n_damaged = 0
+        self._longer: list[Record] = []
+        """The latest lines, if they may be the first to which a logger has added cells."""
+        self._has_gained_cells = False
 
     def can_skip(self, text: str, last_row: list[str]) -> bool:
         """Return True if a chunk of CSV text can bypass row-by-row filtering, because it shows no
@@ -237,6 +245,7 @@ class RowFilter:
         """
         if (
             self._pending
+            or self._longer
             or self._follows_blank
             or self._follows_header
             or self._is_note(last_row)
@@ -294,13 +303,15 @@ class RowFilter:
                 and len(compare_kinds(cells, self._pattern.kinds)[1]) == self._width
             ):
                 self._irregular.add(NO_VALUES, self._file, line)
-            yield from self._fit(line, cells)
+            yield from self._hold_or_fit(line, cells)
         self._follows_blank, self._follows_header = False, is_header
 
-    def finish(self) -> None:
-        """At the end of the file, record the buffered non-data lines as a skipped footer. Raises
-        DataError if they form a second table.
+    def finish(self) -> list[Record]:
+        """At the end of the file, return the rows that were held back, and record the buffered
+        non-data lines as a skipped footer. Raises DataError if they form a second table.
         """
+        self._has_gained_cells = True
+        held_back = list(self._release_longer())
         if (
             len(self._pending) > 2
             and len({len(cells) for _, cells in self._pending}) == 1
@@ -318,6 +329,7 @@ class RowFilter:
                 "save each part in a file of its own",
             )
         self._skip_pending(FOOTER)
+        return held_back
 
     def _has_other_delimiter(self, cells: Sequence[str]) -> bool:
         """Return True if an unsplit line would be a data row with a different delimiter."""
@@ -482,7 +494,33 @@ class RowFilter:
             elif self._is_pending_detached and len(set(labels)) > 1 and not values:
                 raise self._second_table_error(line)
             else:
-                yield from self._fit(line, cells)
+                yield from self._hold_or_fit(line, cells)
+
+    def _hold_or_fit(self, line: int, cells: list[str]) -> Iterator[Record]:
+        """Hold back longer lines until it is known whether the log has gained cells for good.
+
+        If a shorter line soon follows, they were damaged instead, as by the comma in 1,260.
+        """
+        if self._longer:
+            is_held = len(cells) >= len(self._longer[0][1])
+        elif self._has_gained_cells or not any(cells[self._width :]):
+            is_held = False
+        else:
+            is_held = self._has_added_columns(cells) and not self._ends_in_remark(cells)
+        if not is_held:
+            yield from self._release_longer()
+            yield from self._fit(line, cells)
+            return
+        self._longer.append((line, cells))
+        if len(self._longer) > _compute_damage_limit(line):
+            self._has_gained_cells = True
+            yield from self._release_longer()
+
+    def _release_longer(self) -> Iterator[Record]:
+        longer = self._longer
+        self._longer = []
+        for line, cells in longer:
+            yield from self._fit(line, cells)
 
     def _fit(self, line: int, cells: list[str]) -> Iterator[Record]:
         """Yield a row trimmed or padded to the header's number of columns, or skip it as damaged.
@@ -494,12 +532,10 @@ class RowFilter:
         elif self._ends_in_remark(cells):
             self._irregular.add(REMARKS, self._file, line)
             yield line, cells[: self._width]
-        elif self._has_added_columns(cells):
+        elif self._has_gained_cells and self._has_added_columns(cells):
             self._irregular.add(UNNAMED, self._file, line)
             yield line, cells[: self._width]
-        elif self._pattern.is_regular and self._n_damaged < MAX_DAMAGED_LINES + int(
-            MAX_DAMAGED_FRACTION * line
-        ):
+        elif self._pattern.is_regular and self._n_damaged < _compute_damage_limit(line):
             self._n_damaged += 1
             self._skip(DAMAGED, line)
         elif self._pattern.is_regular and len(cells) == 1 and not any(map(str.isdigit, cells[0])):

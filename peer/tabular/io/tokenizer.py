@@ -164,12 +164,17 @@ def _split_blocks(
                 if at >= end:
                     break
             if batch:
-                yield Block(
-                    [line for line, _ in batch],
-                    tuple(zip(*(cells for _, cells in batch), strict=True)),
-                )
+                yield _build_block(batch)
     if rows is not None:
-        rows.finish()
+        held_back = rows.finish()
+        if held_back:
+            yield _build_block(held_back)
+
+
+def _build_block(records: list[Record]) -> Block:
+    lines = [line for line, _ in records]
+    columns = tuple(zip(*(cells for _, cells in records), strict=True))
+    return Block(lines, columns)
 
 
 def _fit_record(source: Source, line: int, cells: list[str], width: int) -> list[Record]:

@@ -4,6 +4,7 @@ from datetime import datetime, timedelta
 
 import pytest
 
+from peer.learning.errors import DataError
 from peer.tabular.series.forecast_proposal import build_columns
 from peer.tabular.series.readings import read_readings
 from peer.worker import forecast_jobs, forecast_reports
@@ -46,6 +47,32 @@ def test_lines_that_ran_together_are_still_skipped(tmp_path, style, n_cut):
     readings = read_readings(TASK, str(path), {})
     assert len(readings.series) == 97
     assert readings.series.values.max() == 406
+
+
+@pytest.mark.parametrize("n_longer", [1, 3])
+def test_longer_lines_between_complete_rows_are_skipped(tmp_path, n_longer):
+    path = tmp_path / "log.csv"
+    longer = "".join(f"{START + timedelta(hours=50 + k)},1,260\n" for k in range(n_longer))
+    after = format_lines(range(50 + n_longer, 99), "iso")
+    path.write_text("time,power\n" + format_lines(range(50), "iso") + longer + after)
+    readings = read_readings(TASK, str(path), {})
+    assert readings.series.values.min() == 400
+    assert "damaged" in " ".join(readings.notes)
+
+
+def test_log_with_unquoted_thousands_is_refused(tmp_path):
+    path = tmp_path / "log.csv"
+    lines = [f"{START + timedelta(hours=k)},{900 + 20 * (k % 7):,}\n" for k in range(200)]
+    path.write_text("time,power\n" + "".join(lines))
+    with pytest.raises(DataError):
+        read_readings(TASK, str(path), {})
+
+
+def test_first_longer_line_is_read_at_the_end_of_a_log(tmp_path):
+    path = tmp_path / "log.csv"
+    lines = format_lines(range(600), "iso") + format_lines([600], "iso", ",231.2")
+    path.write_text("time,power\n" + lines)
+    assert len(read_readings(TASK, str(path), {}).series) == 601
 
 
 def test_running_forecast_follows_the_longer_lines(tmp_path, monkeypatch):
