@@ -101,11 +101,16 @@ class MediaTable:
             self._drop_training_copies(copies, listing.skipped)
             known = {key for (key,) in database.execute("SELECT hash FROM vectors")}
             new = [key for key in copies if key not in known]
+            changed: list[Skipped] = []
             if new:
-                self._encode(database, load_encoder(), copies, new, on_progress, time_limit_s)
+                encoder = load_encoder()
+                changed = self._encode(database, encoder, copies, new, on_progress, time_limit_s)
+                listing.skipped.extend(changed)
             classes = self._write_table(database, copies, listing.skipped)
             self._forget_deleted(database, listing, known - copies.keys())
         state = FeedState(rows=classes.total(), updated_at=time.time(), stamp=stamp)
+        if changed:
+            state.stamp = None  # Update again, even if the folder comes back as it was.
         if listing.skipped:
             state.record_skip(str(listing.skipped[-1]), len(listing.skipped))
         n_copies = sum(len(examples) - 1 for examples in copies.values())
@@ -208,7 +213,10 @@ class MediaTable:
         new: list[bytes],
         on_progress: Callable[[int, int], None],
         time_limit_s: float,
-    ) -> None:
+    ) -> list[Skipped]:
+        """Store the vectors of the `new` contents, and return the files that have changed since
+        they were hashed. Their results would stay under the hash of other content for good.
+        """
         if len(copies) * encoder.width > MAX_VALUES:
             raise DataError(
                 f"{self._settings.source} has {len(copies):,} distinct examples, and the limit for "
@@ -217,15 +225,22 @@ class MediaTable:
             )
         deadline = time.monotonic() + time_limit_s
         results = encoder.encode([copies[key][0].content for key in new])
+        changed = []
         with _StoredRows(database, "vectors") as new_vectors:
             for done, result in enumerate(results, start=1):
                 vector = None
                 if result.vector is not None:
                     vector = result.vector.astype(STORED_TYPE).tobytes()
-                new_vectors.add(new[result.index], vector, result.problem)
+                key = new[result.index]
+                example = copies[key][0]
+                if _still_has_hash(database, example, key):
+                    new_vectors.add(key, vector, result.problem)
+                else:
+                    changed.append(Skipped(example.name, "changed while it was being read"))
                 on_progress(done, len(new))
                 if done < len(new) and time.monotonic() > deadline:
                     raise OutOfTimeError
+        return changed
 
     def _write_table(
         self, database: sqlite3.Connection, copies: Copies, skipped: list[Skipped]
@@ -293,6 +308,15 @@ class _StoredRows:
             self._database.executemany(self._statement, self._pending)
         self._pending.clear()
         self._committed_at = time.monotonic()
+
+
+def _still_has_hash(database: sqlite3.Connection, example: Example, key: bytes) -> bool:
+    """Return False if an example's file was moved or changed after it got the hash `key`."""
+    if isinstance(example.content, str):
+        return True
+    version = [os.fsencode(example.content), stamp_file(example.content)]
+    rows = database.execute("SELECT hash FROM files WHERE path = ? AND stamp = ?", version)
+    return (key,) in rows.fetchall()
 
 
 def _choose_label(copies: Sequence[Example]) -> str | None:

@@ -77,6 +77,20 @@ def test_interrupted_update_resumes(tmp_path, photos):
     assert (update.n_encoded, update.state.rows) == (1, 3)
 
 
+def test_files_that_move_during_an_update_get_their_own_vectors(tmp_path, photos):
+    def swap_files():
+        (photos / "owl/a.jpg").rename(photos / "owl/moved.jpg")
+        (photos / "owl/2024/b.JPEG").rename(photos / "owl/a.jpg")
+        write_files(photos, {"owl/2024/b.JPEG": "7 8 9"})
+        return NumberEncoder()
+
+    _, _, table = create_table(tmp_path, photos)
+    assert table.update(swap_files).classes == {"wren": 1}
+    table.update(NumberEncoder)
+    found = table.find_examples([[1, 2, 3], [4, 5, 6], [7, 8, 9]])
+    assert [each.name for each in found] == ["owl/moved.jpg", "owl/a.jpg", "owl/2024/b.JPEG"]
+
+
 def test_updates_without_time_still_make_progress(tmp_path, photos):
     _, _, table = create_table(tmp_path, photos)
     encoder = NumberEncoder()
