@@ -39,7 +39,9 @@ MEDIUM_OF_SUFFIX: Final = {
 SYSTEM_FOLDERS: Final = frozenset({"@eadir", "__macosx", "$recycle.bin", "#recycle", "lost+found"})
 """Folders in which file servers and archivers keep thumbnails, metadata and deleted files."""
 
-SPLIT_FOLDERS: Final = frozenset({"train", "training", "test", "val", "valid", "validation"})
+SPLIT_FOLDERS: Final = frozenset(
+    {"train", "training", "test", "testing", "val", "valid", "validation", "dev", "eval"}
+)
 
 MAX_EXCERPT_CHARACTERS: Final = 200
 
@@ -155,9 +157,10 @@ def _check_classes(folder: Path, medium: Medium, examples: Sequence[Example]) ->
             "put the files of each class into a subfolder that has the name of the class",
         )
     labels = sorted({example.label for example in examples})
-    is_nested = all(example.name.count("/") > 1 for example in examples)
+    training = next((label for label in labels if "train" in label.lower()), labels[0])
+    # Test examples often have no labels, and so no subfolders.
+    is_nested = all(each.name.count("/") > 1 for each in examples if each.label == training)
     if is_nested and all(label.lower() in SPLIT_FOLDERS for label in labels):
-        training = next((label for label in labels if "train" in label.lower()), labels[0])
         raise DataError(
             f"The subfolders of {folder} are not classes: {format_list(labels)}.",
             f"use --data {shlex.quote(str(folder / training))}, and --test for the test examples",

@@ -130,11 +130,17 @@ def test_copies_make_one_row_and_never_a_test_example(tmp_path, photos):
     assert [each.name for each in test.update(NumberEncoder).skipped] == ["owl/seen.jpg"]
 
 
-def test_folders_of_a_split_are_not_taken_for_classes(tmp_path):
-    write_files(tmp_path / "all", {"train/owl/a.jpg": "1 2 3", "Test/owl/b.jpg": "4 5 6"})
+@pytest.mark.parametrize("other", ["Test/owl", "Testing/owl", "dev/owl", "eval/owl", "test"])
+def test_folders_of_a_split_are_not_taken_for_classes(tmp_path, other):
+    write_files(tmp_path / "all", {"train/owl/a.jpg": "1 2 3", f"{other}/b.jpg": "4 5 6"})
     with pytest.raises(DataError) as caught:
         create_table(tmp_path, tmp_path / "all")[2].update(NumberEncoder)
     assert str(tmp_path / "all/train") in caught.value.next
+
+
+def test_class_may_have_the_name_of_a_split(tmp_path):
+    write_files(tmp_path / "all", {"train/a.jpg": "1 2 3", "train/2024/b.jpg": "4 5 6"})
+    assert create_table(tmp_path, tmp_path / "all")[2].update(NumberEncoder).classes == {"train": 2}
 
 
 def test_texts_come_from_their_column(tmp_path):
