@@ -137,11 +137,9 @@ def list_references(cell: Cell) -> dict[str, str]:
         role: cell.get_setting(f"{signature.table}.{role}")
         for role, signature in SIGNATURES.items()
     }
-    return {
-        role: reference
-        for role, reference in references.items()
-        if reference not in (None, OWN_GOSSIP)
-    }
+    if references["peer"] == OWN_GOSSIP:
+        del references["peer"]
+    return {role: reference for role, reference in references.items() if reference is not None}
 
 
 def list_files(cells: Sequence[Cell]) -> list[Path]:

@@ -123,6 +123,12 @@ def test_mistake_is_explained(members, message, run_quadratic):
         run_quadratic({"peer": type("Mistaken", (Peer,), members)}, peers={"count": 4})
 
 
+@pytest.mark.parametrize("role", ["partners", "merge"])
+def test_only_peer_can_select_chinwags_gossip(role, run_quadratic):
+    with pytest.raises(ScenarioError, match="does not name a function"):
+        run_quadratic({role: "chinwag", "rounds": 1})
+
+
 def test_function_is_not_taken_for_a_class(run_quadratic):
     with pytest.raises(ScenarioError, match=r"subclass of chinwag\.Peer"):
         run_quadratic({"peer": lambda self: None})
