@@ -197,10 +197,7 @@ def load_functions(cell: Cell, seed: int) -> Iterator[dict[str, UserFunction]]:
     """Yield a cell's functions, keyed by setting. The import path and the global random generators
     are restored afterwards.
     """
-    with _GLOBAL_STATE_LOCK, ExitStack() as stack:
-        stack.callback(random.setstate, random.getstate())
-        stack.callback(np.random.set_state, np.random.get_state())
-        _isolate_torch(stack)
+    with _GLOBAL_STATE_LOCK, preserve_global_generators(), ExitStack() as stack:
         _seed_global_generators(seed % 2**32)
         modules = {path: _execute_file(path, stack) for path in list_files([cell])}
         _isolate_torch(stack)  # The files may have imported it.
@@ -211,6 +208,16 @@ def load_functions(cell: Cell, seed: int) -> Iterator[dict[str, UserFunction]]:
             )
             functions[role] = UserFunction(role, reference, function, cell.parameters, seed)
         yield functions
+
+
+@contextmanager
+def preserve_global_generators() -> Iterator[None]:
+    """Restore the global generators of Python, NumPy and PyTorch when the block ends."""
+    with ExitStack() as stack:
+        stack.callback(random.setstate, random.getstate())
+        stack.callback(np.random.set_state, np.random.get_state())
+        _isolate_torch(stack)
+        yield
 
 
 def _locate(cell: Cell, reference: str) -> Path:

@@ -18,7 +18,7 @@ from ..sim.event_queue import EventQueue
 from ..sim.inputs_and_results import Outcome, Sample, World
 from ..sim.simulator import measure_spread
 from ..sim.trainer import SimulatedTrainer
-from ..user_code import UserFunction
+from ..user_code import UserFunction, preserve_global_generators
 from .device import Device, Environment
 from .faults import begin_fault
 from .graph import CommunicationGraph
@@ -113,7 +113,10 @@ class AlgorithmSimulation:
         return HOLDS
 
     def _sample_periodically(self) -> None:
-        self._sample()
+        # Scoring seeds the global generators, always alike. An algorithm that draws from them would
+        # otherwise repeat the same numbers after every sample.
+        with preserve_global_generators():
+            self._sample()
         self._environment.queue.after(self._world.sample_every_s, self._sample_periodically)
 
     def _sample(self) -> None:

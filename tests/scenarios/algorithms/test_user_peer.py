@@ -1,5 +1,7 @@
 """Tests for the messages, clocks, faults and baselines of the user's own algorithms."""
 
+import random
+
 import numpy as np
 import pytest
 
@@ -127,6 +129,18 @@ def test_mistake_is_explained(members, message, run_quadratic):
 def test_only_peer_can_select_chinwags_gossip(role, run_quadratic):
     with pytest.raises(ScenarioError, match="does not name a function"):
         run_quadratic({role: "chinwag", "rounds": 1})
+
+
+@pytest.mark.parametrize("draw", [random.random, np.random.random])
+def test_scoring_does_not_reset_the_global_generators(draw, run_quadratic):
+    draws = []
+
+    class Drawing(Peer):
+        def step(self):
+            draws.append(draw())
+
+    run_quadratic({"peer": Drawing}, peers=PAIR, stop={"seconds": 5, "sample_every_s": 1})
+    assert len(set(draws)) == 10
 
 
 def test_function_is_not_taken_for_a_class(run_quadratic):
