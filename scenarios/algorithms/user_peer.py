@@ -207,7 +207,13 @@ class PeerDevice(Device):
     def _initialize(self) -> None:
         self._peer = self._kind(self)
         self._inbox = []
-        self._start.call(self._peer, peer=self.number)
+        try:
+            self._start.call(self._peer, peer=self.number)
+        except ScenarioError as error:
+            # As in `_call`, divergence is not a mistake in the user's code.
+            if isinstance(error.__cause__, FloatingPointError):
+                raise error.__cause__ from None
+            raise
         self._update_model()
 
     def _step(self) -> None:

@@ -143,6 +143,18 @@ def test_scoring_does_not_reset_the_global_generators(draw, run_quadratic):
     assert len(set(draws)) == 10
 
 
+def test_divergence_in_start_stops_only_the_peer(run_quadratic):
+    class Eager(Peer):
+        def start(self):
+            self.weights = self.train(self.weights)
+
+        def step(self):
+            pass
+
+    run = run_quadratic({"peer": Eager}, rate=1e30, peers=PAIR)
+    assert "diverged" in run.outcome.verdicts["custom finite"]
+
+
 def test_function_is_not_taken_for_a_class(run_quadratic):
     with pytest.raises(ScenarioError, match=r"subclass of chinwag\.Peer"):
         run_quadratic({"peer": lambda self: None})
