@@ -102,9 +102,12 @@ class Device(ABC):
         return self._n_absences == 0 and self.failure is None
 
     @property
+    def _has_enough_rows(self) -> bool:
+        return len(self.rows) >= self.environment.min_rows
+
+    @property
     def _can_train(self) -> bool:
-        has_rows = len(self.rows) >= self.environment.min_rows
-        return has_rows and not self._is_finished
+        return self._has_enough_rows and not self._is_finished
 
     @property
     def _is_expected(self) -> bool:
@@ -170,7 +173,12 @@ class Device(ABC):
         self.environment.links.send(self.number, target.number, size_bytes, deliver)
 
     def train(self, weights: Array, number: int) -> Array:
-        """Return `weights` after local training in the round `number`."""
+        """Return `weights` after local training in the round `number`.
+
+        They are unchanged if this peer has fewer than `min_rows` rows.
+        """
+        if not self._has_enough_rows:
+            return weights
         training = self.environment.training
         return train_peer(training, self.trainer, self.number, weights, number)
 

@@ -155,6 +155,24 @@ def test_divergence_in_start_stops_only_the_peer(run_quadratic):
     assert "diverged" in run.outcome.verdicts["custom finite"]
 
 
+def test_peer_below_min_rows_does_not_train_on_receiving(run_quadratic):
+    class Walk(Peer):
+        def step(self):
+            self.send(self.neighbours, weights=self.weights)
+
+        def receive(self, message):
+            self.weights = self.train(message["weights"])
+
+    run = run_quadratic(
+        {"peer": Walk},
+        peers={"count": 3},
+        protocol={"min_rows": 100},
+        fault=[{"kind": "rows_change", "peers": [1], "at_s": 0, "value": 0.1}],
+        stop={"seconds": 5},
+    )
+    assert set(run.calls) == {0, 2}
+
+
 def test_function_is_not_taken_for_a_class(run_quadratic):
     with pytest.raises(ScenarioError, match=r"subclass of chinwag\.Peer"):
         run_quadratic({"peer": lambda self: None})
