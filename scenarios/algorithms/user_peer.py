@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import operator
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from functools import cached_property, partial
 from typing import ClassVar, Final
 
@@ -198,7 +198,7 @@ class PeerDevice(Device):
     def deliver(self, message: Message) -> None:
         """Pass a message that has arrived to the algorithm."""
         self._senders.add(message.sender)
-        self._call(self._peer.receive, message)
+        self._call("receive", message)
         if self.is_synchronous:
             self._inbox.append(message)
         else:
@@ -217,7 +217,7 @@ class PeerDevice(Device):
         self._update_model()
 
     def _step(self) -> None:
-        self._call(self._peer.step)
+        self._call("step")
 
     def _conclude_round(self) -> None:
         if self.is_synchronous:
@@ -225,7 +225,7 @@ class PeerDevice(Device):
             due = [message for message in self._inbox if message.round <= self.round]
             self._inbox = [message for message in self._inbox if message.round > self.round]
             due.sort(key=operator.attrgetter("round", "sender"))
-            self._call(self._peer.merge, due)
+            self._call("merge", due)
         self._update_model()
         senders = sorted(self._senders)
         self._senders.clear()
@@ -235,10 +235,14 @@ class PeerDevice(Device):
         reject_divergence(self._peer.weights, self.round)
         self.model = self._peer.weights.copy()
 
-    def _call(self, method: Callable[..., None], *arguments: object) -> None:
+    def _call(self, method: str, *arguments: object) -> None:
         try:
-            method(*arguments)
+            returned = getattr(self._peer, method)(*arguments)
         except (FloatingPointError, ScenarioError):
             raise
         except (Exception, SystemExit) as error:  # The user's code can raise anything.
             raise self._start.explain_failure(error, self.number, self.round) from error
+        if returned is not None:
+            # The function `[algorithm] merge` returns its weights, so this mistake is likely.
+            message = f"{self._start.label}: {method} must return None. Assign new weights to self.weights."
+            raise ScenarioError(message, CODE_HINT)
