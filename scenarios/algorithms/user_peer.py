@@ -114,6 +114,8 @@ class Peer:
 
     def list_neighbours(self, peer: int) -> list[int]:
         """Return the `neighbours` of any peer, for algorithms that assume a known graph."""
+        if not 0 <= peer < self.n_peers:
+            raise ValueError(f"there is no peer {peer}")
         return list(self.__device.environment.graph.list_targets(peer))
 
     def sample_neighbours(self, count: int = 1) -> list[int]:

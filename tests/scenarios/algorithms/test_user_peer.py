@@ -118,6 +118,8 @@ def test_peer_sets_its_own_clock(run_quadratic):
         ({"step": lambda self: None, "__init__": lambda self: None}, "start instead of __init__"),
         ({"step": lambda self: None, "start": lambda self, rate: None}, "argument: 'rate'"),
         ({}, "must define step"),
+        ({"step": lambda self: self.send(self.list_neighbours(-1)[:0])}, "no peer -1"),
+        ({"step": lambda self: self.send(self.list_neighbours(4)[:0])}, "no peer 4"),
         ({"step": lambda self: self.train(self.weights)}, "step must return None"),
         ({"step": lambda self: None, "merge": lambda self, _: self.weights}, "merge must return"),
     ],
