@@ -367,10 +367,6 @@ class TrainingRun:
     # Creating and joining a task
 
     def _choose_settings(self, rounds: int | None) -> TaskSettings:
-        if rounds == MAX_ROUNDS and "noise_multiplier" in self._settings:
-            raise ModelError(
-                "Differential privacy needs a number of rounds, because each one adds to epsilon."
-            )
         settings = self._settings.copy()
         if rounds is not None:
             settings["rounds"] = rounds
@@ -384,6 +380,10 @@ class TrainingRun:
         return settings
 
     def _create_task(self, settings: TaskSettings) -> str:
+        if settings.get("rounds") == MAX_ROUNDS and "noise_multiplier" in settings:
+            raise ModelError(
+                "Differential privacy needs a number of rounds, because each one adds to epsilon."
+            )
         tensors = self._adapter.shared
         frozen = self._adapter.hash_frozen()
         if not tensor_groups.fits_on_card(tensors):

@@ -2,6 +2,7 @@
 daemons.
 """
 
+import math
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -13,6 +14,7 @@ import chinwag
 from chinwag.custom_models.app_session import AppSession, StepInput
 from chinwag.custom_models.local_test_network import accept_offers, start_local_peers
 from chinwag.custom_models.task_lookup import Reporter, create_task
+from peer.client.model_adapters import ModelError
 from peer.local_api.api_client import Control, ControlError
 from protocol.custom_models.reply_descriptions import Description
 from tests.chinwag.custom_models.harness import train_together
@@ -42,6 +44,17 @@ def test_private_round_clips_each_device_and_adds_the_stated_noise(peers):
         (2 / 3, 0.2), abs=0.006
     )
     assert run.epsilon > 1000
+
+
+def test_private_task_is_not_extended_without_an_end(peers):
+    models = [{"weights": np.zeros(3)} for _ in peers]
+    train_together(peers, "bounded", models, add_index, 1, clip_norm=1.0, noise_multiplier=1.0)
+    options = {"home": peers[0].home, "extend": True, "timeout": 5}
+    with (
+        chinwag.participate("bounded", models[0], **options) as run,
+        pytest.raises(ModelError, match="needs a number of rounds"),
+    ):
+        next(run.rounds(math.inf))
 
 
 def test_empty_update_is_reported(peers, capsys):
