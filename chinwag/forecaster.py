@@ -142,6 +142,8 @@ class GossipForecaster(BaseEstimator):
         for kind in self._list_own_kinds().values() or [self._get_shared_kind()]:
             if kind not in (None, *SERIES_KINDS):
                 raise ValueError(f'readings is "level", "amount", "total" or "angle", not {kind!r}')
+        if self.counter and self.readings == "angle":
+            raise ValueError('counter=True contradicts readings="angle"; give only one of the two')
         network = self._resolve_network()
         card = self._fetch_card(network)
         self._layout = self._find_layout(X, card, network)

@@ -134,6 +134,11 @@ def make_weather(days=10):
     )
 
 
+def test_counter_contradicts_angles():
+    with pytest.raises(ValueError, match="contradicts"):
+        GossipForecaster("windDir", counter=True, readings="angle").fit(make_weather())
+
+
 def test_each_series_has_its_own_kind():
     with pytest.warns(UserWarning, match="channel_3 may be misread"):
         GossipForecaster("*", step="1h").fit(make_weather())
