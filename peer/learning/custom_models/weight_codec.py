@@ -46,18 +46,23 @@ class WeightCodec:
                 self.size += 4 * math.ceil(count / GROUP) + self._word.itemsize * count
 
     def encode(self, weights: Weights, seed: int) -> bytes:
-        """Return the payload for `weights`. `seed` determines the rounding."""
+        """Return the payload for `weights`. `seed` determines the rounding.
+
+        Diverged weights are clipped, because the sender also decodes its own payload.
+        """
         # All blocks share one dither, which leaves each value unbiased.
         dither = np.random.default_rng(seed).random(min(BLOCK, len(weights)), np.float32)
         largest = np.iinfo(self._word).max
         pieces = []
         for block, is_exact in self._blocks:
             if is_exact:
-                pieces.append(weights[block].tobytes())
+                values = np.clip(weights[block], -MAX_MAGNITUDE, MAX_MAGNITUDE)
+                pieces.append(values.tobytes())
                 continue
             change = weights[block] - self.reference[block]
             peaks = np.maximum.reduceat(np.abs(change), np.arange(0, len(change), GROUP))
             scales = np.maximum(peaks, np.float32(MIN_PEAK)) / np.float32(largest)
+            np.minimum(scales, np.float32(MAX_MAGNITUDE), out=scales)
             change /= np.repeat(scales, GROUP)[: len(change)]
             change += dither[: len(change)]
             np.floor(change, out=change)

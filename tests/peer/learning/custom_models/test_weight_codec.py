@@ -29,3 +29,11 @@ def test_scale_that_is_not_finite_is_rejected():
     codec = WeightCodec(LAYOUT, 8, PRETRAINED)
     with pytest.raises(WireError):
         codec.decode(np.float32("nan").tobytes() + bytes(codec.size - 4))
+
+
+@pytest.mark.parametrize("bits", [8, 16, 32])
+def test_payload_of_diverged_weights_can_be_decoded(bits):
+    codec = WeightCodec(LAYOUT, bits, PRETRAINED)
+    payload = codec.encode(np.full(LAYOUT.size, -1e21, np.float32), seed=1)
+    assert len(payload) == codec.size
+    assert (codec.decode(payload) <= -0.99e15).all()
