@@ -233,12 +233,13 @@ def new(name: str, source: str, churn: str | None) -> None:
 
     path = Path(name if name.endswith(".toml") else f"{name}.toml")
     files = templates.render_files(load(source), path, churn)
-    if existing := [file for file in files if file.exists()]:
-        raise ControlError(
-            f"{existing[0]} already exists.",
-            f"chinwag scenario run {shlex.quote(str(path))}",
-            Exit.USAGE,
-        )
+    if path.exists():
+        advice = f"chinwag scenario run {shlex.quote(str(path))}"
+        raise ControlError(f"{path} already exists.", advice, Exit.USAGE)
+    for file in files:
+        if file.exists():
+            advice = f"repeat the command in another folder, or copy your own scenario to {path}"
+            raise ControlError(f"{file} already exists.", advice, Exit.USAGE)
     for file, text in files.items():
         if file != path:
             file.parent.mkdir(exist_ok=True)

@@ -117,6 +117,13 @@ def test_new_copies_scenario(run_cli: Any, tmp_path: Path) -> None:
     assert (code, "already exists" in err) == (2, True)
 
 
+def test_new_keeps_the_files_of_an_earlier_copy(run_cli: Any, tmp_path: Path) -> None:
+    assert run_cli("new", "first", "--from", "algorithms")[0] == 0
+    code, _, err = run_cli("new", "second", "--from", "algorithms")
+    assert (code, "another folder" in err) == (2, True)
+    assert not (tmp_path / "second.toml").exists()
+
+
 @pytest.mark.parametrize("kind", ["phones", "trace"])
 def test_new_with_churn_is_runnable(run_cli: Any, tmp_path: Path, kind: str) -> None:
     code, out, _ = run_cli(
