@@ -90,7 +90,7 @@ def _describe_open_removal(control: Control, card: Task) -> Removal:
 
 
 def _tracks_departures(control: Control) -> bool:
-    """Return False for a daemon older than 0.7.0, which never reports a departure as unheard."""
+    """Return False for a daemon of 0.6 or older, which never reports a departure as unheard."""
     from protocol.versions import parse_version
 
     status = routes.STATUS.call(control)
