@@ -14,7 +14,7 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from typing import ClassVar
+from typing import ClassVar, Final
 
 import numpy as np
 
@@ -36,6 +36,12 @@ from .base import RoundProtocol
 from .checkpoints import Checkpoint, record_round
 from .peer_messaging import Channel
 from .training_run import CustomRun
+
+START_GRACE_S: Final = 5.0
+"""Seconds after a script's first round in which the last round of gossip also waits for idle
+devices. Scripts that are started together attach at different times, and a few short rounds would
+otherwise end without the slowest.
+"""
 
 
 @dataclass(slots=True)
@@ -292,9 +298,24 @@ class GossipProtocol(MixingProtocol):
     max_lag = 2
     max_downloads = 1
 
+    def __init__(self, run: CustomRun, channel: Channel) -> None:
+        super().__init__(run, channel)
+        self._grace_ends_at: float | None = None
+
+    def set_attached(self, is_attached: bool) -> None:
+        super().set_attached(is_attached)
+        if is_attached:
+            self._grace_ends_at = None
+
     def _select_partners(self, now: Seconds) -> list[PeerId]:
+        if self._grace_ends_at is None:
+            self._grace_ends_at = now + min(START_GRACE_S, self.settings.deadline)
         if self._round + 1 == self.settings.rounds:
-            return self._gather_round(now)
+            partners = self._gather_round(now)
+            has_idle = any(status.phase == "idle" for status in self.channel.peers.values())
+            if self._round and has_idle and not self._has_reached(self._grace_ends_at, now):
+                return []
+            return partners
         candidates = self._list_new_models() if self._round else self._gather_round(now)
         links = self.channel.context.links
         takes_part = self.channel.peers.__contains__

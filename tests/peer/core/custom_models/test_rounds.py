@@ -88,6 +88,25 @@ def test_gossip_without_control_variates_averages_two_devices():
         assert get_checkpoint(run, host).state[0] == pytest.approx(2 * (1 - 0.5**6))
 
 
+@pytest.mark.parametrize(("delay_s", "last_round"), [(2.0, 4), (100.0, 2)])
+def test_resumed_gossip_waits_briefly_for_a_script_that_starts_later(delay_s, last_round):
+    scripts = [make_training_script(1, seconds=0.2)] * 3
+    run = build(scripts, protocol="gossip", control_variates=False, rounds=4)
+
+    def stop_after_two_rounds(host):
+        if run.get_protocol(host).run.checkpoint.progress.round == 2 and run.queue.now < 10:
+            run.queue.after(0.0, run.command, (host, "attach", False))
+        else:
+            CustomSimulation._train(run, host)
+
+    run._train = stop_after_two_rounds
+    for host, start_s in zip(run.hosts, (10.0, 10.0, 10.0 + delay_s), strict=True):
+        run.queue.after(start_s, run.command, (host, "attach", True))
+    finish(run)
+    assert len(list_times(run, 2, "round.completed")) == last_round
+    assert list_times(run, 0, "run.finished")[0] < 17
+
+
 @pytest.mark.parametrize("poison", [-1e6, 3.0])
 def test_robust_rounds_ignore_a_poisoned_model(poison):
     run = simulate(
