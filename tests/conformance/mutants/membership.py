@@ -306,9 +306,10 @@ CERTIFIED = (
 GUESTS = (
     Mutant(
         "joiner-skips-inviter-check",
-        JOINING,
-        "        if not self.is_inviter:\n",
-        "        if False:\n",
+        "peer/links/join_client.py",
+        # Both the client and the Joiner compare the ids, so this disables both comparisons.
+        "        if _is_other_device(link, self._inviter):\n",
+        "        Joiner._verify_inviter = lambda *arguments: None\n        if False:\n",
         ("6.3.3", "3.1.6"),
         "joiner",
     ),
@@ -763,12 +764,8 @@ RESULTS = (
     Mutant(
         "serves-local-only-result",
         STATISTICS,
-        "        return (\n"
-        "            self.result is not None\n"
-        '            and bool(self.result.facts["is_settled"])\n'
-        '            and self.result.facts["peers"] > 1.5\n'
-        "        )\n",
-        "        return self.result is not None and True\n",
+        "            self._shared,\n",
+        "            self.result,\n",
         ("5.7.2",),
     ),
     Mutant(
@@ -783,8 +780,8 @@ RESULTS = (
     Mutant(
         "skips-result-peer-count",
         STATISTICS,
-        'self.result.facts["peers"] > 1.5',
-        "True",
+        "must no longer be served.\n            self._shared = None\n",
+        "is replaced.\n            self._shared = self._make_result(arrays, is_settled=True)\n",
         ("5.7.2",),
     ),
     Mutant(
