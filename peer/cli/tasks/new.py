@@ -15,7 +15,7 @@ from ...client.responses import unwrap_response
 from ...client.task_lookup import match_entries
 from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_request
-from ...text.formatting import format_list
+from ...text.formatting import format_list, join_names
 from ..datasets.media_options import MEDIA_HEADING, encoder_option, text_option
 from ..datasets.options import (
     LAYOUT_OPTIONS,
@@ -210,10 +210,7 @@ def _describe_publication(card: dict[str, Any], *, has_observed_ranges: bool) ->
         parts.append(f"its classes ({format_list(card['target']['classes'])})")
     if categories:
         parts.append(f"these categories: {', '.join(categories)}")
-    if len(parts) > 1:
-        parts[-1] = f"and {parts[-1]}"
-    separator = ", " if len(parts) > 2 else " "
-    published = f"Every member sees {separator.join(parts)}"
+    published = f"Every member sees {join_names(parts)}"
     if has_observed_ranges:
         return f"{published}. Its ranges reveal only the rough magnitude of your values."
     return f"{published}. It contains no counts or measurements from your rows."

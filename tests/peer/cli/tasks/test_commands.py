@@ -381,7 +381,7 @@ def test_new_lists_disclosed_categories(chinwag: Run, ready: Any, tmp_path: Path
     )
     ran = chinwag("task", "new", "stays", "--yes", "--data", str(tmp_path / "stay.csv"), *options)
     assert (
-        "its classes (no, yes), and these categories: ICU, Maternity, Surgery. It contains no counts"
+        "its classes (no, yes) and these categories: ICU, Maternity, Surgery. It contains no counts"
         in ran.out
     )
     columns = ready.body_of("POST /tasks")["columns"]
