@@ -14,6 +14,7 @@ BENCHMARKS = {
     "skew": skewed_sites.measure,
     "robust": accuracy.measure_attacks,
     "worlds": gossip.measure_worlds,
+    "trials": gossip.measure_trials,
     "sleeper": gossip.measure_masked_rounds,
     "optimizers": gossip.measure_cnns,
     "fine-tuning": gossip.measure_fine_tuning,

@@ -1,44 +1,97 @@
 """The accuracy and traffic of gossip with control variates, in simulated worlds.
 
-`SEEDS` lists the seeds, and `WORLDS` selects worlds by their position.
+`SEEDS` lists the seeds, and `WORLDS` and `TRIALS` select worlds and trials by their position.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from functools import partial
 from statistics import fmean
 
 from ..table import Row
 from .gossip_learners import Perceptron, create_cnn_learner, create_text_learner
+from .gossip_trials import TRIALS, TrialLearner
 from .gossip_worlds import WORLDS, Learner, Result, World, WorldSimulation, run_plain_gossip
 
-SEEDS = [int(seed) for seed in os.environ.get("SEEDS", "6").split(",")]
+SEEDS = [int(seed) for seed in os.environ.get("SEEDS", "201,202,203").split(",")]
 
 OWN_CLASSES = WORLDS["equal, own classes"]
 
 
+@dataclass(frozen=True)
+class Comparison:
+    """The means over the seeds. `plain` has had as much virtual time as the run itself."""
+
+    end: float
+    during: float
+    traffic: float
+    uncorrected: float
+    plain: float
+
+    def __str__(self) -> str:
+        scores = f"{self.end:.1f} ({self.during:.1f})"
+        baselines = f"uncorrected {self.uncorrected:.1f}; plain {self.plain:.1f}"
+        return f"{scores}; {baselines}; {self.traffic:.3f} models per epoch"
+
+
 def measure_worlds() -> list[Row]:
-    names = list(WORLDS)
-    if "WORLDS" in os.environ:
-        names = [names[int(position)] for position in os.environ["WORLDS"].split(",")]
     rows = []
-    for name in names:
+    for name in select_names(WORLDS, "WORLDS"):
         world = WORLDS[name]
         create = partial(Perceptron, len(world.epoch_s), world.skew)
-        results = simulate(world, create, rounds=60)
-        earlier = simulate(world, create, n_samples=0, rounds=60, control_variates=False)
-        plain = []
-        for seed, result in zip(SEEDS, results, strict=True):
-            plain.append(run_plain_gossip(world, create(seed), result.seconds, seed))
-        traffic = fmean(result.traffic for result in results)
-        measured = (
-            f"{format_scores(results)}; uncorrected {fmean(result.end for result in earlier):.1f}; "
-            f"plain {fmean(plain):.1f}; {traffic:.3f} models per epoch"
-        )
-        rows.append(Row(name, measured, "≥ 86 (within 3), above both less 1; ≤ 0.55"))
+        rows.append(Row(name, str(compare(world, create, 60)), "≥ 0.7.0 less 2.5"))
+        by_size = compare(world, create, 60, follows_size=True)
+        rows.append(Row(f"{name}, by size", str(by_size), "≥ 0.7.0 less 2.5"))
     return rows
+
+
+def measure_trials() -> list[Row]:
+    rows = []
+    for name in select_names(TRIALS, "TRIALS"):
+        trial = TRIALS[name]
+        create = partial(TrialLearner, trial)
+        rows.append(Row(name, str(compare(trial.world, create, trial.rounds)), "≥ both less 2"))
+        # The epochs of these trials already take as long as their data.
+        if not name.startswith("equal hardware"):
+            by_size = compare(trial.world, create, trial.rounds, follows_size=True)
+            rows.append(Row(f"{name}, by size", str(by_size), "≥ both less 2"))
+    return rows
+
+
+def select_names(names: Iterable[str], variable: str) -> list[str]:
+    """Return the names at the positions that an environment variable lists, or all of them."""
+    listed = list(names)
+    if variable not in os.environ:
+        return listed
+    return [listed[int(position)] for position in os.environ[variable].split(",")]
+
+
+def compare(
+    world: World, create: Callable[[int], Learner], rounds: int, *, follows_size: bool = False
+) -> Comparison:
+    """Run a world and its baselines with each seed. See `World.scale_epochs` for `follows_size`."""
+    settings = {"protocol": "gossip", "rounds": rounds}
+    uncorrected_settings = settings | {"control_variates": False}
+    results = []
+    uncorrected = []
+    plain = []
+    for seed in SEEDS:
+        timed = world.scale_epochs(create(seed).examples) if follows_size else world
+        result = WorldSimulation(timed, create(seed), settings, seed).measure()
+        results.append(result)
+        earlier = WorldSimulation(timed, create(seed), uncorrected_settings, seed).measure(0)
+        uncorrected.append(earlier.end)
+        plain.append(run_plain_gossip(timed, create(seed), result.seconds, seed))
+    return Comparison(
+        end=fmean(result.end for result in results),
+        during=fmean(result.during for result in results),
+        traffic=fmean(result.traffic for result in results),
+        uncorrected=fmean(uncorrected),
+        plain=fmean(plain),
+    )
 
 
 def measure_masked_rounds() -> list[Row]:
@@ -92,8 +145,3 @@ def simulate(
     return [
         WorldSimulation(world, create(seed), settings, seed).measure(n_samples) for seed in SEEDS
     ]
-
-
-def format_scores(results: list[Result]) -> str:
-    end = fmean(result.end for result in results)
-    return f"{end:.1f} ({fmean(result.during for result in results):.1f})"

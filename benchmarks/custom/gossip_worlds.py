@@ -10,17 +10,18 @@ import heapq
 import itertools
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
 import numpy as np
 
+from peer.core.custom_models.training_coordinator import CustomModels
 from peer.learning.custom_models.weight_updates import Weights
 from protocol.custom_models.task_definition import CustomTask, SharedTensor
 from scenarios.sim.custom_models import CustomSimulation, Script
 from scenarios.sim.inputs_and_results import Fault, NetworkConditions
 
-MAX_SECONDS = 1000.0
+MAX_SECONDS = 4000.0
 
 
 class Learner(Protocol):
@@ -30,8 +31,8 @@ class Learner(Protocol):
     initial: Weights
     examples: Sequence[int]
 
-    def train(self, device: int, weights: Weights) -> Weights:
-        """Return the weights after one epoch on a device."""
+    def train(self, device: int, weights: Weights, number: int | None = None) -> Weights:
+        """Return the weights after one epoch on a device. `number` is that of the round, if any."""
 
     def score(self, weights: Weights) -> float:
         """Return the test accuracy in per cent."""
@@ -48,7 +49,8 @@ class Sleep:
 class World:
     """`skew` is a Dirichlet concentration, or None if each class is on only one device.
 
-    `transfer_s` is the time in which one link carries the model in single precision.
+    `transfer_s` is the time in which one link carries the model in single precision. `joins_at`
+    holds the time at which each device joins, unless all are there from the start.
     """
 
     epoch_s: tuple[float, ...]
@@ -56,6 +58,18 @@ class World:
     sleeps: tuple[Sleep, ...] = ()
     is_ring: bool = False
     transfer_s: float = 1 / 3
+    joins_at: tuple[float, ...] = ()
+
+    def scale_epochs(self, examples: Sequence[int]) -> World:
+        """Return the world in which `epoch_s` applies to a device with the mean number of examples,
+        and an epoch's time follows the size of the data.
+        """
+        pairs = zip(self.epoch_s, examples, strict=True)
+        epoch_s = [seconds * count * len(examples) / sum(examples) for seconds, count in pairs]
+        return replace(self, epoch_s=tuple(epoch_s))
+
+    def get_start(self, device: int) -> float:
+        return self.joins_at[device] if self.joins_at else 0.0
 
     def list_edges(self) -> list[tuple[int, int]]:
         n_devices = len(self.epoch_s)
@@ -63,6 +77,8 @@ class World:
         return [(a, b) for a, b in pairs if not self.is_ring or b - a in (1, n_devices - 1)]
 
     def is_on(self, device: int, time_s: float) -> bool:
+        if time_s < self.get_start(device):
+            return False
         own = [sleep for sleep in self.sleeps if sleep.device == device]
         return not any(sleep.start_s <= time_s < sleep.end_s for sleep in own)
 
@@ -155,9 +171,11 @@ class WorldSimulation(CustomSimulation):
     def _make_script(self, device: int) -> Script:
         def train(weights: Weights) -> tuple[Weights, dict[str, float]]:
             self._epochs += 1
-            return self._learner.train(device, weights), {}
+            checkpoint = self.get_protocol(self.hosts[device]).run.checkpoint
+            return self._learner.train(device, weights, checkpoint.progress.round + 1), {}
 
-        return Script(train, self._learner.examples[device], self._plan.epoch_s[device])
+        examples = self._learner.examples[device]
+        return Script(train, examples, self._plan.epoch_s[device], self._plan.get_start(device))
 
     def _draft_task(
         self,
@@ -169,7 +187,8 @@ class WorldSimulation(CustomSimulation):
 
     def _sample(self) -> None:
         super()._sample()
-        runs = [self.get_protocol(host).run for host in self.hosts if host.is_up]
+        tables = [host.node.extensions.get(CustomModels).runs for host in self.hosts if host.is_up]
+        runs = [table[self.task_id] for table in tables if self.task_id in table]
         models = [run.checkpoint.state[0].copy() for run in runs if run.checkpoint is not None]
         self._curve.append((self.queue.now, models))
 

@@ -15,6 +15,7 @@ import sys
 import tempfile
 import time
 from dataclasses import asdict, dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -32,7 +33,14 @@ MAX_ROUNDS = 60
 SEED = int(os.environ.get("SEED", "6"))
 FLOWER_PORT = 8080
 
-VARIANTS = {"masked rounds with bits=8": {"protocol": "synchronous", "bits": 8}}
+SERVER_MOMENTUM = float(os.environ.get("MOMENTUM", "0.7"))
+
+STRATEGIES = ("FedAvg", "FedAvgM")
+VARIANTS = {
+    "masked rounds with bits=8": {"protocol": "synchronous", "bits": 8},
+    "gossip": {"protocol": "gossip"},
+}
+GOALS = {"masked rounds with bits=8": "≤ 0.4", "gossip": "≤ 0.6"}
 
 
 @dataclass(frozen=True)
@@ -53,9 +61,13 @@ def measure() -> list[Row]:
             (host, ["client", str(k), server.address], {})
             for k, host in enumerate(lan.hosts[:DEVICES])
         ]
-        flower = time_processes([(server, ["server"], {}), *commands])
-        rows = [Row("Flower's FedAvg", f"{flower.seconds:.1f} s, {flower.rounds} rounds")]
-        print(rows[0].label, rows[0].measured, file=sys.stderr)
+        rows = []
+        flower = {}
+        for name in STRATEGIES:
+            timing = time_processes([(server, ["server", name], {}), *commands])
+            flower[name] = timing.seconds
+            rows.append(Row(f"Flower's {name}", f"{timing.seconds:.1f} s, {timing.rounds} rounds"))
+            print(rows[-1].label, rows[-1].measured, file=sys.stderr)
         devices = [Device(host, Path(folder) / host.name) for host in lan.hosts[:DEVICES]]
         provision_network(devices)
         for device in devices:
@@ -72,10 +84,12 @@ def measure() -> list[Row]:
             ]
             ours = time_processes(commands)
             measured = (
-                f"{ours.seconds / flower.seconds:.2f} of that: {ours.seconds:.1f} s, "
+                f"{ours.seconds / flower['FedAvg']:.2f} of FedAvg and "
+                f"{ours.seconds / flower['FedAvgM']:.2f} of FedAvgM: {ours.seconds:.1f} s, "
                 f"{ours.rounds} rounds, of which {ours.training_s:.1f} s in the script"
             )
-            rows.append(Row(name, measured, "≤ 0.4"))
+            rows.append(Row(name, measured, f"{GOALS[name]} of FedAvg"))
+            print(rows[-1].label, rows[-1].measured, file=sys.stderr)
     return rows
 
 
@@ -189,10 +203,10 @@ def run_flower_client(index: int, address: str) -> None:
     )
 
 
-def run_flower_server() -> None:
+def run_flower_server(name: str) -> None:
     from flwr.common import ndarrays_to_parameters
     from flwr.server import ServerConfig, start_server
-    from flwr.server.strategy import FedAvg
+    from flwr.server.strategy import FedAvg, FedAvgM
 
     logging.getLogger("flwr").setLevel(logging.ERROR)
     participant = Participant(0)
@@ -202,7 +216,8 @@ def run_flower_server() -> None:
         participant.write_arrays(arrays)
         participant.report_if_done(round)
 
-    strategy = FedAvg(
+    strategies = {"FedAvg": FedAvg, "FedAvgM": partial(FedAvgM, server_momentum=SERVER_MOMENTUM)}
+    strategy = strategies[name](
         initial_parameters=ndarrays_to_parameters(participant.read_arrays()),
         evaluate_fn=evaluate,
         fraction_evaluate=0.0,
@@ -219,5 +234,5 @@ if __name__ == "__main__":
             run_script(int(index), name)
         case ["client", index, address]:
             run_flower_client(int(index), address)
-        case _:
-            run_flower_server()
+        case ["server", name]:
+            run_flower_server(name)
