@@ -14,7 +14,7 @@ from typing import Any
 
 import numpy as np
 
-from peer.client.frozen_checksums import encode_checksums
+from peer.client.frozen_checksums import encode_buffer_checksums, encode_checksums
 from peer.client.model_adapters import ModelAdapter, ModelError, initialize_estimator
 from peer.core.tasks.activity_kinds import group_tasks
 from peer.home.config import Home
@@ -58,6 +58,16 @@ PRIVACY_SETTINGS = (
     "noise_multiplier",
 )
 """The settings in which a script must not differ from an existing task."""
+
+NOT_FINITE_ADVICE = (
+    "Check the data, or lower the learning rate. If the script goes on, it must create a new "
+    "optimizer, because the state of the old one may not be finite either."
+)
+
+SKIPPED_ROUNDS_WARNING = (
+    "this device has skipped rounds; if the script has a learning-rate schedule, derive it from "
+    "round.number, because scheduler.step() falls behind the other devices"
+)
 
 
 def participate(
@@ -217,6 +227,7 @@ class TrainingRun:
         self._task_id = ""
         self._version = ""
         self._announced_round = 0
+        self._last_number = 0
         if (found := find_task(home, name)) is not None:
             self._attach(found.id)
 
@@ -324,6 +335,11 @@ class TrainingRun:
                 f"The task monitors the metric {monitor!r}, so every round must submit it."
             )
         self._adapter.check_unshared()
+        for name in self._adapter.list_changed_buffers():
+            self._reporter.warn(
+                f"training has changed the buffer {name!r}, which is never sent, so the devices' "
+                "models may differ; if that is intended, list it in local=[...]"
+            )
         self._adapter.read_change(
             self._layout.split(self._shared), self._layout.split(self._change)
         )
@@ -352,9 +368,7 @@ class TrainingRun:
                     self._card_layout, self._change, self._task.training.update_bits
                 )
         except ValueError as error:
-            raise ModelError(
-                f"{error}, so nothing was sent. Check the data, or lower the learning rate."
-            ) from None
+            raise ModelError(f"{error}, so nothing was sent. {NOT_FINITE_ADVICE}") from None
         return Delta(
             privatize_update(self._task, self._change, os.urandom),
             np.full(len(self._task.tensors), compute_unit(self._task)),
@@ -405,6 +419,7 @@ class TrainingRun:
             "frozen": frozen.hex(),
         }
         frozen_checksums = encode_checksums(self._adapter.compute_frozen_checksums())
+        frozen_checksums += encode_buffer_checksums(self._adapter.buffer_checksums)
         if frozen_checksums:
             request["frozen_checksums"] = frozen_checksums
         return create_task(self._home, request, self._cluster, self._reporter)
@@ -553,6 +568,9 @@ class TrainingRun:
         if turn.notice:
             self._reporter.report(turn.notice)
         current = Round(self, turn, self._earlier_rounds)
+        if current.number > self._last_number + 1:
+            self._reporter.warn(SKIPPED_ROUNDS_WARNING)
+        self._last_number = current.number
         yield current
         if current.state == "open":
             raise ModelError(
@@ -623,6 +641,6 @@ def _convert_metrics(metrics: Mapping[str, Any], examples: int) -> dict[str, tup
             ) from None
         if not abs(converted[name][0]) <= MAX_MAGNITUDE:
             raise ModelError(
-                f"The metric {name!r} is {value}, so nothing was sent. Check the data, or lower the learning rate."
+                f"The metric {name!r} is {value}, so nothing was sent. {NOT_FINITE_ADVICE}"
             )
     return converted

@@ -2,11 +2,13 @@
 the author's.
 
 The card's digest of all frozen tensors decides whether a model fits. These checksums only explain a
-mismatch.
+mismatch. Integer and Boolean buffers follow them with a digest and checksums of their own. Released
+scripts know nothing of those, and could not reproduce a digest that covered both.
 """
 
 from __future__ import annotations
 
+import itertools
 import math
 import textwrap
 import zlib
@@ -26,6 +28,9 @@ DIGITS_PER_LINE: Final = 64
 
 MAX_LISTED: Final = 4
 
+BUFFERS_PREFIX: Final = "buffers "
+"""The start of the text with the digest of the buffers, which precedes their checksums."""
+
 
 def encode_checksums(checksums: Mapping[str, int]) -> list[str]:
     """Return the card's texts for the CRC-32 of each frozen tensor. The first checksum covers the
@@ -36,7 +41,23 @@ def encode_checksums(checksums: Mapping[str, int]) -> list[str]:
     return textwrap.wrap("".join(_shorten_checksums(checksums)), DIGITS_PER_LINE)
 
 
-def describe_differences(checksums: Mapping[str, int], encoded: Sequence[str]) -> str | None:
+def encode_buffer_checksums(checksums: Mapping[str, int]) -> list[str]:
+    """Return the card's texts for the CRC-32 of each integer or Boolean buffer."""
+    if not checksums:
+        return []
+    digest = zlib.crc32(repr(dict(checksums)).encode())
+    return [f"{BUFFERS_PREFIX}{digest:08x}", *encode_checksums(checksums)]
+
+
+def split_checksums(encoded: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Split a card's texts into those for frozen parameters and those for buffers."""
+    frozen = list(itertools.takewhile(lambda text: not text.startswith(BUFFERS_PREFIX), encoded))
+    return frozen, list(encoded[len(frozen) :])
+
+
+def describe_differences(
+    checksums: Mapping[str, int], encoded: Sequence[str], kind: str = "frozen parameters"
+) -> str | None:
     """Say how the frozen tensors differ from those behind a card's texts, or return None if the
     texts do not show it.
     """
@@ -45,7 +66,7 @@ def describe_differences(checksums: Mapping[str, int], encoded: Sequence[str]) -
         return None
     ours = _shorten_checksums(checksums)
     if ours[0] != theirs[0] or len(ours) != len(theirs):
-        return "the author's model has another set of frozen parameters"
+        return f"the author's model has another set of {kind}"
     names = []
     for group, own, other in zip(_group_names(list(checksums)), ours[1:], theirs[1:], strict=True):
         if own != other:

@@ -2,6 +2,7 @@
 dictionaries of arrays.
 
 A tensor is shared, local (trained but never sent) or frozen (never sent, and equal on all devices).
+Integer and Boolean buffers cannot be averaged, so they too must be equal on all devices.
 Tensors are looked up on every access, because training code may replace them. Neither framework is
 imported here.
 """
@@ -9,6 +10,7 @@ imported here.
 from __future__ import annotations
 
 import hashlib
+import math
 import sys
 import zlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -23,7 +25,7 @@ from protocol.custom_models.tensor_groups import hash_grouped, is_grouped
 from protocol.wire import WireError
 
 from ..local_api.api_client import ControlError, Exit
-from .frozen_checksums import describe_differences
+from .frozen_checksums import describe_differences, encode_buffer_checksums, split_checksums
 
 FLOAT_TYPES: Final = {"float16": "F16", "bfloat16": "BF16", "float32": "F32", "float64": "F64"}
 
@@ -40,6 +42,11 @@ Keras.
 FROZEN_ADVICE: Final = (
     "Frozen parameters are never sent. Load the same pretrained weights and call torch.manual_seed before you build the model on every "
     "device, or list them in local=[...]."
+)
+
+BUFFER_ADVICE: Final = (
+    "Integer and Boolean buffers are never sent. Build them from the same seed on every device, "
+    "or list them in local=[...] on every device."
 )
 
 
@@ -72,6 +79,7 @@ class ModelAdapter:
         self.shared: list[SharedTensor] = []
         self.local: list[str] = []
         self._frozen: list[str] = []
+        self._buffers: list[str] = []
         for name in unique:
             tensor, is_buffer = tensors[name], self.is_module and name not in parameters
             if id(tensor) in chosen_ids:
@@ -80,6 +88,8 @@ class ModelAdapter:
                 self._frozen.append(name)
             elif _can_average(name, tensor, is_buffer=is_buffer):
                 self.shared.append(_describe_tensor(name, tensor, is_buffer=is_buffer))
+            elif self._is_fixed_buffer(name, tensor):
+                self._buffers.append(name)
         if not self.shared:
             raise ModelError(
                 "The model has no floating-point tensor to share. Check `local` and `requires_grad`."
@@ -87,6 +97,36 @@ class ModelAdapter:
         self._known_names = set(tensors)
         self._frozen_versions = {name: tensors[name]._version for name in self._frozen}
         self._frozen_digest: bytes | None = None
+        self.buffer_checksums = self._compute_buffer_checksums()
+        """The CRC-32 of each integer or Boolean buffer before training."""
+
+    def _is_fixed_buffer(self, name: str, tensor: Any) -> bool:
+        """Return True for an integer or Boolean tensor that is not a record of local training."""
+        if not _get_type_name(tensor).startswith(("bool", "int", "uint")):
+            return False
+        if self.is_module:
+            return not name.endswith("num_batches_tracked")
+        # A dict may hold such counters under any name, and an estimator holds results like labels_.
+        return isinstance(self._model, dict) and tensor.ndim > 0
+
+    def _compute_buffer_checksums(self) -> dict[str, int]:
+        tensors = self._list_tensors()
+        checksums = {}
+        for name in self._buffers:
+            tensor = tensors.get(name, np.empty(0))
+            if hasattr(tensor, "to_dense"):
+                tensor = tensor.to_dense()
+            checksums[name] = zlib.crc32(np.ascontiguousarray(_to_numpy(tensor), "<i8").data)
+        return checksums
+
+    def list_changed_buffers(self) -> list[str]:
+        """Return the integer and Boolean buffers that training has changed, except for counters."""
+        if not self._buffers:
+            return []
+        tensors = self._list_tensors()
+        checksums = self._compute_buffer_checksums()
+        changed = [name for name in checksums if checksums[name] != self.buffer_checksums[name]]
+        return [name for name in changed if name in tensors and math.prod(tensors[name].shape) > 1]
 
     def hash_frozen(self) -> bytes:
         """Return a SHA-256 digest of the model's non-trainable parameters and class labels, used to
@@ -113,8 +153,18 @@ class ModelAdapter:
         """Raise ModelError if this model is incompatible with the federated task.
 
         The names and shapes of the tensors to be averaged, and the values of non-trainable
-        parameters, must match. Precision may differ.
+        parameters and of integer and Boolean buffers, must match. Precision may differ.
         """
+        self._check_parameters(task)
+        _, theirs = split_checksums(task.frozen_checksums)
+        if theirs and theirs != encode_buffer_checksums(self.buffer_checksums):
+            differences = describe_differences(self.buffer_checksums, theirs[1:], "buffers")
+            raise ModelError(
+                f"The buffers differ from those of the task {task.name!r}: "
+                f"{differences or 'at least one of them'}. {BUFFER_ADVICE}"
+            )
+
+    def _check_parameters(self, task: CustomTask) -> None:
         self._frozen_digest = self.hash_frozen()
         if is_grouped(task.tensors):
             if hash_grouped(self.shared, self._frozen_digest) != task.frozen:
@@ -155,7 +205,8 @@ class ModelAdapter:
         """Raise ModelError with the names of the frozen parameters that differ, if the card's
         checksums show any.
         """
-        differences = describe_differences(self.compute_frozen_checksums(), task.frozen_checksums)
+        theirs, _ = split_checksums(task.frozen_checksums)
+        differences = describe_differences(self.compute_frozen_checksums(), theirs)
         if differences is not None:
             raise ModelError(
                 f"The frozen parameters differ from those of the task {task.name!r}: {differences}. {FROZEN_ADVICE}"
