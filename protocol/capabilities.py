@@ -57,6 +57,7 @@ FLAGGED_CAPABILITIES: Final[tuple[str, ...]] = (
     "forwarding",
     "device-counts",
     "record-offers",
+    "paced-gossip",
 )
 """The later capabilities. The position of each is its bit, so new ones are appended and none is
 removed.

@@ -146,7 +146,7 @@ def create_task(
 ) -> str:
     """Create a custom task, accept it on this device, and return its id."""
     control = Control.of(home)
-    task_id: str = control.post("/custom-tasks?newest=true", dict(request))["id"]
+    task_id: str = control.post("/custom-tasks?newest=true&exact=true", dict(request))["id"]
     control.post(f"/tasks/{task_id}/accept", {"cluster": cluster})
     card = next(card for card in control.get("/tasks")["tasks"] if card["id"] == task_id)
     reporter.report(

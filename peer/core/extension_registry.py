@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TypeVar
 
-from protocol.custom_models.messages import CONTROL_VARIATES
+from protocol.custom_models.messages import CONTROL_VARIATES, PACED_GOSSIP
 from protocol.custom_models.reduce_scatter import DIRECT_ROUNDS
 from protocol.membership.identity import PeerId
 from protocol.membership.membership_messages import SETTLED_REVOCATIONS
@@ -95,6 +95,7 @@ class ExtensionRouter:
             STUDIES_4,
             LARGE_STUDIES,
             CONTROL_VARIATES,
+            PACED_GOSSIP,
         )
 
     @property

@@ -81,6 +81,9 @@ class ExchangeHeader(Structure):
     `round` is the latest round that the weights reflect, and `weight` is 0 until the sender has
     trained. `exchanges` counts its exchanges since its last update, and `concurrent` those in
     progress that are as fast as this one. `resets` counts the resets of the control variates.
+
+    `age` is 0 until the last update has been exchanged, and then its age in rounds. It is sent only
+    to peers with the capability `paced-gossip`.
     """
 
     reference: bytes = wire(DIGEST)
@@ -93,6 +96,7 @@ class ExchangeHeader(Structure):
         Many(Nested(GossipContributor), MAX_CONTRIBUTORS)
     )
     metrics: MetricAverage | None = optional(Nested(MetricAverage))
+    age: int | None = optional(UInt(0, MAX_ROUNDS))
 
 
 @dataclass(frozen=True, slots=True)

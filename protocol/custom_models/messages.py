@@ -29,6 +29,11 @@ CUSTOM: Final = "custom"
 CONTROL_VARIATES: Final = "control-variates"
 """The HELLO capability of peers that can decode a card with control variates or 8-bit words."""
 
+PACED_GOSSIP: Final = "paced-gossip"
+"""The HELLO capability of peers that weight an exchange by the age of each update, wait for their
+partner in a pair, and can decode a card with `exact_parts`.
+"""
+
 MAX_ROSTER: Final = 32
 """Maximum number of devices in one round. They need a full mesh, and a peer keeps 32 inbound
 connections.

@@ -84,6 +84,7 @@ def list_settings(task: CustomTask) -> dict[str, Any]:
         "min_examples": task.thresholds.min_rows,
     }
     training = asdict(task.training) | {"control_variates": bool(task.training.control_variates)}
+    del training["exact_parts"]
     return {"about": task.about, "protocol": task.protocol, **thresholds, **training}
 
 
@@ -97,14 +98,19 @@ def choose_control_variates(settings: Mapping[str, Any]) -> bool:
 
 
 def draft_custom_task(
-    name: str, tensors: Sequence[SharedTensor], settings: Mapping[str, Any], **fields: Any
+    name: str,
+    tensors: Sequence[SharedTensor],
+    settings: Mapping[str, Any],
+    *,
+    allows_exact_parts: bool = True,
+    **fields: Any,
 ) -> CustomTask:
     """Build the unsigned definition of a custom-model task from its tensors and settings, filling
     in defaults. Raises WireError.
 
     `fields` sets the digests, network, author and creation time, which default to zero. For a
     replicated app, it also sets `app` and `privacy`. `frozen_checksums` goes into a placeholder
-    field.
+    field. `allows_exact_parts` is false if a member could not decode a card with `exact_parts`.
     """
     chosen = check_settings(settings)
     protocol = chosen.get("protocol", "synchronous")
@@ -116,7 +122,7 @@ def draft_custom_task(
         min_rows=chosen.get("min_examples", 1), min_peers=quorum, colluders=colluders
     )
     target = Target(name="", classes=fields.pop("frozen_checksums", ()))
-    training = _build_round_settings(chosen, protocol, quorum, tensors)
+    training = _build_round_settings(chosen, protocol, quorum, tensors, allows_exact_parts)
     for digest in ("initial", "frozen", "network", "author"):
         fields.setdefault(digest, bytes(32))
     fields.setdefault("created", 0)
@@ -138,18 +144,22 @@ def draft_custom_task(
 
 
 def _build_round_settings(
-    chosen: TaskSettings, protocol: str, quorum: int, tensors: Sequence[SharedTensor]
+    chosen: TaskSettings,
+    protocol: str,
+    quorum: int,
+    tensors: Sequence[SharedTensor],
+    allows_exact_parts: bool,
 ) -> RoundSettings:
     has_control_variates = chosen.get("control_variates", choose_control_variates(chosen))
+    can_be_exact = protocol == "gossip" and has_control_variates and allows_exact_parts
     is_private = "noise_multiplier" in chosen
-    if is_private:
+    if is_private or sum(tensor.size for tensor in tensors) < SMALL_MODEL_SIZE:
         bits = 32
-    elif protocol == "gossip" and has_control_variates:
+    elif can_be_exact:
         bits = 8
-    elif sum(tensor.size for tensor in tensors) < SMALL_MODEL_SIZE:
-        bits = 32
     else:
         bits = 16
+    bits = chosen.get("bits", bits)
     weighting = "device" if is_private or protocol == "robust" else "examples"
     optimizer = chosen.get("optimizer", "fedavg")
     is_adam = optimizer == "fedadam"
@@ -164,7 +174,7 @@ def _build_round_settings(
         learning_rate=chosen.get("learning_rate", 0.01 if is_adam else 1.0),
         momentum=chosen.get("momentum", 0.9 if is_adam else 0.7),
         decay=chosen.get("decay", 0.0),
-        bits=chosen.get("bits", bits),
+        bits=bits,
         fixed_roster=chosen.get("fixed_roster", False),
         attackers=chosen["attackers"],
         mode=chosen.get("mode", "min" if is_minimized else "max"),
@@ -174,6 +184,7 @@ def _build_round_settings(
         clip_norm=chosen.get("clip_norm"),
         noise_multiplier=chosen.get("noise_multiplier"),
         earlier_rounds=chosen.get("earlier_rounds"),
-        # A card without control variates omits the field, so that earlier releases can decode it.
+        # A card omits these fields unless it needs them, so that earlier releases can decode it.
         control_variates=has_control_variates or None,
+        exact_parts=(can_be_exact and bits < 32) or None,
     )

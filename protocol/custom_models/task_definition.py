@@ -81,7 +81,8 @@ class RoundSettings(Structure):
     """The federated training settings of a user-defined model, such as rounds, device sampling,
     optimizer and early stopping.
 
-    `docs/reference/custom-models.md` explains each field.
+    `docs/reference/custom-models.md` explains each field but `exact_parts`, with which gossip sends
+    small tensors and the averages of all devices without rounding.
     """
 
     rounds: int = wire(UInt(1, MAX_ROUNDS))
@@ -104,6 +105,7 @@ class RoundSettings(Structure):
     noise_multiplier: float | None = optional(Float(0.001, 20.0))
     earlier_rounds: int | None = optional(UInt(1, MAX_ROUNDS))
     control_variates: bool | None = optional(Bool())
+    exact_parts: bool | None = optional(Bool())
 
     @property
     def update_bits(self) -> int:
@@ -199,6 +201,8 @@ class CustomTask(Structure):
         settings = self.training
         if settings.control_variates and self.protocol not in ("synchronous", "gossip"):
             raise OutOfBounds("control variates need the synchronous or the gossip protocol")
+        if settings.exact_parts and not (self.protocol == "gossip" and settings.control_variates):
+            raise OutOfBounds("exact parts need gossip with control variates")
         if settings.bits != 8:
             return
         if self.protocol != "synchronous" and not settings.control_variates:

@@ -163,7 +163,7 @@ class CustomSimulation(Simulation):
     def _train(self, host: SimulatedHost) -> None:
         script, protocol = self._scripts[host.number], self.get_protocol(host)
         assert protocol.run.checkpoint is not None
-        shared = protocol.get_training_weights().state[0]
+        shared = protocol.run.checkpoint.state[0]
         base = protocol.turn.base
         weights, metrics = script.train(shared.copy())
         delta = encode_delta(protocol.layout, weights - shared, protocol.settings.update_bits)

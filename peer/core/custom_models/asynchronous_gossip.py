@@ -2,7 +2,8 @@
 
 A device alternates between training and one exchange with a neighbour, and answers other exchanges
 at any time. No device waits for another's training, except in the first round and for the final
-average. The fastest devices set the round number, and slower ones skip numbers.
+average. The fastest devices set the round number, and slower ones skip numbers. While only two
+devices train, they form a *pair* and wait for each other in every round.
 
 This module schedules the rounds. `gossip_replica.py` has the arithmetic, `pairwise_exchanges.py`
 the exchanges, `common_models.py` the average of all devices, and `gossip_checkpoints.py` the rest.
@@ -32,7 +33,7 @@ from .base import Turn
 from .checkpoints import Checkpoint, record_round
 from .common_models import CommonModel, CommonModelServer, LocalTraining
 from .gossip_checkpoints import GossipCheckpoints, Training
-from .gossip_replica import Replica
+from .gossip_replica import STALE_ROUNDS, Replica
 from .metric_averages import merge_metrics, summarize
 from .payload_transfers import refuse
 from .peer_messaging import Channel
@@ -68,6 +69,8 @@ class AsynchronousGossip(GossipCheckpoints):
         super()._reset()
         self._scoring: CommonModel | None = None
         """The common model from which the script's current turn started, if it did."""
+        self._started_alone = False
+        """True if the script's current turn started before any exchange, as after a restart."""
         self._needs_exchange_since: float | None = None
         self._is_impatient = False
         """True if this round has already waited a deadline for other devices' training."""
@@ -84,17 +87,6 @@ class AsynchronousGossip(GossipCheckpoints):
             return turn
         base = self._scoring.progress.digest if self._scoring else turn.base
         return Turn(f"{turn.version}.{self._turn_started_at}", base)
-
-    def get_training_weights(self) -> Checkpoint:
-        checkpoint = super().get_training_weights()
-        if self._training is None:
-            return checkpoint
-        replica = self._training.replica
-        if self._scoring is not None:
-            weights = replica.codec.decode(self._scoring.payload)
-        else:
-            weights = replica.shift(checkpoint.state[0])
-        return Checkpoint(checkpoint.progress, weights[None])
 
     def list_devices(self) -> list[DeviceShare]:
         contributors = self._table.list_contributors()
@@ -135,23 +127,30 @@ class AsynchronousGossip(GossipCheckpoints):
 
     def _start_turn(self, now: Seconds) -> list[Action]:
         actions = super()._start_turn(now)
-        if actions:
-            self._scoring = None
-            if self._common is not None and self._common.scores is None:
-                self._scoring = self._common
+        if not actions:
+            return []
+        assert self._training is not None
+        assert self.run.checkpoint is not None
+        self._started_alone = not self._training.exchanges.reports
+        self._scoring = None
+        if self._common is not None and self._common.scores is None:
+            self._scoring = self._common
+            weights = self._training.commons.codec.decode(self._common.payload)
+            self._set_checkpoint(Checkpoint(self.run.checkpoint.progress, weights[None]))
         return actions
 
     def _apply_update(self, training: Training, update: Update, now: Seconds) -> None:
         assert self.run.checkpoint is not None
         replica = training.replica
         scoring = self._scoring
-        start = self.run.checkpoint.state[0]
-        if scoring is not None and update.base == scoring.progress.digest:
-            start = replica.codec.decode(scoring.payload)
-        elif update.base == replica.digest:
+        if update.base == replica.digest:
             scoring = None
-        else:
+        elif scoring is None or update.base != scoring.progress.digest:
             return
+        if self._started_alone and replica.round - self._round > STALE_ROUNDS:
+            # The others have already made this progress, and adding it again would overshoot.
+            return
+        start = self.run.checkpoint.state[0]
         self._trained_round = self._round + 1
         replica.apply_update(update, start, self._took_ms, self._trained_round, now)
         if scoring is not None:
@@ -216,7 +215,8 @@ class AsynchronousGossip(GossipCheckpoints):
         if self._is_finished:
             phase = "finished"
         number = max(self._trained_round, self._round)
-        if number < self.settings.rounds and not self._is_finished:
+        is_exact = self._is_finished or self._find_pair_partner() is not None
+        if number < self.settings.rounds and not is_exact:
             number = max(number - number % ANNOUNCED_ROUNDS, min(number, 2))
         return replace(
             status, phase=phase, round=number, turn=0, took_ms=0, metrics=(), gossip=state
@@ -230,6 +230,30 @@ class AsynchronousGossip(GossipCheckpoints):
         """Return the unfinished participants that started from the same weights."""
         peers = self.channel.peers.items()
         return {peer: status for peer, status in peers if status.digest == self._digest}
+
+    def _find_pair_partner(self) -> PeerId | None:
+        """Return the only other device that trains, unless there may be more beyond the neighbours.
+
+        A released peer does not wait for this device, and so is no such partner.
+        """
+        trainers = self._list_trainers()
+        active = [peer for peer, status in trainers.items() if status.phase != "idle"]
+        if len(active) != 1 or not self.channel.is_paced(active[0]):
+            return None
+        if any(self._list_distant(status) for status in trainers.values()):
+            return None
+        return active[0]
+
+    def _list_distant(self, status: RunStatus) -> set[bytes]:
+        """Return the participants that a neighbour reaches and this device does not."""
+        return set(status.peers) - self.channel.peers.keys() - {self.me}
+
+    def _list_lagging_partner(self) -> list[PeerId]:
+        """Return the partner in a pair if it has yet to train the round that this device has."""
+        partner = self._find_pair_partner()
+        if partner is None or self.channel.peers[partner].round >= self._trained_round:
+            return []
+        return [partner]
 
     @property
     def _leading_round(self) -> int:
@@ -268,6 +292,8 @@ class AsynchronousGossip(GossipCheckpoints):
         self._note_departures(training.replica)
         if update is not None:
             self._apply_update(training, update, now)
+        if not self._is_training:
+            training.replica.become_relay()
         actions += training.exchanges.expire(now)
         actions += self._advance_exchange(training, now)
         actions += self._advance_commons(training, now)
@@ -315,7 +341,7 @@ class AsynchronousGossip(GossipCheckpoints):
         distant: set[bytes] = set()
         partners = []
         for peer, status in trainers.items():
-            beyond = set(status.peers) - peers.keys() - {self.me}
+            beyond = self._list_distant(status)
             distant |= beyond
             # A device without a script is useful only as a way to other devices.
             if status.phase != "idle" or beyond:
@@ -334,6 +360,9 @@ class AsynchronousGossip(GossipCheckpoints):
             self._is_impatient = self._has_deadline_passed(has_quorum, now) and has_quorum
         if self._is_impatient:
             outstanding = []
+        if self._is_ready and not outstanding:
+            # The deadline does not apply, because this device alone is no quorum.
+            outstanding = self._list_lagging_partner()
         self._explain_wait(n_devices, outstanding)
         if not has_quorum or outstanding:
             return []
@@ -371,22 +400,24 @@ class AsynchronousGossip(GossipCheckpoints):
         for peer, status in self.channel.peers.items():
             if status.gossip is not None and status.gossip.reference == training.replica.digest:
                 states[peer] = status.gossip
+        has_trained_last_round = self._trained_round >= self.settings.rounds
+        lagging = self._list_lagging_partner()
         local = LocalTraining(
             progress=self.run.checkpoint.progress,
             leading_round=self._leading_round,
             is_awaited=self._is_training and not self._is_straggler(),
-            has_trained_last_round=self._trained_round >= self.settings.rounds,
+            has_trained_last_round=has_trained_last_round and not lagging,
         )
         commons = training.commons
         actions = commons.advance(states, local, now)
         if commons.newest is not None and commons.newest is not self._common:
             self.due = now
             actions += self._adopt_common(training, commons.newest, now)
-        elif local.has_trained_last_round and commons.download is not None:
+        elif has_trained_last_round and commons.download is not None:
             names = self.channel.list_names([commons.download.peer])
             self._waiting_for = Wait(WaitCause.DOWNLOADING, names)
-        elif local.has_trained_last_round:
-            self._explain_wait(1 + len(states), commons.tree.awaited)
+        elif has_trained_last_round:
+            self._explain_wait(1 + len(states), lagging or commons.tree.awaited)
             self._waiting_for = self._waiting_for or Wait(WaitCause.ROUND, detail=self._round_label)
         return actions
 

@@ -163,11 +163,6 @@ class RoundProtocol(ABC):
         assert self._digest is not None
         return Turn(f"{self._round}.{self._digest.hex()}", self._digest)
 
-    def get_training_weights(self) -> Checkpoint:
-        """Return a checkpoint whose first row holds the weights from which the script trains."""
-        assert self.run.checkpoint is not None
-        return self.run.checkpoint
-
     @property
     def has_results(self) -> bool:
         """False while a finished task still fetches a model that the script may want to load."""

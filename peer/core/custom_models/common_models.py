@@ -105,7 +105,8 @@ class CommonModels:
 
     def __init__(self, channel: Channel, task: CustomTask, replica: Replica) -> None:
         self.newest: CommonModel | None = None
-        self.tree = TreeAveraging(channel, replica.codec, task.training.deadline)
+        self.codec = replica.average_codec
+        self.tree = TreeAveraging(channel, self.codec, task.training.deadline)
         self.download: Download | None = None
         self._channel = channel
         self._task = task
@@ -140,7 +141,7 @@ class CommonModels:
         available = [peer for peer in sources if peer not in self._retry_at]
         if available and self.download is None:
             peer = self._channel.context.random.choice(available)
-            size = self._replica.codec.size
+            size = self.codec.size
             self.download = Download(self._channel, peer, "common", size, self._settings.deadline)
             return [self.download.start(now)]
         if self.download is not None:
@@ -178,7 +179,7 @@ class CommonModels:
     def _read_model(self, download: Download) -> CommonModel | None:
         try:
             header = decode(CommonHeader, download.header)
-            self._replica.codec.decode(download.payload)
+            self.codec.decode(download.payload)
         except WireError:
             return None
         progress = header.progress
@@ -280,7 +281,7 @@ class CommonModels:
             progress = replace(progress, round=last.round, history=(last,))
         else:
             seed = self._channel.context.random.getrandbits(128)
-            payload = self._replica.codec.encode(average.weights, seed)
+            payload = self.codec.encode(average.weights, seed)
             progress = replace(progress, round=local.round, history=(), stopped=None)
         if current.is_final and not progress.stopped:
             last = summarize(self._settings.rounds, average.latest)

@@ -79,8 +79,10 @@ class ContributorTable:
         others = [entry.heard_in for peer, entry in self._entries.items() if peer != self._me]
         return round - max(others, default=0)
 
-    def record_update(self, examples: int, took_ms: int, round: int, now: float) -> None:
-        """Count an update of this device, together with the control variate that is added to it."""
+    def record_update(
+        self, examples: int, took_ms: int, factor: float, round: int, now: float
+    ) -> None:
+        """Count an update of this device, to which `factor` times the control variate is added."""
         updates = 1
         if self._me in self._entries:
             updates = min(self._entries[self._me].contributor.updates + 1, MAX_COUNTER)
@@ -89,7 +91,7 @@ class ContributorTable:
         )
         self._entries[self._me].mass += 1.0
         for entry in self._entries.values():
-            entry.mass += entry.control
+            entry.mass += factor * entry.control
 
     def merge(self, contributors: Iterable[GossipContributor], round: int, now: float) -> None:
         """Keep the newer facts about each device. The masses do not change."""

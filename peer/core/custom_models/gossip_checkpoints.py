@@ -96,7 +96,7 @@ class GossipCheckpoints(RoundProtocol):
         """Apply the verdict on the previous common model, and finish if `common` is final."""
         checkpoint = self.run.checkpoint
         assert checkpoint is not None
-        codec = training.replica.codec
+        codec = training.commons.codec
         verdict = common.progress
         previous = self._common
         self._common = common

@@ -1,12 +1,13 @@
 """One device's weights and control variate under asynchronous gossip (SPEC 14.10).
 
-    training    starts from w + h / 4
     update      w += update + h
-    exchange    d = n_j / (n_i + n_j) (w_j - w_i); then w += d and h += d / 4, on both devices
+    exchange    d = m_j / (m_i + m_j) (w_j - w_i); then w += d and h += 0.4 d m / n, on both devices
 
 This is the rule of the built-in models (`gossip_sgd.py`), applied outside the user's optimizer. The
-steps of an exchange are opposite, so the sum of n h over all devices stays zero. The weights can
-therefore rest only where the sum of n times the update is zero, however often each device trains.
+weight m starts at the device's n examples and fades until its next update. The changes of n h in an
+exchange are opposite, so their sum over all devices stays zero. The weights can therefore rest only
+where the sum of n times the update is zero, however often each device trains.
+
 The others' control variates stand in for a device that is switched off, and the absence anchor
 keeps them from following that estimate too far.
 
@@ -16,6 +17,7 @@ a variance stays positive.
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import Final
 
@@ -31,25 +33,48 @@ from protocol.custom_models.messages import MAX_CONTRIBUTORS, MAX_COUNTER
 from protocol.custom_models.task_definition import RoundSettings
 from protocol.wire import Many, Nested, Structure, optional, wire
 
-from ...learning.custom_models.weight_codec import WeightCodec
+from ...learning.custom_models.weight_codec import SMALL_TENSOR_SIZE, WeightCodec
 from ...learning.custom_models.weight_updates import Layout, Update, Weights
 from .contributor_table import ContributorTable
 from .metric_averages import read_metrics
-from .weight_anchor import WeightAnchor
+from .weight_anchor import WeightAnchor, sum_squares
 
-GAIN: Final = 0.25
-"""The fraction of an exchange's step that the control variate absorbs."""
+GAIN: Final = 0.4
+UNPACED_GAIN: Final = 0.25
+"""The fraction of an exchange's step that the control variate absorbs. The second applies if a side
+does not state the age of its update.
+"""
 
-SHIFT: Final = 0.25
-"""The fraction of the control variate that is added before training, which approximates a
-correction in every step. Twice as much harms an optimizer with momentum.
+WARM_UP_ROUNDS: Final = 6
+"""The rounds over which the gain rises to its full value. Early updates shrink quickly, so their
+differences reflect timing rather than data, and would outlast a device that is then switched off.
+"""
+
+FADE: Final = 1 / 3
+"""The factor by which a device's weight falls in each round after the first since its update.
+
+By then it has passed the update on. At full weight, a slow device would hold the others back, and
+their control variates would learn to cancel their lead.
+"""
+
+FREE_LAG: Final = 2
+"""The rounds by which weights with a new update may trail at full weight. Beyond that, the weight
+falls so that the partner loses no more progress than at this lag.
+"""
+
+RELAY_AGE: Final = 32
+"""The age of its update from which a device only passes the model on between its neighbours."""
+
+MAX_CORRECTION: Final = 2.0
+"""The largest multiple of an update's norm that the control variate adds to it.
+
+At rest the two norms are equal. When a schedule lowers the learning rate, the control variate still
+has the size of the earlier updates, and would lead the model to the data of the other devices.
 """
 
 CORRECTED_EXCHANGES: Final = 8
-"""The number of exchanges after a device's update that change the control variates.
-
-Later ones only average. The others would otherwise learn to stand still for a device that is very
-slow or whose script has stopped.
+"""The number of exchanges after an update that change the control variates, if a side does not
+state the update's age. Later ones only average.
 """
 
 STALE_ROUNDS: Final = 5
@@ -82,7 +107,12 @@ class Replica:
         table: ContributorTable,
     ) -> None:
         self.digest = digest
-        self.codec = WeightCodec(layout, settings.bits, reference)
+        exact_size = SMALL_TENSOR_SIZE if settings.exact_parts else 0
+        self.codec = WeightCodec(layout, settings.bits, reference, exact_size)
+        self.average_codec = self.codec
+        """The codec of the averages of all devices, one of which becomes the final model."""
+        if settings.exact_parts:
+            self.average_codec = WeightCodec(layout, 32, reference)
         self.weights = reference.copy()
         self.control = np.zeros_like(reference)
         self.table = table
@@ -93,6 +123,7 @@ class Replica:
         self._layout = layout
         self._is_weighted = settings.weighting == "examples"
         self._exchanges = CORRECTED_EXCHANGES
+        self._age = RELAY_AGE
         self._resets = 0
         self._anchor = WeightAnchor(layout)
 
@@ -102,6 +133,7 @@ class Replica:
         self.weight = header.weight
         self.metrics = header.metrics
         self._exchanges = header.exchanges
+        self._age = min(header.exchanges, RELAY_AGE) if header.age is None else header.age
         self._resets = header.resets
 
     def describe(self, concurrent: int = 1) -> ExchangeHeader:
@@ -114,13 +146,16 @@ class Replica:
             resets=self._resets,
             contributors=self.table.list_contributors(),
             metrics=self.metrics,
+            age=self._age,
         )
 
-    def shift(self, weights: Weights) -> Weights:
-        """Return the weights from which the script trains, given those of the last round."""
-        shifted = np.float32(SHIFT) * self.control
-        shifted += weights
-        return shifted
+    def become_relay(self) -> None:
+        """Only pass the model on until the next update, provided that the last one was exchanged.
+
+        With a fading weight, a device whose script has stopped would separate its neighbours.
+        """
+        if self._age:
+            self._age = RELAY_AGE
 
     def apply_update(
         self, update: Update, start: Weights, took_ms: int, round: int, now: float
@@ -134,12 +169,14 @@ class Replica:
         self.metrics = read_metrics(update)
         self.round = max(self.round, round)
         self._exchanges = 0
-        self.table.record_update(update.examples, took_ms, round, now)
+        self._age = 0
         change = update.delta.read_all(self._layout)
+        factor = self._limit_correction(change)
+        self.table.record_update(update.examples, took_ms, factor, round, now)
         for index, block in self._layout.iterate_blocks():
             role = self._layout.tensors[index].role
             if role is None:
-                self.weights[block] += change[block] + self.control[block]
+                self.weights[block] += change[block] + np.float32(factor) * self.control[block]
                 continue
             self.weights[block] = start[block] + change[block]
             if role == "variance":
@@ -169,7 +206,7 @@ class Replica:
         fraction = _compute_fraction(own, other)
         gain = 0.0
         if _is_corrected(own, other) and own.resets == self._resets:
-            gain = GAIN * own.weight / self.weight
+            gain = _compute_gain(own, other) * _fade_weight(own, other) / self.weight
         for index, block in self._layout.iterate_blocks():
             if self._layout.tensors[index].role is None:
                 step = received[block] - sent[block]
@@ -180,6 +217,8 @@ class Replica:
             else:
                 step = received[block] - self.weights[block]
                 self.weights[block] += np.float32(fraction) * step
+        age = self._age + max(other.round - self.round, 0)
+        self._age = min(max(age, 1), RELAY_AGE)
         self.round = max(self.round, other.round)
         self._exchanges = min(self._exchanges + 1, MAX_COUNTER)
         self.table.merge(other.contributors, self.round, now)
@@ -199,12 +238,34 @@ class Replica:
         self.control *= np.float32(factor)
         self.table.scale_controls(factor)
 
+    def _limit_correction(self, change: Weights) -> float:
+        """Return the factor with which the control variate is added to the update `change`."""
+        limit = MAX_CORRECTION * math.sqrt(sum_squares(self._layout, change))
+        norm = math.sqrt(sum_squares(self._layout, self.control))
+        return limit / norm if norm > limit else 1.0
+
 
 def _is_stale(own: ExchangeHeader, other: ExchangeHeader) -> bool:
     if own.round == 0:
         return other.round > 0
     limit = STALE_ROUNDS if own.exchanges else STALE_ROUNDS_WITH_UPDATE
     return other.round - own.round > limit
+
+
+def _is_paced(own: ExchangeHeader, other: ExchangeHeader) -> bool:
+    return own.age is not None and other.age is not None
+
+
+def _fade_weight(own: ExchangeHeader, other: ExchangeHeader) -> float:
+    """Return the weight of `own` in an exchange with `other`."""
+    if own.age is None or other.age is None:
+        return own.weight
+    if own.age >= RELAY_AGE:
+        return 0.0
+    lag = max(other.round - own.round, 0)
+    if own.age == 0:
+        return own.weight * FREE_LAG / max(lag, FREE_LAG)
+    return own.weight * FADE ** (min(own.age + lag, RELAY_AGE) - 1)
 
 
 def _compute_fraction(own: ExchangeHeader, other: ExchangeHeader) -> float:
@@ -216,14 +277,23 @@ def _compute_fraction(own: ExchangeHeader, other: ExchangeHeader) -> float:
         return 0.0
     # A device without updates passes the model on between its neighbours.
     fraction = 0.5
-    if own.weight and other.weight:
-        fraction = other.weight / (own.weight + other.weight)
+    own_weight = _fade_weight(own, other)
+    other_weight = _fade_weight(other, own)
+    if own_weight and other_weight:
+        fraction = other_weight / (own_weight + other_weight)
     return fraction / max(own.concurrent, other.concurrent)
+
+
+def _compute_gain(own: ExchangeHeader, other: ExchangeHeader) -> float:
+    if not _is_paced(own, other):
+        return UNPACED_GAIN
+    return GAIN * min(1, min(own.round, other.round) / WARM_UP_ROUNDS)
 
 
 def _is_corrected(own: ExchangeHeader, other: ExchangeHeader) -> bool:
     """Return True if an exchange changes the control variates. Both sides get the same answer."""
     if _is_stale(own, other) or _is_stale(other, own) or own.resets != other.resets:
         return False
-    have_trained = own.weight > 0 and other.weight > 0
-    return have_trained and max(own.exchanges, other.exchanges) < CORRECTED_EXCHANGES
+    if not _fade_weight(own, other) or not _fade_weight(other, own):
+        return False
+    return _is_paced(own, other) or max(own.exchanges, other.exchanges) < CORRECTED_EXCHANGES

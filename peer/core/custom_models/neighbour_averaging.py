@@ -317,9 +317,7 @@ class GossipProtocol(MixingProtocol):
                 return []
             return partners
         candidates = self._list_new_models() if self._round else self._gather_round(now)
-        links = self.channel.context.links
-        takes_part = self.channel.peers.__contains__
-        near = [peer for peer in candidates if links.is_gossip_neighbour(peer, takes_part)]
+        near = [peer for peer in candidates if self.channel.is_gossip_neighbour(peer)]
         return [self.random.choice(near or candidates)] if candidates else []
 
     def _list_new_models(self) -> list[PeerId]:

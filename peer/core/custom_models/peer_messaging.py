@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from protocol.custom_models.app_steps import APPS
-from protocol.custom_models.messages import CONTROL_VARIATES, RunStatus, RunWithdrawal
+from protocol.custom_models.messages import CONTROL_VARIATES, PACED_GOSSIP, RunStatus, RunWithdrawal
 from protocol.membership.identity import PeerId
 
 from ..events import Action, LinkId, Seconds
@@ -80,8 +80,15 @@ class Channel:
         return link.peer in self.peers and link.id in self.received
 
     def is_gossip_neighbour(self, peer: PeerId) -> bool:
-        """Return False if a participant is reached only through other participants."""
-        return self.context.links.is_gossip_neighbour(peer, self.peers.__contains__)
+        """Return False if a participant is reached only through other participants that train."""
+        return self.context.links.is_gossip_neighbour(peer, self._is_training)
+
+    def _is_training(self, peer: PeerId) -> bool:
+        return peer in self.peers and self.peers[peer].phase not in ("idle", "finished")
+
+    def is_paced(self, peer: PeerId) -> bool:
+        """Return True if a participant has the capability `paced-gossip`."""
+        return has_capability(self.links[peer], PACED_GOSSIP)
 
     def is_listed(self, peer: PeerId) -> bool:
         """Return True if a device's signed record says that it takes part in the task."""

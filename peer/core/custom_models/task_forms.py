@@ -1,7 +1,8 @@
 """The choice between the current and the earlier form of a new custom task (SPEC 14.1).
 
 Releases up to 0.6 cannot decode a card with control variates or 8-bit words. A task therefore gets
-control variates by default only if no member is known to run such a release.
+control variates by default only if no member is known to run such a release. Release 0.7 has
+them, but does not wait for its partner in a pair, which gossip without them does.
 """
 
 from __future__ import annotations
@@ -11,6 +12,14 @@ from typing import Any
 
 from protocol.custom_models.task_builder import choose_control_variates
 from protocol.wire import OutOfBounds
+
+
+def is_unpaced_pair(settings: Mapping[str, Any], has_unpaced_member: bool, n_members: int) -> bool:
+    """Return True if a task is better off without control variates, because it gossips between two
+    devices of which one would not wait for the other. 8-bit words need them nevertheless.
+    """
+    is_gossip_pair = settings.get("protocol") == "gossip" and n_members == 2
+    return is_gossip_pair and has_unpaced_member and settings.get("bits") != 8
 
 
 def choose_form(

@@ -38,16 +38,17 @@ class WeightAnchor:
             return None
         pulled = self._anchor.pull(cast(Arrays, {"weights": weights}))
         step = cast(Weights, pulled["weights"]) - weights
-        correction = SKEW_FACTOR * self._sum_squares(control)
-        progress = self._sum_squares(update)
+        correction = SKEW_FACTOR * sum_squares(self._layout, control)
+        progress = sum_squares(self._layout, update)
         if correction < progress:
             step *= np.float32(correction / progress)
         return step
 
-    def _sum_squares(self, vector: Weights) -> float:
-        """Return the squared norm of a vector without its running statistics."""
-        total = 0.0
-        for index, block in self._layout.iterate_blocks():
-            if self._layout.tensors[index].role is None:
-                total += float(np.einsum("i,i", vector[block], vector[block], dtype=np.float64))
-        return total
+
+def sum_squares(layout: Layout, vector: Weights) -> float:
+    """Return the squared norm of a vector without its running statistics."""
+    total = 0.0
+    for index, block in layout.iterate_blocks():
+        if layout.tensors[index].role is None:
+            total += float(np.einsum("i,i", vector[block], vector[block], dtype=np.float64))
+    return total

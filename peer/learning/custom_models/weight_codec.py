@@ -2,10 +2,12 @@
 
 The codec rounds the change since the initial weights, which all devices hold. The error is
 therefore a fraction of what has been learned, however small that is beside pretrained weights.
-Rounding is stochastic, so the error has no bias.
+Rounding is stochastic, so the error has no bias. Two devices that use the same seed round similar
+weights alike, so the error of their difference vanishes as they converge.
 
 Running statistics are sent exactly. A variance can fall to a thousandth of its initial value, which
-is less than the rounding error of that change.
+is less than the rounding error of that change. So are small tensors, whose values often differ by
+orders of magnitude and cost little traffic.
 """
 
 from __future__ import annotations
@@ -23,21 +25,35 @@ from .weight_updates import BLOCK, Layout, Weights
 GROUP: Final = 256
 """The number of consecutive values that share a scale. The scales add 1.6 % to 8-bit words."""
 
+SMALL_TENSOR_SIZE: Final = 4096
+"""The size up to which a task with `exact_parts` sends a tensor exactly. It covers the biases and
+normalization weights of most networks.
+"""
+
+SCALE_STEPS: Final = 32
+"""The number of steps to which the mantissa of a scale is rounded up, so that similar weights get
+the same scale. That makes it up to 6 % coarser.
+"""
+
 MIN_PEAK: Final = 1e-25
 """A floor that keeps the reciprocal of a scale finite in single precision."""
 
 
 class WeightCodec:
-    """Encodes weights as `bits`-bit changes from `reference`. Every payload has `size` bytes."""
+    """Encodes weights as `bits`-bit changes from `reference`. Every payload has `size` bytes.
 
-    def __init__(self, layout: Layout, bits: int, reference: Weights) -> None:
+    Tensors with at most `exact_size` values are not rounded.
+    """
+
+    def __init__(self, layout: Layout, bits: int, reference: Weights, exact_size: int = 0) -> None:
         self.reference = reference
         self._word = np.dtype(f"<i{bits // 8}")
         self._blocks: list[tuple[slice, bool]] = []
         """The position of each block in the weights, and whether it is sent exactly."""
         self.size = 0
         for index, block in layout.iterate_blocks():
-            is_exact = bits == 32 or layout.tensors[index].role is not None
+            tensor = layout.tensors[index]
+            is_exact = bits == 32 or tensor.role is not None or tensor.size <= exact_size
             self._blocks.append((block, is_exact))
             count = block.stop - block.start
             if is_exact:
@@ -62,6 +78,8 @@ class WeightCodec:
             change = weights[block] - self.reference[block]
             peaks = np.maximum.reduceat(np.abs(change), np.arange(0, len(change), GROUP))
             scales = np.maximum(peaks, np.float32(MIN_PEAK)) / np.float32(largest)
+            mantissas, exponents = np.frexp(scales)
+            scales = np.ldexp(np.ceil(mantissas * SCALE_STEPS) / SCALE_STEPS, exponents)
             np.minimum(scales, np.float32(MAX_MAGNITUDE), out=scales)
             change /= np.repeat(scales, GROUP)[: len(change)]
             change += dither[: len(change)]

@@ -31,6 +31,7 @@ from protocol.custom_models.messages import (
     MAX_MAGNITUDE,
     MAX_METRICS,
     METRIC_NAME,
+    PACED_GOSSIP,
 )
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.wire import WireError
@@ -54,7 +55,6 @@ from ..routing import (
 
 if TYPE_CHECKING:
     from ...core.custom_models.base import RoundProtocol
-    from ...core.custom_models.checkpoints import Checkpoint
     from ...daemon.process_lifecycle import Daemon
 
 BINARY: Final = "application/octet-stream"
@@ -122,9 +122,11 @@ class CreateQuery(RequestModel, frozen=True):
 
     If `newest` is true, the task has control variates unless its settings or an outdated member
     rule them out. The script must then send words of at least 16 bits, whatever the card's `bits`.
+    `exact` is true if the script can also decode a card with `exact_parts`.
     """
 
     newest: bool = False
+    exact: bool = False
 
 
 class AttachQuery(RequestModel, frozen=True):
@@ -272,7 +274,7 @@ class ScriptApi:
         from protocol.custom_models.task_builder import draft_custom_task
         from protocol.custom_models.task_definition import AppSettings, SharedTensor
 
-        from ...core.custom_models.task_forms import choose_form
+        from ...core.custom_models.task_forms import choose_form, is_unpaced_pair
 
         query = parse_query(request, CreateQuery)
         new, identity = await read_json_body(request, NewCustomTask), self._daemon.identity
@@ -301,12 +303,16 @@ class ScriptApi:
             if settings.get("optimizer") == "auto":
                 settings["optimizer"] = self._choose_optimizer(has_momentum="momentum" in settings)
             members = self._daemon.node.extensions.get(TaskLifecycle).versions.describe()
+            n_members = 1 + len(members)
+            has_unpaced_member = bool(_list_lacking(members, PACED_GOSSIP))
+            needs_earlier_form = is_unpaced_pair(settings, has_unpaced_member, n_members)
             settings["control_variates"] = choose_form(
                 settings,
-                [member["name"] for member in members if _is_outdated(member["capabilities"])],
-                1 + len(members),
-                is_default=query.newest,
+                _list_lacking(members, CONTROL_VARIATES),
+                n_members,
+                is_default=query.newest and not needs_earlier_form,
             )
+            fields["allows_exact_parts"] = query.exact and not has_unpaced_member
             card = sign_card(
                 TASK,
                 draft_custom_task(new.name, tensors, settings, **fields).encode(),
@@ -352,7 +358,8 @@ class ScriptApi:
             return FiniteStream(_stream_turn(protocol, query), media_type=BINARY)
         turn = _describe_turn(protocol, query)
         if turn.has_weights:
-            buffer.weights[:] = _get_weights(protocol, turn.action).state[0].data.cast("B")
+            assert protocol.run.checkpoint is not None
+            buffer.weights[:] = protocol.run.checkpoint.state[0].data.cast("B")
         turn.is_buffered = True
         return Response(msgspec.json.encode(turn) + b"\n", media_type=BINARY)
 
@@ -477,9 +484,10 @@ class ScriptApi:
                 await send_command(self._daemon, protocol.run.task_id, "attach", False)
 
 
-def _is_outdated(capabilities: Sequence[str]) -> bool:
-    """Return True if a member can train custom models, but not with control variates."""
-    return CUSTOM in capabilities and CONTROL_VARIATES not in capabilities
+def _list_lacking(members: Sequence[dict[str, Any]], capability: str) -> list[str]:
+    """Return the names of the members that can train custom models, but lack a capability."""
+    trainers = [member for member in members if CUSTOM in member["capabilities"]]
+    return [member["name"] for member in trainers if capability not in member["capabilities"]]
 
 
 def _keep_heap_between_rounds() -> None:
@@ -577,14 +585,6 @@ def _describe_turn(protocol: RoundProtocol, query: TurnQuery) -> TurnHeader:
     return header
 
 
-def _get_weights(protocol: RoundProtocol, action: str) -> Checkpoint:
-    """Return the checkpoint whose weights accompany the instruction "train" or "stop"."""
-    if action == "train":
-        return protocol.get_training_weights()
-    assert protocol.run.checkpoint is not None
-    return protocol.run.checkpoint
-
-
 async def _stream_turn(
     protocol: RoundProtocol, query: TurnQuery
 ) -> AsyncIterator[bytes | memoryview]:
@@ -592,7 +592,8 @@ async def _stream_turn(
     if not header.has_weights:
         yield msgspec.json.encode(header) + b"\n"
         return
-    checkpoint = _get_weights(protocol, header.action)
+    checkpoint = protocol.run.checkpoint
+    assert checkpoint is not None
     checkpoint.readers += 1
     try:
         yield msgspec.json.encode(header) + b"\n"
