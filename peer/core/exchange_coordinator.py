@@ -596,7 +596,7 @@ class ExchangeCoordinator:
             for n in self._view.partners(TaskId(subject.task))
             if n.links and n.backoff_until <= now
         ]
-        neighbours = self._scheduler.keep_gossip_neighbours(subject.task, partners)
+        neighbours = self._scheduler.keep_gossip_neighbours(subject, partners, now)
         return sum(self._asked_to_wait.get((peer, subject), now) <= soon for peer in neighbours)
 
     def _on_dropped(self, dropped: ExchangeDropped, now: Seconds) -> list[Action]:
@@ -605,6 +605,7 @@ class ExchangeCoordinator:
         self._began.pop(dropped.subject, None)
         if participation is None:
             return actions
+        self._scheduler.record_failure(dropped.subject, dropped.partner, now)
         if dropped.reason == TOO_SLOW:
             self._view.record_stall(dropped.partner, now)
         self._asked_to_wait[dropped.partner, dropped.subject] = now + dropped.retry_ms / 1000

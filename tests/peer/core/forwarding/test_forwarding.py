@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from peer.consent.grants import DeviceConditions, Grant
+from peer.consent.grants import DAY_MIN, DeviceConditions, Grant
 from peer.core import events as ev
+from peer.core.node import utc_minute
 from protocol.forwarding.messages import Neighbours, StreamData
 from protocol.frames import encode_frame
 from protocol.messages import MAX_CONTROL_BYTES
@@ -190,6 +191,19 @@ def test_gossip_crosses_a_hub_that_takes_no_part():
     run.queue.run(30.0)
     results = [host.disk.results[run.task_id, "statistics"] for host in run.hosts[1:]]
     assert [round(result.facts["peers"]) for result in results] == [3, 3, 3]
+
+
+@pytest.mark.slow
+def test_gossip_crosses_a_hub_that_is_outside_its_sharing_hours():
+    run = start(make_star(3), model="logistic", with_rows=range(3))
+    run.queue.run(SETTLED_S)
+    hub = run.hosts[0]
+    opening = (utc_minute(hub.now()) + 600) % DAY_MIN
+    hub.feed(ev.SetGrant(run.task_id, Grant(hours=(opening, (opening + 60) % DAY_MIN))))
+    weights = run.hosts[1].node._tasks[run.task_id].gossip_weights
+    n_exchanges = weights.round
+    run.queue.run(SETTLED_S + 20.0)
+    assert weights.round > n_exchanges + 20
 
 
 def test_offence_inside_a_stream_is_not_held_against_the_forwarder():
