@@ -24,7 +24,7 @@ from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .scale_notices import describe_scales
 from .secagg.sessions import supports_secagg
 from .tasks.participation import Participation
-from .tasks.participation_status import describe_status, find_state
+from .tasks.participation_status import describe_status, find_removal_wait, find_state
 from .tasks.status_fields import TaskStatus
 from .tasks.stored_coverage import describe_stored_coverage
 from .tasks.table import TaskTable
@@ -119,6 +119,7 @@ class StatusReporter:
         )
         if task.has_private_sums and state == "listening" and participation.has_rows:
             waits.append(find_legacy_shortage(secagg.ledger.context, participation))
+        waits.append(find_removal_wait(participation, self._view, now))
         partners = self._view.partners(participation.task_id, with_lost=True)
         wait = choose_wait([own_wait, *waits])
         wait = diagnosis.explain(wait, {partner.peer for partner in partners})

@@ -63,6 +63,11 @@ class WaitCause(StrEnum):
     FEW_ROWS = "few-rows"
     FEW_PEERS = "few-peers"
     FROZEN = "frozen"
+
+    # Rows that this device has deleted are still in the model.
+    REMOVAL = "removal"
+    ROLLING_LOG = "rolling-log"
+
     ALONE = "alone"
 
     # The task is running.

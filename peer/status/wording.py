@@ -106,6 +106,14 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.FEW_ROWS: "{done} training rows here, but the task needs {total}: this device only predicts",
     WaitCause.FEW_PEERS: "{done} of {total} peers are here: this device contributes nothing until there are enough",
     WaitCause.FROZEN: "{done} of {total} peers are here: until there are more, the model stays as it is, including departed devices' data",
+    WaitCause.REMOVAL: (
+        "rows that were deleted or edited here are still in the model: fitting it afresh would lose the rows of "
+        "{devices} (away)[, so it waits for up to {remaining} more]; keep this device on"
+    ),
+    WaitCause.ROLLING_LOG: (
+        "rows that were deleted or edited here are still in the model: a log that drops its oldest rows has it fitted afresh "
+        "once a day[, next in {remaining}]"
+    ),
     WaitCause.ALONE: "no neighbour takes part yet",
     WaitCause.TRAINING: "training with {n_devices} devices: [round {done} of at most {total}][{unless_total}step {done}]",
     WaitCause.TRAINED_ONCE: "the private model was trained once, without this device: this device only uses it",

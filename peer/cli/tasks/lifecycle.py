@@ -31,8 +31,8 @@ yes_option: Final = click.option(
 @click.argument("name", metavar="TASK")
 @yes_option
 def start(name: str, is_sure: bool) -> None:
-    """Start or update TASK without the devices that it still waits for. Only its author can start
-    it.
+    """Start or update TASK, or remove deleted rows from it, without the devices that it still
+    waits for. Only its author can start it.
     """
     from ...local_api.api_client import Control
 

@@ -47,6 +47,8 @@ class IterationProgress:
     """
     waiting_since: float | None = None
     """The beginning of the first epoch that has lacked a device of the model in use."""
+    n_refits: int = 0
+    """The number of times that this peer has returned to step 0."""
 
 
 class IterationParametersPart(Part):
@@ -158,7 +160,10 @@ class IterativeStatistics(StatisticsPart):
         return the records to persist.
         """
         if float(own["step"]) == 0.0:
-            self._progress = IterationProgress(unbroken_since=epoch.number)
+            n_refits = self._progress.n_refits
+            if self.needs_refit or (self.own is not None and float(self.own["step"]) > 0.0):
+                n_refits += 1
+            self._progress = IterationProgress(unbroken_since=epoch.number, n_refits=n_refits)
         elif epoch.number > self._epoch.number + 1:
             self._progress = replace(self._progress, unbroken_since=epoch.number)
         self.own = dict(own)
@@ -201,6 +206,15 @@ class IterativeStatistics(StatisticsPart):
     def needs_refit(self) -> bool:
         """True if the next epoch that this peer begins must start from step 0."""
         return self._progress.needs_refit
+
+    @property
+    def fit_number(self) -> int:
+        return self._progress.n_refits
+
+    @property
+    def n_contributors(self) -> int:
+        """The number of devices in the model in use."""
+        return 1 if self.result is None else round(self.result.facts["peers"])
 
     def request_refit(self) -> None:
         """Note that rows were removed, so that the current parameters must not be used further."""

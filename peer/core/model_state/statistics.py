@@ -233,6 +233,15 @@ class StatisticsPart(AveragedPart):
             return PooledEstimate(self.mixed, is_converged=False)
         return None
 
+    def count_present(self) -> int:
+        """Return the number of devices that are known to have taken part in the running epoch."""
+        if self.mixed is None or not self.rounds.is_settled:
+            return self.devices.count
+        # Beside older releases, the sketch is only a lower bound.
+        return count_average(
+            self.mixed, self.devices, self.n_known_devices, is_converged=True
+        ).peers
+
     def get_publishable_arrays(self, *, is_alone: bool) -> Arrays | None:
         """Return the statistics to build the model from, which by default are the running
         average.

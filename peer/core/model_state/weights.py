@@ -249,6 +249,18 @@ class WeightsPart(Part):
             return self._previous_contributors
         return self.run.contributors.keys()
 
+    @property
+    def fit_number(self) -> int:
+        return self.run.number
+
+    @property
+    def n_contributors(self) -> int:
+        return len(self.run.contributors)
+
+    def request_refit(self) -> None:
+        """Ask for the next run, which `peer.core.training_run_sync` then begins."""
+        self.run.is_damaged = True
+
     # Data and scaling
 
     def on_data_loaded(self, own: Arrays, rows: int, now: float) -> list[Any]:

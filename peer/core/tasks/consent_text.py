@@ -63,6 +63,11 @@ def describe_withdrawal(task: Task) -> str:
     if task.has_private_sums and task.carries_totals:
         effect = "no new data leaves this device. If others are offline, it sends one more masked sum, which subtracts its earlier sums."
     deletion = "So has deleting rows from the file."
+    if _has_training_runs(task) or (task.is_stepwise and not task.has_private_sums):
+        deletion = (
+            "Rows that you delete from the file stay until all contributors are online, for up to three days while this device is on. "
+            "You can end that wait."
+        )
     if _has_training_runs(task):
         deletion += " If you only change a row's label, training goes on and the old label fades."
     if task.has_private_sums and task.epsilon is None:
@@ -79,7 +84,7 @@ def describe_absence(task: Task) -> str:
     if _has_training_runs(task):
         return (
             f"{away}: it sends nothing, and its rows stay in the model. Until it is back, the model can fit them worse if the others "
-            "add rows, and lacks them if it is trained afresh because another device has left or deleted rows."
+            "add rows, and lacks them if it is trained afresh because another device has left, or has deleted rows and stopped waiting."
         )
     if task.epsilon is not None or task.carries_totals or uses_stored_statistics(task):
         return f"{away}: it sends nothing, and its rows stay in the model."

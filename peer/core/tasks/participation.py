@@ -40,6 +40,7 @@ from ..notifications import (
 from ..persisted_records import Saved
 from ..secagg.statistics import SecureStatistics
 from .consent_text import has_exact_unlearning
+from .removal_wait import RemovalWait
 from .removed_rows import RemovedRowDetector, drop_row_fingerprints
 from .score_history import HISTORY_PART
 from .score_tracker import ScoreTracker
@@ -131,6 +132,12 @@ class Participation:
         self._model = next(part for part in reversed(self.parts.values()) if part.makes_model)
         self.unlearning = UnlearningTracker(is_exact=has_exact_unlearning(task))
         self._removed_rows = RemovedRowDetector(context)
+        self.removal_wait: RemovalWait | None = None
+        """The wait after a deletion of rows, if the model has to be fitted afresh to lose them."""
+        if isinstance(self.statistics, IterativeStatistics):
+            self.removal_wait = RemovalWait(context, self.statistics, self.statistics)
+        elif self.gossip_weights is not None and self.gossip_weights.has_runs:
+            self.removal_wait = RemovalWait(context, self.gossip_weights, self.statistics)
         self.epoch_partners: set[PeerId] = set()
         """The peers with which this one has averaged its statistics in the current epoch."""
         self._by_precedence = sorted(self.parts.values(), key=lambda part: part.precedence)
@@ -211,6 +218,8 @@ class Participation:
             self._removed_rows.erase()
             for part in self.parts.values():
                 part.erase()
+            if self.removal_wait is not None:
+                self.removal_wait.erase()
             self.scoring.forget()
 
     def retire(self) -> None:
@@ -416,7 +425,7 @@ class Participation:
         self.request_epoch(now)
         self._is_own = self.restart_at is not None
         if self.gossip_weights is not None and self.is_in_training_run:
-            self.gossip_weights.run.is_damaged = True
+            self.gossip_weights.request_refit()
 
     def drop_request(self) -> None:
         """Cancel the scheduled restart of averaging."""
@@ -538,29 +547,25 @@ class Participation:
         if self.gossip_weights is not None:
             # Gossip weights each device's model by its rows, which count with their sample weights.
             rows = max(round(float(arrays["rows"])), 1)
-        records: list[Any] = []
-        if self._removed_rows.has_lost_rows(arrays):
-            records += self._forget_removed_rows()
-        records += self._removed_rows.remember(arrays)
+        records = self._note_removed_rows(arrays, now)
         own = drop_row_fingerprints(arrays)
         for part in self.parts.values():
             records += part.on_data_loaded(own, rows, now)
         return [Persist(tuple(records)), notice] if records else [notice]
 
-    def _forget_removed_rows(self) -> list[Any]:
-        """Have the model trained afresh, as after a departure. Return the records to persist."""
-        if isinstance(self.statistics, IterativeStatistics):
-            self.statistics.request_refit()
-            return self.statistics.save_progress()
+    def _note_removed_rows(self, arrays: Arrays, now: float) -> list[Any]:
+        """Arrange a fresh fit if the table has lost rows. Return the records to persist."""
+        has_lost_rows = self._removed_rows.has_lost_rows(arrays)
+        records: list[Any] = [*self._removed_rows.remember(arrays)]
+        if self.removal_wait is None:
+            return records
         weights = self.gossip_weights
-        if weights is None or not weights.has_runs:
-            return []
-        if weights.scale is None:
+        if has_lost_rows and weights is not None and weights.scale is None:
             # No other device has these weights, so no run needs to be agreed on.
             weights.begin_run(weights.run.number)
-        else:
-            weights.run.is_damaged = True
-        return [weights.make_run_record()]
+            records.append(weights.make_run_record())
+            has_lost_rows = False
+        return records + self.removal_wait.on_rows_loaded(arrays, now, has_lost_rows=has_lost_rows)
 
     def _on_scored(self, event: Trained, now: float, *, is_wanted: bool) -> list[Action]:
         if not is_wanted:
@@ -594,11 +599,16 @@ class Participation:
             or self.problem
         ):
             return []
-        if self.restart_at is None and self._needs_refit:
+        records: list[Any] = []
+        if self.removal_wait is not None:
+            records += self.removal_wait.advance(now)
+        if self.restart_at is None and self._needs_epoch(now):
             # Another peer's epoch cancels the request even if it does not start from step 0.
             self.request_epoch(now)
         actions = self._publish(partners, now) if self.statistics.is_taking_part else []
-        if records := [record for part in self.parts.values() for record in part.synchronize(now)]:
+        for part in self.parts.values():
+            records += part.synchronize(now)
+        if records:
             actions.append(Persist(tuple(records)))
         if not self.has_ended(now):
             actions += [
@@ -608,8 +618,9 @@ class Participation:
             ]
         return actions + self._score(now)
 
-    @property
-    def _needs_refit(self) -> bool:
+    def _needs_epoch(self, now: float) -> bool:
+        if self.removal_wait is not None and self.removal_wait.needs_epoch(now):
+            return True
         return isinstance(self.statistics, IterativeStatistics) and self.statistics.needs_refit
 
     def _publish(self, partners: int, now: float) -> list[Action]:

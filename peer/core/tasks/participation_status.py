@@ -8,6 +8,7 @@ from ...consent.grants import DenialReason
 from ...learning.models import kind_of
 from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
 from ..model_state.model_count import count_model
+from ..overlay.partial_view import View
 from .participation import Participation
 from .status_fields import TaskStatus
 
@@ -55,6 +56,19 @@ def find_state(participation: Participation, partners: int, now: float) -> TaskS
     if not partners:
         return TaskState("running", Wait(WaitCause.ALONE))
     return TaskState("running")
+
+
+def find_removal_wait(participation: Participation, view: View, now: float) -> Wait | None:
+    """Return the reason why rows that this device has deleted are still in the model, if any."""
+    removal = participation.removal_wait
+    if removal is None or not removal.is_waiting(now) or participation.has_ended(now):
+        return None
+    action = Remedy(RemedyKind.START_WITHOUT)
+    if now < removal.progress.not_before:
+        return Wait(WaitCause.ROLLING_LOG, deadline=removal.progress.not_before, action=action)
+    partners = view.partners(participation.task_id, with_lost=True)
+    away = sorted(view.name(partner.peer) for partner in partners if not partner.links)
+    return Wait(WaitCause.REMOVAL, away, removal.progress.deadline, action=action)
 
 
 def explain_denial(denial: DenialReason) -> Wait:

@@ -16,6 +16,7 @@ from protocol.exchange import Epoch
 from protocol.tensors import Arrays
 
 from ...learning.secagg.row_fingerprints import (
+    END_ROWS,
     HELD_OUT_ROWS,
     TRAINING_ROWS,
     UNLABELLED_ROWS,
@@ -74,5 +75,5 @@ class RemovedRowDetector:
 
 def drop_row_fingerprints(loaded: Arrays) -> Arrays:
     """Return the arrays of a loaded table without the fingerprints, which must never be shared."""
-    private = (TRAINING_ROWS, HELD_OUT_ROWS, UNLABELLED_ROWS)
+    private = (TRAINING_ROWS, HELD_OUT_ROWS, UNLABELLED_ROWS, END_ROWS)
     return {name: array for name, array in loaded.items() if name not in private}

@@ -22,6 +22,7 @@ BITS: Final = 52
 TRAINING_ROWS: Final = "fingerprints/training"
 HELD_OUT_ROWS: Final = "fingerprints/held-out"
 UNLABELLED_ROWS: Final = "fingerprints/unlabelled"
+END_ROWS: Final = "fingerprints/ends"
 """The names of the arrays that `fingerprint_split` returns."""
 
 
@@ -29,6 +30,10 @@ def fingerprint_rows(rows: Rows) -> Floats:
     """Return the sorted hashes of the encoded rows. Equal rows have equal fingerprints, and
     collisions are rare.
     """
+    return np.sort(_hash_rows(rows))
+
+
+def _hash_rows(rows: Rows) -> Floats:
     hashes = np.zeros(len(rows), dtype=np.uint64)
     # Mix in each column with the MurmurHash3 finalizer.
     for column in (*rows.X.T, rows.y, rows.weights):
@@ -38,22 +43,24 @@ def fingerprint_rows(rows: Rows) -> Floats:
         hashes ^= hashes >> np.uint64(33)
         hashes *= np.uint64(0xC4CEB9FE1A85EC53)
         hashes ^= hashes >> np.uint64(29)
-    return np.sort((hashes >> np.uint64(64 - BITS)).astype(np.float64))
+    return (hashes >> np.uint64(64 - BITS)).astype(np.float64)
 
 
 def fingerprint_split(train: Rows, test: Rows) -> dict[str, Floats]:
-    """Return the fingerprints of the training rows, of the test rows, and of all rows without
-    their labels. `test` is `train` if no rows are held out.
+    """Return the fingerprints of the training rows, of the test rows, of all rows without their
+    labels, and of the first and last training row. `test` is `train` if no rows are held out.
     """
+    training = _hash_rows(train)
     held_out = np.empty(0)
     unlabelled = _fingerprint_features(train)
     if test is not train:
         held_out = fingerprint_rows(test)
         unlabelled = np.sort(np.concatenate([unlabelled, _fingerprint_features(test)]))
     return {
-        TRAINING_ROWS: fingerprint_rows(train),
+        TRAINING_ROWS: np.sort(training),
         HELD_OUT_ROWS: held_out,
         UNLABELLED_ROWS: unlabelled,
+        END_ROWS: np.concatenate([training[:1], training[-1:]]),
     }
 
 

@@ -21,9 +21,11 @@ from protocol.wire import WireError
 
 from ...core.events import AddTask, ExtensionCommand, TaskId
 from ...core.tasks.lifecycle import TaskLifecycle
+from ...core.tasks.status_fields import TaskStatus
 from ...core.tasks.summary import check_size, describe
 from ...drafting.revision import Revision, warn_of_older_members
 from ...local_api.api_client import ControlError, Exit, check_task_supported
+from ...status.waits import WaitCause
 from ...text.formatting import join_names
 from ...worker.requests import ProposeCategories
 from ..requests import RequestModel
@@ -34,7 +36,8 @@ from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Preview
 
 if TYPE_CHECKING:
-    from ...daemon.process_lifecycle import Daemon
+    from ...core.tasks.status_fields import TaskStatus
+from ...daemon.process_lifecycle import Daemon
 
 
 class Revised(ResponseModel, frozen=True):
@@ -157,6 +160,15 @@ async def supersede_abandoned(daemon: Daemon, task_id: bytes, task: Task) -> Non
             await send_notice(daemon, "close", bytes.fromhex(old["id"]), successor=task_id)
 
 
+def _awaits_absent_devices(status: TaskStatus) -> bool:
+    """Return True if a task's update, or its removal of deleted rows, waits for other devices."""
+    blocked = status.get("blocked")
+    if blocked is not None:
+        return blocked["cause"] == "absent"
+    wait = status.get("wait")
+    return wait is not None and wait["cause"] in (WaitCause.REMOVAL, WaitCause.ROLLING_LOG)
+
+
 class LifecycleEndpoints:
     """The endpoints that change a task after its creation."""
 
@@ -164,17 +176,13 @@ class LifecycleEndpoints:
         self._daemon = daemon
 
     async def start(self, request: Request) -> TaskNamed:
-        """Let a task start training without waiting for the remaining expected devices. Only its
-        author may do this.
+        """Let a task go on without the devices that it waits for. Only its author may end the wait
+        for the expected ones.
         """
         task, summary = resolve_task(self._daemon, request)
-        blockers = [
-            status.get("blocked")
-            for status in self._daemon.status()["tasks"]
-            if status["id"] == summary["id"]
-        ]
         is_waiting_for_absent = any(
-            blocked and blocked["cause"] == "absent" for blocked in blockers
+            status["id"] == summary["id"] and _awaits_absent_devices(status)
+            for status in self._daemon.status()["tasks"]
         )
         if not summary["expected"] and not is_waiting_for_absent:
             message = f"{summary['name']} expects no particular devices; it starts when {summary['thresholds']['min_peers']} take part."

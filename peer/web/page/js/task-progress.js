@@ -30,6 +30,9 @@ export function renderBlock(task) {
 	);
 }
 
+/** Explain a wait that leaves the task running, with its button if the owner can end it here. */
+export const renderWait = (task) => [h("p", {}, task.wait.text), task.wait.action?.kind === "start-without" && renderRemedy(task)];
+
 function renderRemedy(task) {
 	const { action } = task.wait;
 	if (task.approval) return h("p", {}, h("a", { href: "#/sharing" }, "See what you are asked to approve"));

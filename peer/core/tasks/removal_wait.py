@@ -1,0 +1,145 @@
+"""The wait between a deletion of rows and the fresh fit that removes them (SPEC 7.7.3 and 7.9.8).
+
+A fresh fit lacks every device that is away. The device that deleted rows therefore asks for it only
+when an epoch that began after the deletion has reached as many devices as the model holds. Training
+goes on meanwhile. The wait is local, so peers of earlier releases need not know of it.
+
+A departure starts a fresh fit without any wait, and every fresh fit removes the deleted rows too.
+"""
+
+from __future__ import annotations
+
+from dataclasses import asdict, dataclass, replace
+from typing import Final, Protocol
+
+from protocol.exchange import Epoch
+from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
+from protocol.stored_statistics import MAX_CONTRIBUTORS
+from protocol.tensors import Arrays
+
+from ...learning.secagg.row_fingerprints import END_ROWS
+from ..model_state import TaskContext
+from ..model_state.statistics import StatisticsPart
+from ..persisted_records import HoldState
+
+STORAGE_NAME: Final = "removal wait"
+
+ROLLING_INTERVAL_S: Final = 86_400.0
+"""Minimum seconds from a fresh fit to one that a rolling log asks for. It leaves two days of the
+longest wait for finding all devices present.
+"""
+
+
+class Refittable(Protocol):
+    """A model that keeps the influence of a row until it is fitted afresh."""
+
+    @property
+    def fit_number(self) -> int:
+        """A number that changes with every fresh fit."""
+
+    @property
+    def n_contributors(self) -> int:
+        """The number of devices whose rows the model holds."""
+
+    def request_refit(self) -> None:
+        """Have the model fitted afresh. Repeating the request has no effect."""
+
+
+@dataclass(frozen=True, slots=True)
+class RemovalProgress:
+    """A device's record of the last fresh fit, and of the rows that it has deleted since."""
+
+    fit_number: int
+    refitted_at: float | None = None
+    refitted_ends: tuple[float, ...] = ()
+    """The fingerprints of the table's first and last row at that time."""
+    not_before: float = 0.0
+    deadline: float | None = None
+    """The time at which the wait ends in any case, or None if no rows wait for their removal."""
+
+
+class RemovalWait:
+    """Decides when a model is fitted afresh after this device has deleted or edited rows."""
+
+    def __init__(self, context: TaskContext, model: Refittable, statistics: StatisticsPart) -> None:
+        self._task_id = context.task_id
+        self._epoch = Epoch(0, context.me)
+        self._model = model
+        self._statistics = statistics
+        self._ends: tuple[float, ...] = ()
+        saved = context.states.get(STORAGE_NAME)
+        self.progress = RemovalProgress(model.fit_number)
+        if saved is not None:
+            self.progress = RemovalProgress(**saved.facts)
+        self._saved_progress = self.progress
+
+    def on_rows_loaded(self, loaded: Arrays, now: float, *, has_lost_rows: bool) -> list[HoldState]:
+        """Begin the wait if rows were lost, and return the records to persist."""
+        self._note_refit(now)
+        self._ends = tuple(loaded[END_ROWS].tolist())
+        if has_lost_rows and self.progress.deadline is None:
+            self.progress = replace(
+                self.progress,
+                not_before=self._choose_earliest_time(now),
+                deadline=now + DEFAULT_WAIT_FOR_ABSENT_S,
+            )
+        return self._save_progress()
+
+    def _choose_earliest_time(self, now: float) -> float:
+        """Return `now`, unless the table rolls: it has another first and another last row than at
+        the last fresh fit.
+        """
+        refitted_at = self.progress.refitted_at
+        earlier_ends = self.progress.refitted_ends
+        if refitted_at is None or not earlier_ends:
+            return now
+        if any(end == earlier for end, earlier in zip(self._ends, earlier_ends, strict=True)):
+            return now
+        return max(now, refitted_at + ROLLING_INTERVAL_S)
+
+    def is_waiting(self, now: float) -> bool:
+        """Return True while deleted rows are in the model, and no fresh fit has been requested."""
+        return self.progress.deadline is not None and now < self.progress.deadline
+
+    def needs_epoch(self, now: float) -> bool:
+        """Return True if the running epoch is too old to tell which devices are present."""
+        return self.is_waiting(now) and self._statistics.began < self.progress.not_before <= now
+
+    def end(self, now: float) -> list[HoldState]:
+        """Stop waiting, and return the records to persist."""
+        if self.is_waiting(now):
+            self.progress = replace(self.progress, deadline=now)
+        return self._save_progress()
+
+    def advance(self, now: float) -> list[HoldState]:
+        """Request the fresh fit if it is due, and return the records to persist."""
+        self._note_refit(now)
+        if self.is_waiting(now) and now >= self.progress.not_before and not self._lacks_a_device():
+            self.progress = replace(self.progress, deadline=now)
+        if self.progress.deadline is not None and now >= self.progress.deadline:
+            # The deadline stays until the fit has begun, so that a crash cannot lose the request.
+            self._model.request_refit()
+        return self._save_progress()
+
+    def _lacks_a_device(self) -> bool:
+        n_contributors = self._model.n_contributors
+        # In a larger network somebody is always absent, and a few devices matter little.
+        if not 1 < n_contributors <= MAX_CONTRIBUTORS:
+            return False
+        if self._statistics.began < self.progress.not_before:
+            return True
+        return self._statistics.count_present() < n_contributors
+
+    def _note_refit(self, now: float) -> None:
+        if self._model.fit_number != self.progress.fit_number:
+            self.progress = RemovalProgress(self._model.fit_number, now, self._ends)
+
+    def _save_progress(self) -> list[HoldState]:
+        if self.progress is self._saved_progress:
+            return []
+        self._saved_progress = self.progress
+        return [HoldState(self._task_id, STORAGE_NAME, self._epoch, {}, asdict(self.progress))]
+
+    def erase(self) -> None:
+        self.progress = RemovalProgress(self._model.fit_number)
+        self._saved_progress = self.progress
