@@ -16,21 +16,28 @@ such a model equal `pooled`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from statistics import fmean
-from typing import Final
+from typing import Any, Final, TypeVar
 
 from peer.learning.fitted_models import Model
 from peer.learning.model_selection import ModelVariants
 from peer.worker.jobs import fit_local_model
 
 from . import forecasts, heterogeneous_data
+from .baseline_cache import BaselineCache
 from .datasets import concatenate_rows
 from .local_training import BuiltinTraining
 from .scenario import Cell, Split, build_world, partition_dataset
-from .server_baselines import LearningCurve, run_fedavg, run_scaffold, schedule_cohorts
+from .server_baselines import Cohort, LearningCurve, run_fedavg, run_scaffold, schedule_cohorts
+from .settings import BaselineName
+from .sim.inputs_and_results import World
+
+T = TypeVar("T")
+
+PeerScores = tuple[float | None, ...]
 
 MAX_ROUNDS: Final = 320
 """The maximum number of server rounds per peer. No measured learning curve improved by more than
@@ -53,8 +60,54 @@ class Baselines:
     notes: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class BaselineSelection:
+    """Computes the baselines that a cell selects, unless another cell has computed equal ones.
+
+    `parameters` are those that the functions of the user's model take.
+    """
+
+    cell: Cell
+    seed: int
+    cache: BaselineCache
+    parameters: Mapping[str, Any] = field(default_factory=dict)
+
+    def compute(
+        self, name: BaselineName, kind: Any, function: Callable[[], T], *inputs: object
+    ) -> T | None:
+        """Return the result of `function`, of the type `kind`, or None if it is not selected.
+
+        `inputs` are the values on which it depends, apart from the partition and the model.
+        """
+        cell = self.cell
+        if not cell.wants_baseline(name):
+            return None
+        protocol = cell.protocol
+        partition = (self.seed, cell.data, cell.peers.count, cell.peers.relays)
+        model = (protocol.model, protocol.alpha, protocol.size, protocol.bins, cell.model)
+        return self.cache.compute(name, (partition, model, self.parameters, inputs), function, kind)
+
+    def compute_curve(
+        self,
+        name: BaselineName,
+        function: Callable[[], LearningCurve],
+        world: World,
+        cohorts: Sequence[Cohort],
+        seconds: float,
+    ) -> LearningCurve | None:
+        """Return a server baseline's learning curve, or None if it is not selected."""
+        sizes = [{peer: len(rows) for peer, rows in cohort.items()} for cohort in cohorts]
+        # After an edit, the rows of a cohort depend on the time of its round.
+        edits = [(f.at, f.peers, seconds) for f in world.faults if f.kind == "rows_change"]
+        return self.compute(name, LearningCurve, function, sizes, edits)
+
+
 def compute_baselines(
-    cell: Cell, seed: int, exchanges: float, seconds: float | None = None
+    cell: Cell,
+    seed: int,
+    exchanges: float,
+    seconds: float | None = None,
+    cache: BaselineCache | None = None,
 ) -> Baselines:
     """Compute the local, centralised, FedAvg and SCAFFOLD baselines for one experiment
     configuration and seed.
@@ -64,41 +117,59 @@ def compute_baselines(
     aggregation. A model without a score has no baselines.
     """
     data_split = partition_dataset(cell, seed)
-    if data_split.dataset.task.forecast is not None:
-        return Baselines(*forecasts.score_baselines(data_split.dataset))
-    if data_split.dataset.task.metric is None:
-        return Baselines({}, (None,) * len(data_split.shares))
-    if cell.data.partition in heterogeneous_data.PARTITIONS:
-        alone = heterogeneous_data.score_alone(data_split.dataset)
-        oracle = heterogeneous_data.score_oracle(data_split.dataset)
-        return Baselines({"alone": round(fmean(alone), 9), "pooled": round(oracle, 9)}, alone)
-    each = score_local_baselines(data_split)
-    local_scores = [score for score in each if score is not None]
+    dataset = data_split.dataset
+    no_scores = (None,) * len(data_split.shares)
+    if dataset.task.metric is None or cell.baselines == ():
+        return Baselines({}, no_scores)
+    if dataset.task.forecast is not None:
+        return Baselines(*forecasts.score_baselines(dataset))
+    selection = BaselineSelection(cell, seed, cache or BaselineCache())
+    is_heterogeneous = cell.data.partition in heterogeneous_data.PARTITIONS
+    score_alone: Callable[[], PeerScores] = partial(score_local_baselines, data_split)
+    score_pooled = partial(score_pooled_baseline, data_split)
+    if is_heterogeneous:
+        score_alone = partial(heterogeneous_data.score_alone, dataset)
+        score_pooled = partial(heterogeneous_data.score_oracle, dataset)
+
+    scores = {}
+    each = selection.compute("alone", PeerScores, score_alone)
+    if each is not None:
+        known = [score for score in each if score is not None]
+        scores["alone"] = round(sum(known) / len(known), 9)
+    pooled = selection.compute("pooled", float, score_pooled)
+    if pooled is not None:
+        scores["pooled"] = round(pooled, 9)
+    if is_heterogeneous:
+        return Baselines(scores, each or no_scores)
+
     courses = {}
-    if not cell.is_closed_form and cell.protocol.privacy == "open":
-        world = build_world(cell, seed)
-        training = BuiltinTraining(data_split.dataset.task, data_split.dataset.train, seed)
-        cohorts = schedule_cohorts(world, min(exchanges, MAX_ROUNDS), seconds or world.seconds)
-        curves = {
-            "fedavg": run_fedavg(training, world, cohorts),
-            "scaffold": run_scaffold(training, world, cohorts),
-        }
-        courses = {name: curve for name, curve in curves.items() if curve}
-    pooled = score_pooled_baseline(data_split)
-    last = {name: course[-1][2] for name, course in courses.items()}
-    if cell.is_closed_form and cell.protocol.privacy == "open":
-        last = {"fedavg": pooled, "scaffold": pooled}
-    if data_split.dataset.site_tests and data_split.dataset.task.has_target:
-        last["best"] = score_best_per_site(data_split)
-    return Baselines(
-        {
-            "alone": round(sum(local_scores) / len(local_scores), 9),
-            "pooled": pooled,
-            **last,
-        },
-        each,
-        courses,
-    )
+    if cell.protocol.privacy == "open" and cell.is_closed_form:
+        for name in filter(cell.wants_baseline, ("fedavg", "scaffold")):
+            scores[name] = score_pooled() if pooled is None else pooled
+    elif cell.protocol.privacy == "open":
+        courses = _run_server_baselines(selection, data_split, exchanges, seconds)
+        scores |= {name: course[-1][2] for name, course in courses.items()}
+    if dataset.site_tests and dataset.task.has_target:
+        best = selection.compute("best", float, partial(score_best_per_site, data_split))
+        if best is not None:
+            scores["best"] = best
+    return Baselines(scores, each or no_scores, courses)
+
+
+def _run_server_baselines(
+    selection: BaselineSelection, data_split: Split, exchanges: float, seconds: float | None
+) -> dict[str, LearningCurve]:
+    world = build_world(selection.cell, selection.seed)
+    seconds = seconds or world.seconds
+    training = BuiltinTraining(data_split.dataset.task, data_split.dataset.train, selection.seed)
+    cohorts = schedule_cohorts(world, min(exchanges, MAX_ROUNDS), seconds)
+    fedavg = partial(run_fedavg, training, world, cohorts)
+    scaffold = partial(run_scaffold, training, world, cohorts)
+    curves = {
+        "fedavg": selection.compute_curve("fedavg", fedavg, world, cohorts, seconds),
+        "scaffold": selection.compute_curve("scaffold", scaffold, world, cohorts, seconds),
+    }
+    return {name: curve for name, curve in curves.items() if curve}
 
 
 def score_local_baselines(data_split: Split) -> tuple[float | None, ...]:

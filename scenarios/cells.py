@@ -15,6 +15,7 @@ from .release_defaults import UNSTATED_RELEASE, Release
 from .settings import (
     Algorithm,
     Attack,
+    BaselineName,
     Churn,
     Data,
     Expectation,
@@ -29,7 +30,7 @@ from .settings import (
 
 Functions = Mapping[str, Callable[..., Any]]
 """The functions that were passed to a scenario from Python, keyed by their references in its
-text.
+text. Arrays from Python are held as a function that returns them.
 """
 
 RETRY_HINT: Final = "correct the file and rerun the command"
@@ -64,6 +65,7 @@ class ScenarioFile:
     functions: Functions = field(default_factory=dict)
     release: Release = UNSTATED_RELEASE
     """The release whose defaults apply to the settings that the file omits."""
+    baselines: tuple[BaselineName, ...] | None = None
 
     @property
     def headline(self) -> str:
@@ -100,6 +102,12 @@ class Cell:
     graph: Graph | None = None
     """The user's graph, or None for a built-in topology."""
     functions: Functions = field(default_factory=dict)
+    baselines: tuple[BaselineName, ...] | None = None
+    """The baselines that the scenario selects, or None for all that apply."""
+
+    def wants_baseline(self, name: str) -> bool:
+        """Return True unless the scenario leaves out the baseline."""
+        return self.baselines is None or name in self.baselines
 
     @property
     def has_user_code(self) -> bool:

@@ -109,6 +109,7 @@ def run(
     """
     _limit_blas_threads()
     from . import report, runner
+    from .baseline_cache import open_cache
     from .ineffective_settings import list_run_warnings, list_warnings
     from .progress import Progress
     from .scenario import expand_cells, load
@@ -126,8 +127,9 @@ def run(
         out.note(f"warning: {warning}")
     _announce_code(out, chosen)
     places = runner.ExecutorOptions(jobs or os.cpu_count() or 1, cluster)
+    cost = runner.estimate_total_cost(chosen, planned)
     try:
-        with Progress(out, runner.estimate_total_cost(chosen, planned)) as progress:
+        with open_cache() as cache, Progress(out, cost, cache=cache) as progress:
             run_results = runner.run(
                 chosen,
                 folder,
@@ -136,7 +138,10 @@ def run(
                 places=places,
                 is_resumed=is_resumed,
                 watcher=progress,
+                cache=cache,
             )
+            if chosen.baselines is None:
+                progress.advise_on_baselines()
     except KeyboardInterrupt:
         out.note(
             f"completed cells were saved; to resume: {out.settings.extend_command(*([] if is_resumed else ['--resume']))}"

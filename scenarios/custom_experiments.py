@@ -22,7 +22,8 @@ from protocol.custom_models.task_builder import TaskSettings
 from protocol.wire import WireError
 
 from .algorithms.simulation import AlgorithmSimulation
-from .baselines import Baselines
+from .baseline_cache import BaselineCache
+from .baselines import Baselines, BaselineSelection
 from .cells import Cell, ScenarioError
 from .datasets import Dataset
 from .experiment_baselines import compute_experiment_baselines
@@ -38,10 +39,12 @@ from .scenario import partition_dataset
 from .sim.custom_models import CustomSimulation, Script
 from .sim.host import SimulatedHost
 from .sim.inputs_and_results import Outcome, World
-from .user_code import UserFunction, load_functions
+from .user_code import SIGNATURES, UserFunction, load_functions
 
 
-def run_experiment(cell: Cell, world: World, seed: int) -> tuple[Outcome, Baselines]:
+def run_experiment(
+    cell: Cell, world: World, seed: int, cache: BaselineCache
+) -> tuple[Outcome, Baselines]:
     """Simulate a cell that names the user's functions, and compute its baselines. Raise
     `ScenarioError` if a function fails.
     """
@@ -57,12 +60,22 @@ def run_experiment(cell: Cell, world: World, seed: int) -> tuple[Outcome, Baseli
         else:
             outcome = _create_experiment(cell, world, seed, training).run()
         shares = [rows for rows in split.shares if rows is not None]
-        baselines = compute_experiment_baselines(world, shares, outcome, create_training, functions)
+        selection = BaselineSelection(cell, seed, cache, _list_model_parameters(cell, functions))
+        baselines = compute_experiment_baselines(
+            selection, world, shares, outcome, create_training, functions
+        )
     peers = [
         summary | {"alone": alone}
         for summary, alone in zip(outcome.peers, baselines.each, strict=True)
     ]
     return replace(outcome, peers=peers), baselines
+
+
+def _list_model_parameters(cell: Cell, functions: Mapping[str, UserFunction]) -> dict[str, Any]:
+    """Return the parameters that the functions of `[model]` take. No other affects a baseline."""
+    roles = [role for role in functions if SIGNATURES[role].table == "model"]
+    names = {name for role in roles for name in functions[role].names}
+    return {name: value for name, value in cell.parameters.items() if name in names}
 
 
 def build_training(
@@ -72,9 +85,7 @@ def build_training(
     if "train" not in functions:
         return BuiltinTraining(dataset.task, dataset.train, seed)
     is_standardized = cell.model.features == "standardized"
-    return UserTraining(
-        functions, dataset.task, dataset.train, n_peers, is_standardized=is_standardized
-    )
+    return UserTraining(functions, dataset, n_peers, is_standardized=is_standardized)
 
 
 def check_graph(cell: Cell, world: World) -> None:

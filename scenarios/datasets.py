@@ -32,6 +32,7 @@ from protocol.cards.task_drafts import draft_task, replace_task
 from protocol.cards.tasks import Column, Target, Task
 from protocol.model_registry import KINDS
 
+from .example_store import ExampleStore
 from .partition import group_by_site
 
 SYNTHETIC_SOURCE: Final = "synthetic"
@@ -56,13 +57,14 @@ class Dataset:
     """An experiment's task definition, training data and test data.
 
     `batches` holds the training rows of each file or site, and `site_tests` each site's own test
-    rows, if any.
+    rows, if any. With `examples`, the rows only refer to the examples in that store.
     """
 
     task: Task
     batches: tuple[Rows, ...]
     test: Rows
     site_tests: tuple[Rows, ...] = ()
+    examples: ExampleStore | None = None
 
     def get_test_rows(self, peer: int) -> Rows:
         """Return a peer's own test set if the dataset has one per site, or else the shared test
@@ -92,12 +94,17 @@ def load_dataset(
     `DataError` for unusable data.
     """
     task, batches = _load_batches(source, target, model, alpha, folder, site, define, where)
-    if limit is not None:
-        order = np.random.Generator(np.random.PCG64([seed, 1]))
-        batches = tuple(b.take(np.sort(order.permutation(len(b))[:limit])) for b in batches)
-    splits = [split(task, rows, test, seed) for rows in batches]
+    splits = [split(task, rows, test, seed) for rows in limit_rows(batches, limit, seed)]
     trains, tests = zip(*splits, strict=True)
     return Dataset(task, trains, concatenate_rows(tests), tests if site else ())
+
+
+def limit_rows(batches: tuple[Rows, ...], limit: int | None, seed: int) -> tuple[Rows, ...]:
+    """Keep at most `limit` random rows of each batch."""
+    if limit is None:
+        return batches
+    order = np.random.Generator(np.random.PCG64([seed, 1]))
+    return tuple(b.take(np.sort(order.permutation(len(b))[:limit])) for b in batches)
 
 
 def concatenate_rows(batches: Sequence[Rows]) -> Rows:

@@ -17,7 +17,7 @@ from typing import Final
 from peer.learning.encoded_dataset import Rows
 
 from .algorithms.user_peer import get_peer_class
-from .baselines import Baselines
+from .baselines import Baselines, BaselineSelection, PeerScores
 from .cells import ScenarioError
 from .datasets import concatenate_rows
 from .local_training import Array, LocalTraining, has_diverged, keep_finite
@@ -51,6 +51,7 @@ class Fit:
 
 
 def compute_experiment_baselines(
+    selection: BaselineSelection,
     world: World,
     shares: Sequence[Rows],
     outcome: Outcome,
@@ -61,25 +62,20 @@ def compute_experiment_baselines(
     updates = fmean(peer["exchanges"] for peer in outcome.peers)
     rounds = round(updates)
     is_averaging = _is_averaging(functions)
-    training = create_training()
-    each = []
-    for peer, rows in enumerate(shares):
-        score = partial(training.score, rows=world.peers[peer].test or world.test)
-        if is_averaging:
-            each.append(_train_for_rounds(training, peer, rows, rounds, score))
-        else:
-            limit = MAX_ALONE_FACTOR * rounds
-            each.append(_train_to_convergence(training, peer, rows, rounds, limit, score).score)
-    scores = {"alone": round(fmean(score or 0.0 for score in each), 9)}
-
-    training = create_training()
-    score_pooled = partial(score_on_sites, training, world=world)
-    limit = rounds + MAX_EXTRA_ROUNDS
-    rows = concatenate_rows(shares)
-    pooled = _train_to_convergence(training, 0, rows, rounds, limit, score_pooled)
-    peers_score = fmean(peer["score"] or 0.0 for peer in outcome.peers)
+    scores = {}
     notes = []
-    if pooled.score is None:
+
+    train_alone = partial(_train_alone, create_training, world, shares, rounds, is_averaging)
+    each = selection.compute("alone", PeerScores, train_alone, rounds, is_averaging)
+    if each is not None:
+        scores["alone"] = round(fmean(score or 0.0 for score in each), 9)
+
+    train_pooled = partial(_train_pooled, create_training, world, shares, rounds)
+    pooled = selection.compute("pooled", Fit, train_pooled, rounds)
+    peers_score = fmean(peer["score"] or 0.0 for peer in outcome.peers)
+    if pooled is None:
+        pass
+    elif pooled.score is None:
         notes.append("The pooled baseline is left out, because its training diverged.")
     elif pooled.has_converged:
         scores["pooled"] = pooled.score
@@ -92,17 +88,51 @@ def compute_experiment_baselines(
         )
 
     courses: dict[str, LearningCurve] = {}
-    if not is_averaging:
-        notes.append(UNFAIR_FEDAVG_NOTE)
-    else:
+    if is_averaging:
         cohorts = schedule_cohorts(world, updates, outcome.seconds)
-        curve = run_fedavg(create_training(), world, cohorts)
+        curve = selection.compute_curve(
+            "fedavg",
+            lambda: run_fedavg(create_training(), world, cohorts),
+            world,
+            cohorts,
+            outcome.seconds,
+        )
         if curve:
             courses["fedavg"] = curve
             scores["fedavg"] = curve[-1][2]
-        else:
+        elif curve is not None:
             notes.append("FedAvg is left out, because it diverged or no peer was available.")
-    return Baselines(scores, tuple(each), courses, tuple(notes))
+    elif selection.cell.wants_baseline("fedavg"):
+        notes.append(UNFAIR_FEDAVG_NOTE)
+    return Baselines(scores, each or (None,) * len(shares), courses, tuple(notes))
+
+
+def _train_alone(
+    create_training: Callable[[], LocalTraining],
+    world: World,
+    shares: Sequence[Rows],
+    rounds: int,
+    is_averaging: bool,
+) -> PeerScores:
+    training = create_training()
+    each = []
+    for peer, rows in enumerate(shares):
+        score = partial(training.score, rows=world.peers[peer].test or world.test)
+        if is_averaging:
+            each.append(_train_for_rounds(training, peer, rows, rounds, score))
+        else:
+            limit = MAX_ALONE_FACTOR * rounds
+            each.append(_train_to_convergence(training, peer, rows, rounds, limit, score).score)
+    return tuple(each)
+
+
+def _train_pooled(
+    create_training: Callable[[], LocalTraining], world: World, shares: Sequence[Rows], rounds: int
+) -> Fit:
+    training = create_training()
+    score = partial(score_on_sites, training, world=world)
+    limit = rounds + MAX_EXTRA_ROUNDS
+    return _train_to_convergence(training, 0, concatenate_rows(shares), rounds, limit, score)
 
 
 def _is_averaging(functions: Mapping[str, UserFunction]) -> bool:

@@ -49,7 +49,14 @@ def partition_heterogeneously(
     task, train = dataset.task, dataset.train
     if not (task.is_classification if kind == "targets" else task.has_target):
         raise DataError(f'[data] partition = "{kind}" does not apply to {task.model}.')
-    offsets = rng.normal(size=(GROUPS, train.X.shape[1])) * np.nanstd(train.X, axis=0)
+    examples = dataset.examples
+    if examples is not None and kind == "shifted":
+        _, deviation = examples.compute_moments(train)
+    else:
+        deviation = np.nanstd(train.X, axis=0)
+    offsets = rng.normal(size=(GROUPS, *deviation.shape)) * deviation
+    if examples is not None and kind == "shifted":
+        examples = replace(examples, offsets=offsets)
     classes = len(task.target.classes)
     sides = np.column_stack([rng.permutation(classes) % 2 for _ in range(TARGETS)])
     if kind == "targets":
@@ -66,6 +73,8 @@ def partition_heterogeneously(
                 rows,
                 np.where((np.arange(TARGETS) - peer) % TARGETS < 2, sides[rows.y], np.nan),
             )
+        if kind == "shifted" and examples is not None:
+            return replace(rows, X=np.column_stack([rows.X, np.full(len(rows), group)]))
         if kind == "shifted":
             return replace(rows, X=rows.X + offsets[group])
         return replace(rows, y=(rows.y + group) % classes if classes else rows.y * (1.0 + group))
@@ -74,9 +83,8 @@ def partition_heterogeneously(
         train, peers, "iid", alpha=1.0, shards=1, min_rows=MIN_ROWS_PER_PEER, rng=rng
     )
     batches = tuple(transform(train.take(share), peer) for peer, share in enumerate(shares))
-    return Dataset(
-        task, batches, dataset.test, tuple(transform(dataset.test, peer) for peer in range(peers))
-    )
+    tests = tuple(transform(dataset.test, peer) for peer in range(peers))
+    return Dataset(task, batches, dataset.test, tests, examples)
 
 
 def train_in_process(task: Task, sites: Sequence[Rows]) -> Arrays:

@@ -18,13 +18,17 @@ from protocol.model_registry import KINDS
 from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.stored_statistics import MAX_CONTRIBUTORS, may_store_statistics
 
+from .algorithms.user_peer import Peer, get_peer_class
+from .array_datasets import read_examples
+from .array_sources import is_array_source
 from .cells import Cell, ScenarioError, ScenarioFile
 from .datasets import SYNTHETIC_SOURCE
 from .results import CellResult, Results, is_failure
 from .scenario import DEFAULT_PEERS, expand_cells, partition_dataset
-from .settings import SETTING_DEPENDENCIES, Data, Protocol
+from .settings import OWN_GOSSIP, SETTING_DEPENDENCIES, Data, Protocol
 from .sim.simulator import LARGE_NETWORK_PEERS
 from .topology import is_connected
+from .user_code import load_functions
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,6 +227,12 @@ def list_run_warnings(scenario: ScenarioFile, results: Results) -> list[str]:
             continue  # `list_warnings` has reported it.
         if results.on != "sim" and setting in SIMULATED_SETTINGS:
             warnings.append(f"{_format_setting(setting)} has no effect on real daemons.")
+        elif setting == "data.test" and all(map(_has_given_test_set, cells.values())):
+            warnings.append("[data] test had no effect, because the source has a test set.")
+        elif setting == "algorithm.deadline_s" and not any(map(_has_deadline, cells.values())):
+            warnings.append(
+                "[algorithm] deadline_s had no effect: a Peer without merge waits for nobody."
+            )
         elif _has_identical_runs(results, setting):
             warnings.append(
                 f"{_format_setting(setting)} had no effect: all its values gave identical runs."
@@ -234,6 +244,18 @@ def list_run_warnings(scenario: ScenarioFile, results: Results) -> list[str]:
     for cell, result in runs:
         warnings += _warn_of_run(cell, result)
     return list(dict.fromkeys(warnings))
+
+
+def _has_given_test_set(cell: Cell) -> bool:
+    return is_array_source(cell.data.source) and read_examples(cell)[1] is not None
+
+
+def _has_deadline(cell: Cell) -> bool:
+    """Return False if the cell's peers follow their own clocks."""
+    if cell.algorithm.peer in (None, OWN_GOSSIP):
+        return True
+    with load_functions(cell, 0) as functions:
+        return get_peer_class(functions["peer"]).merge is not Peer.merge
 
 
 def _list_given(scenario: ScenarioFile) -> list[str]:
@@ -347,9 +369,6 @@ def _warn_of_run(cell: Cell, result: CellResult) -> Iterator[str]:
     has_constant_weights = len(result.spread) > 2 and all(
         spread < 1e-6 for _, spread in result.spread
     )
-    if (
-        has_constant_scores
-        and has_constant_weights
-        and result.baselines["alone"] == result.baselines.get("pooled")
-    ):
+    has_equal_baselines = result.baselines.get("alone") == result.baselines.get("pooled")
+    if has_constant_scores and has_constant_weights and has_equal_baselines:
         yield f"[model] train had no effect in the cell {cell.name}. It must change the model in place, or return the new model."

@@ -34,6 +34,8 @@ from protocol.custom_models.messages import MAX_MAGNITUDE
 from protocol.custom_models.task_definition import SharedTensor
 
 from .cells import ScenarioError, derive_rng
+from .datasets import Dataset
+from .example_store import split_batches
 from .sim.trainer import SimulatedTrainer
 from .user_code import CODE_HINT, UserFunction
 
@@ -207,21 +209,17 @@ class UserTraining(LocalTraining):
     def __init__(
         self,
         functions: Mapping[str, UserFunction],
-        task: Task,
-        pooled: Rows,
+        dataset: Dataset,
         n_peers: int,
         *,
         is_standardized: bool,
     ) -> None:
         super().__init__()
         self._functions = functions
-        self._task = task
+        self._task = dataset.task
+        self._examples = dataset.examples
         self._n_peers = n_peers
-        self._is_standardized = is_standardized
-        known = np.ma.masked_invalid(pooled.X)
-        self._mean = known.mean(axis=0).filled(0.0)
-        self._deviation = known.std(axis=0).filled(0.0)
-        self._deviation[self._deviation == 0.0] = 1.0
+        self._scaling = _compute_scaling(dataset) if is_standardized else None
         self._standardized: dict[int, tuple[Rows, Array]] = {}
         """The features of each set of rows by its id. Keeping the rows keeps that id unique."""
         self._instances: dict[int, tuple[Any, ModelAdapter]] = defaultdict(self._build)
@@ -250,6 +248,9 @@ class UserTraining(LocalTraining):
         build = self._functions["build"]
         n_features = len(self._task.columns)
         n_classes = len(self._task.target.classes)
+        if self._examples is not None:
+            n_features = self._examples.n_features
+            n_classes = self._examples.n_classes
         model = build.call(n_features=n_features, n_classes=n_classes)
         try:
             initialize_estimator(model, n_features, range(n_classes) or None)
@@ -290,27 +291,40 @@ class UserTraining(LocalTraining):
         """Return copies of the features and the target, as tensors for a PyTorch module and as
         arrays otherwise.
         """
-        features = self._scale(rows).copy()
+        if self._examples is None:
+            features = self._scale_table(rows).copy()
+            target = rows.y.copy()
+        else:
+            features = self._scale(self._examples.take_features(rows))
+            target = self._examples.take_targets(rows)
         if not self._scored_adapter.is_module:
-            return features, rows.y.copy()
-        torch = sys.modules["torch"]
-        dtype = next(self._scored_model.parameters()).dtype
-        target_dtype = torch.int64 if self._task.is_classification else dtype
-        return torch.tensor(features, dtype=dtype), torch.tensor(rows.y, dtype=target_dtype)
+            return features, target
+        return self._to_tensor(features), self._to_tensor(target)
 
-    def _scale(self, rows: Rows) -> Array:
-        if not self._is_standardized:
-            return rows.X
+    def _to_tensor(self, array: Array) -> Any:
+        torch = sys.modules["torch"]
+        tensor = torch.from_numpy(array.astype(array.dtype.newbyteorder("="), copy=False))
+        if tensor.dtype != torch.float64:
+            return tensor
+        # Double precision is NumPy's default, but a module takes only the type of its parameters.
+        return tensor.to(next(self._scored_model.parameters()).dtype)
+
+    def _scale(self, features: Array) -> Array:
+        if self._scaling is None:
+            return features
+        mean, deviation = self._scaling
+        return np.asarray(np.nan_to_num((features - mean) / deviation))
+
+    def _scale_table(self, rows: Rows) -> Array:
         if id(rows) not in self._standardized:
-            features = np.nan_to_num((rows.X - self._mean) / self._deviation)
-            self._standardized[id(rows)] = (rows, features)
+            self._standardized[id(rows)] = (rows, self._scale(rows.X))
         return self._standardized[id(rows)][1]
 
     def _evaluate(self, rows: Rows) -> float:
-        features, target = self._convert(rows)
         score = self._functions.get("score")
         if score is None:
-            return self._compute_default_score(features, rows.y)
+            return self._compute_default_score(rows)
+        features, target = self._convert(rows)
         value = score.call(self._scored_model, features, target)
         try:
             return float(value)
@@ -319,7 +333,7 @@ class UserTraining(LocalTraining):
                 f"{score.label} must return one number, not {type(value).__name__}.", CODE_HINT
             ) from None
 
-    def _compute_default_score(self, features: Any, target: Array) -> float:
+    def _compute_default_score(self, rows: Rows) -> float:
         """Return the accuracy or R² of a module's outputs or of an estimator's predictions."""
         model = self._scored_model
         hint = "add a function score(model, X, y) to [model]"
@@ -328,12 +342,19 @@ class UserTraining(LocalTraining):
                 "[model] needs score, because a dictionary of arrays cannot predict.", hint
             )
         is_module = self._scored_adapter.is_module
-        try:
-            outputs = model(features).double() if is_module else model.predict(features)
-            outputs = np.asarray(outputs).reshape(len(target), -1)
-        except Exception as error:  # The user's model can raise anything.
-            message = f"[model] cannot predict rows of {features.shape[1]} features: {type(error).__name__}: {error}"
-            raise ScenarioError(message, f"correct the model, or {hint}") from error
+        target = rows.y
+        pieces = []
+        # The activations of a whole test set of pictures would take gigabytes.
+        for batch in [rows] if self._examples is None else split_batches(rows):
+            features, _ = self._convert(batch)
+            try:
+                piece = model(features).double() if is_module else model.predict(features)
+                pieces.append(np.asarray(piece).reshape(len(batch), -1))
+            except Exception as error:  # The user's model can raise anything.
+                size = " × ".join(map(str, features.shape[1:])) or "1"
+                message = f"[model] cannot predict rows of {size} features: {type(error).__name__}: {error}"
+                raise ScenarioError(message, f"correct the model, or {hint}") from error
+        outputs = np.concatenate(pieces)
         predictions = outputs[:, 0]
         if not self._task.is_classification:
             return float(1.0 - np.square(target - predictions).mean() / (target.var() or 1.0))
@@ -345,3 +366,14 @@ class UserTraining(LocalTraining):
                 hint,
             )
         return float(np.mean(predictions == target))
+
+
+def _compute_scaling(dataset: Dataset) -> tuple[Array, Array]:
+    """Return the pooled mean and deviation of each feature. A constant one gets the deviation 1."""
+    if dataset.examples is not None:
+        mean, deviation = dataset.examples.compute_moments(dataset.train)
+    else:
+        known = np.ma.masked_invalid(dataset.train.X)
+        mean = known.mean(axis=0).filled(0.0)
+        deviation = known.std(axis=0).filled(0.0)
+    return mean, np.where(deviation == 0.0, 1.0, deviation)

@@ -28,6 +28,7 @@ import tomlkit
 from peer.text.install_advice import format_install_command
 
 from . import result_comparison, results, runner, scenario, tidy_results
+from .array_sources import SITE_KEY, convert_source, holds_examples, name_arrays
 from .cells import ScenarioError
 from .edge_lists import is_directed_graph, is_edge_list, list_networkx_edges
 from .ineffective_settings import list_run_warnings, list_warnings
@@ -43,7 +44,9 @@ class Scenario:
 
     `fault` and `finding` take lists of dictionaries, and the other tables take dictionaries. A
     setting given as a list becomes an axis of the parameter sweep. `model` and `algorithm` accept
-    functions, and a topology may be a NetworkX graph or a list of edges.
+    functions, and a topology may be a NetworkX graph or a list of edges. The `source` and the
+    `test` set of `data` may each be a pair of arrays or a PyTorch dataset, and its `site` an array.
+    `baselines` selects the baselines, and may be empty.
 
     Invalid settings raise `ScenarioError`, and settings without effect cause a `UserWarning`.
     """
@@ -54,9 +57,11 @@ class Scenario:
         about: str = "",
         seeds: Sequence[int] = (1, 2, 3),
         folder: str | Path = ".",
+        *,
+        baselines: Sequence[str] | None = None,
         **tables: Any,
     ):
-        head = {"name": name, "about": about, "seeds": list(seeds)}
+        head = {"name": name, "about": about, "seeds": list(seeds), "baselines": baselines}
         base = Path(folder).absolute()
         converter = _TableConverter(base)
         text = tomlkit.dumps(converter.convert({"scenario": head, **tables}))
@@ -177,11 +182,34 @@ class _TableConverter:
         self.functions: dict[str, Callable[..., Any]] = {}
 
     def convert(self, tables: Mapping[str, Any]) -> dict[str, Any]:
+        if isinstance(tables.get("data"), Mapping):
+            tables = {**tables, "data": self._name_arrays(tables["data"])}
         document: dict[str, Any] = self._convert_value(tables, ())
         peers = document.get("peers")
         if isinstance(peers, dict) and "topology" in peers:
             peers["topology"] = self._name_graphs(peers["topology"], document)
         return document
+
+    def _name_arrays(self, table: Mapping[str, Any]) -> dict[str, Any]:
+        """Return `[data]` with a reference in place of each source that holds examples."""
+        data = dict(table)
+        source = data.get("source")
+        is_sweep = isinstance(source, list) and not holds_examples(source)
+        sources = data["source"] if is_sweep else [source]
+        if not all(map(holds_examples, sources)):
+            return data
+        test = data.pop("test") if holds_examples(data.get("test")) else None
+        sites = None
+        if not isinstance(data.get("site"), str | None):
+            sites = data["site"]
+            data["site"] = SITE_KEY
+        references = []
+        for each in sources:
+            arrays = convert_source(each, test, sites)
+            references.append(name_arrays(arrays))
+            self.functions[references[-1]] = arrays.copy
+        data["source"] = references if is_sweep else references[0]
+        return data
 
     def _name_graphs(self, topology: Any, document: dict[str, Any]) -> Any:
         if is_edge_list(topology) or is_directed_graph(topology):
@@ -194,6 +222,9 @@ class _TableConverter:
         return topology
 
     def _convert_value(self, value: Any, path: tuple[str, ...]) -> Any:
+        if path[:1] == ("data",) and path[1:] and holds_examples(value):
+            message = f"{'.'.join(path)} can hold arrays only if every source is passed as arrays."
+            raise ScenarioError(message, None)
         if hasattr(value, "is_directed"):
             try:
                 edges = list_networkx_edges(value)

@@ -18,7 +18,7 @@ every machine.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -27,6 +27,7 @@ from peer.learning.encoded_dataset import Rows
 
 Indices = NDArray[np.intp]
 Floats = NDArray[np.float64]
+Site = TypeVar("Site", str, int)
 
 KINDS: Final = ("iid", "dirichlet", "shards", "quantity", "features", "files")
 
@@ -82,13 +83,13 @@ def partition_rows(
     return _enforce_min_size(shares, min_rows)
 
 
-def group_by_site(sites: Iterable[str]) -> dict[str, Indices]:
+def group_by_site(sites: Iterable[Site]) -> dict[Site, Indices]:
     """Map each site name to its row indices, given one name per row. Raise `TooFewRows` if sites
     average fewer than two rows.
 
-    The sites are in alphabetical order.
+    The sites are sorted.
     """
-    groups: dict[str, list[int]] = {}
+    groups: dict[Site, list[int]] = {}
     for index, site in enumerate(sites):
         groups.setdefault(site, []).append(index)
     if (count := sum(map(len, groups.values()))) < MIN_ROWS_PER_PEER * len(groups):

@@ -7,12 +7,15 @@ for large cells late in a sweep.
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from peer.terminal.output import CommandOutput
-from peer.text.formatting import format_duration
+from peer.text.formatting import format_duration, join_names
+
+from .baseline_cache import BaselineCache
 
 if TYPE_CHECKING:
     from rich.progress import Progress as Bar
@@ -20,13 +23,26 @@ if TYPE_CHECKING:
 LINE_EVERY_S: Final = 5.0
 """The minimum interval between progress lines when no progress bar can be drawn."""
 
+WATCH_EVERY_S: Final = 0.5
+
+MIN_ADVISED_S: Final = 10.0
+"""The time that baselines must take before the display suggests leaving them out."""
+
 
 class Progress:
     """A context manager that displays the progress of a sweep and the estimated time remaining."""
 
     def __init__(
-        self, out: CommandOutput, cost: float, clock: Callable[[], float] = time.monotonic
+        self,
+        out: CommandOutput,
+        cost: float,
+        clock: Callable[[], float] = time.monotonic,
+        cache: BaselineCache | None = None,
     ) -> None:
+        self._cache = cache or BaselineCache()
+        self._running: list[str] = []
+        self._has_ended = threading.Event()
+        self._watcher = threading.Thread(target=self._watch_baselines, daemon=True)
         self._out, self._cost, self._clock = out, max(cost, 1e-9), clock
         self._done = self._reused = 0.0
         self._started_at = self._printed_at = clock()
@@ -48,11 +64,37 @@ class Progress:
             self._bar = Bar(*columns, console=Console(stderr=True, highlight=False), transient=True)
             self._row = self._bar.add_task("running", total=self._cost, left="")
             self._bar.start()
+        self._watcher.start()
         return self
 
     def __exit__(self, *_: object) -> None:
+        self._has_ended.set()
+        self._watcher.join()
         if self._bar is not None:
             self._bar.stop()
+
+    def _watch_baselines(self) -> None:
+        while not self._has_ended.wait(WATCH_EVERY_S):
+            self.show_baselines()
+
+    def show_baselines(self) -> None:
+        """Name the baselines that are being computed, unless the display already does."""
+        running = self._cache.list_running()
+        if running == self._running:
+            return
+        if self._bar is None and running and self._clock() < self._printed_at + LINE_EVERY_S:
+            return
+        self._running = running
+        self._show(f"baseline: {join_names(running)}" if running else "")
+
+    def advise_on_baselines(self) -> None:
+        """Suggest the setting `baselines` if they have taken most of the time."""
+        baselines_s, runs_s = self._cache.sum_durations()
+        if runs_s and baselines_s > max(runs_s / 2, MIN_ADVISED_S):
+            self._out.note(
+                f"The baselines took {100 * baselines_s / runs_s:.0f} % of the time. To select "
+                'them, write baselines = ["alone"] or baselines = [] under [scenario].'
+            )
 
     def on_cell_reused(self, cost: float) -> None:
         """Advance the progress display for an experiment whose saved result was reused, without

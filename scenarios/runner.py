@@ -11,6 +11,7 @@ from __future__ import annotations
 import tomllib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import fmean
@@ -25,6 +26,7 @@ from peer.local_api.api_client import ControlError, Exit
 from protocol.cards.forecasts import FORECAST_MODEL
 
 from . import results, sweep_executors, tidy_results, user_code
+from .baseline_cache import WHOLE_RUN, BaselineCache, open_cache
 from .cells import Functions
 from .results import MODE, QUARTERS, CellResult, PeerScore, Results
 from .scenario import Cell, ScenarioError, ScenarioFile, build_world, expand_cells, parse
@@ -91,12 +93,14 @@ def run(
     places: ExecutorOptions | None = None,
     is_resumed: bool = False,
     watcher: ProgressObserver | None = None,
+    cache: BaselineCache | None = None,
 ) -> Results:
     """Run every parameter combination of a scenario with every seed, write the results to `folder`
     and return them.
 
     If `is_resumed` is true, reuse the results already stored there; the scenario file must be
-    unchanged. Failures raise `ControlError`, `ScenarioError` or `OSError`.
+    unchanged. `cache` lets the caller watch the baselines, and must be empty. Failures raise
+    `ControlError`, `ScenarioError` or `OSError`.
     """
     watcher = watcher or NullObserver()
     chosen = tuple(dict.fromkeys(scenario.seeds if seeds is None else seeds))
@@ -105,7 +109,7 @@ def run(
     _prepare_output_folder(folder, scenario, is_resumed)
     functions = sweep_executors.PortableFunctions(scenario.functions)
     completed: dict[tuple[str, int], CellResult] = {}
-    jobs: list[sweep_executors.Job] = []
+    missing = []
     for index, cell in enumerate(planned):
         for seed in chosen:
             old = results.load_cell(folder, (cell.name, seed))
@@ -113,25 +117,16 @@ def run(
                 completed[old.key] = old
                 watcher.on_cell_reused(estimate_cost(cell))
             else:
-                jobs.append(
-                    (
-                        peer.__version__,
-                        scenario.text,
-                        scenario.name,
-                        scenario.folder,
-                        index,
-                        seed,
-                        on,
-                        functions,
-                    )
-                )
-    for job, finished in _execute_jobs(jobs, on, places or ExecutorOptions()):
-        result, trace = msgspec.msgpack.decode(finished, type=tuple[CellResult, bytes])
-        results.store_cell(folder, result, trace)
-        completed[result.key] = result
-        watcher.on_cell_finished(
-            estimate_cost(planned[job[4]]), f"{result.cell}, seed {result.seed}"
-        )
+                missing.append((index, seed))
+    source = (peer.__version__, scenario.text, scenario.name, scenario.folder)
+    with nullcontext(cache) if cache else open_cache() as shared:
+        jobs = [(*source, index, seed, on, functions, shared) for index, seed in missing]
+        for job, finished in _execute_jobs(jobs, on, places or ExecutorOptions()):
+            result, trace = msgspec.msgpack.decode(finished, type=tuple[CellResult, bytes])
+            results.store_cell(folder, result, trace)
+            completed[result.key] = result
+            label = f"{result.cell}, seed {result.seed}"
+            watcher.on_cell_finished(estimate_cost(planned[job[4]]), label)
     in_order = tuple(completed[cell.name, seed] for cell in planned for seed in chosen)
     combined = Results(scenario.name, scenario.about, on, in_order)
     results.write(folder, combined)
@@ -208,6 +203,7 @@ def run_cell_job(
     seed: int,
     on: RunBackend,
     functions: Functions | None = None,
+    cache: BaselineCache | None = None,
 ) -> bytes:
     """Run parameter combination `index` of the scenario in `text` with one seed, and return the
     serialized result and trace.
@@ -222,17 +218,43 @@ def run_cell_job(
             Exit.VERSION,
         )
     cell = expand_cells(parse(text, name, folder, functions=functions))[index]
+    cache = cache or BaselineCache()
+    with cache.measure(WHOLE_RUN):
+        finished = run_cell(cell, seed, on, cache)
     # Use the key order of a stored cell so that fresh and resumed runs produce the same report.
-    return msgspec.msgpack.encode(run_cell(cell, seed, on), order="deterministic")
+    return msgspec.msgpack.encode(finished, order="deterministic")
 
 
-def run_cell(cell: Cell, seed: int, on: RunBackend = "sim") -> tuple[CellResult, bytes]:
+def run_cell(
+    cell: Cell, seed: int, on: RunBackend = "sim", cache: BaselineCache | None = None
+) -> tuple[CellResult, bytes]:
     """Run one experiment configuration with one seed, and return its result and serialized event
     trace.
 
     Raise `ScenarioError` if the configuration is invalid, or `ControlError` if it cannot run on
     real daemons.
     """
+    result, trace = _run_any_kind(cell, seed, on, cache or BaselineCache())
+    return _keep_selected_baselines(cell, result), trace
+
+
+def _keep_selected_baselines(cell: Cell, result: CellResult) -> CellResult:
+    """Drop the baselines that came as a by-product, and note the selected ones that are absent."""
+    if cell.baselines is None:
+        return result
+    scores = {name: score for name, score in result.baselines.items() if name in cell.baselines}
+    peers = result.peers
+    if "alone" not in cell.baselines:
+        peers = tuple(msgspec.structs.replace(peer, alone=None) for peer in peers)
+    notes = result.notes
+    if absent := [name for name in cell.baselines if name not in scores]:
+        notes += (f"[scenario] baselines: there is no {' or '.join(absent)} for this cell.",)
+    return msgspec.structs.replace(result, baselines=scores, peers=peers, notes=notes)
+
+
+def _run_any_kind(
+    cell: Cell, seed: int, on: RunBackend, cache: BaselineCache
+) -> tuple[CellResult, bytes]:
     from . import expectations
     from .baselines import compute_baselines
     from .sim.trace import pack_trace
@@ -249,12 +271,11 @@ def run_cell(cell: Cell, seed: int, on: RunBackend = "sim") -> tuple[CellResult,
     if cell.has_user_code:
         from .custom_experiments import run_experiment
 
-        outcome, baseline_results = run_experiment(cell, world, seed)
+        outcome, baseline_results = run_experiment(cell, world, seed, cache)
     else:
         outcome = _run_world(world, seed, on)
-        baseline_results = compute_baselines(
-            cell, seed, fmean(peer["exchanges"] for peer in outcome.peers), outcome.seconds
-        )
+        exchanges = fmean(peer["exchanges"] for peer in outcome.peers)
+        baseline_results = compute_baselines(cell, seed, exchanges, outcome.seconds, cache)
     result = CellResult(
         cell=cell.name,
         axes=dict(cell.axes),

@@ -29,6 +29,8 @@ from protocol.cards.tasks import Settings
 from protocol.wire import WireError
 
 from . import churn, heterogeneous_data, partition, topology
+from .array_datasets import load_array_dataset
+from .array_sources import is_array_source
 from .cells import RETRY_HINT, Cell, Functions, ScenarioError, ScenarioFile, derive_rng
 from .dataset_edits import apply_script, schedule_growth
 from .datasets import Dataset, concatenate_rows, load_dataset
@@ -170,6 +172,7 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
         text,
         graphs,
         release=parse_release(head.release),
+        baselines=head.baselines,
     )
 
 
@@ -244,6 +247,8 @@ def _build_cell(scenario: ScenarioFile, chosen: Mapping[tuple[str, str], Any]) -
         # gradient descent.
         is_regression = given["model"].get("task") == "regression"
         given["protocol"]["model"] = "linear-sgd" if is_regression else "logistic"
+        if is_array_source(given["data"].get("source")):
+            given["model"].setdefault("features", "raw")
     restore_defaults(given, scenario.release)
     tables: dict[str, Any] = {
         name: toml.parse_table((name,), given[name], kind) for name, kind in TABLES.items()
@@ -268,6 +273,7 @@ def _build_cell(scenario: ScenarioFile, chosen: Mapping[tuple[str, str], Any]) -
         parameters=select("parameters"),
         graph=graph,
         functions=scenario.functions,
+        baselines=scenario.baselines,
     )
 
 
@@ -297,24 +303,7 @@ def partition_dataset(cell: Cell, seed: int) -> Split:
     try:
         if data.partition == "logs" or protocol.model == FORECAST_MODEL:
             return _load_logs(cell, seed)
-        site = data.site if data.partition == "sites" else None
-        if data.partition == "sites" and not site:
-            raise ScenarioError(
-                '[data] partition = "sites" needs a site column.', 'add site = "COLUMN" to [data]'
-            )
-        dataset = load_dataset(
-            source=data.source,
-            target=data.target,
-            model=protocol.model,
-            alpha=protocol.alpha,
-            test=data.test,
-            limit=data.rows,
-            seed=seed,
-            folder=cell.folder,
-            site=site,
-            define=data.define,
-            where=data.where,
-        )
+        dataset = _load_examples(cell, seed)
         if settings := protocol.to_options().settings:
             dataset = replace(
                 dataset, task=replace_task(dataset.task, settings=Settings(**settings))
@@ -343,8 +332,11 @@ def partition_dataset(cell: Cell, seed: int) -> Split:
         rows = concatenate_rows(dataset.batches)
         if data.partition == "vertical":
             return Split(dataset, (rows,) * count)  # vertical.py partitions the columns.
+        compared = rows
+        if dataset.examples is not None and data.partition == "features":
+            compared = dataset.examples.project(rows)
         partitioned = partition.partition_rows(
-            rows,
+            compared,
             count - relays,
             data.partition,
             alpha=data.alpha,
@@ -364,6 +356,30 @@ def partition_dataset(cell: Cell, seed: int) -> Split:
         raise ScenarioError(f"[protocol] {error}.") from None
     except partition.TooFewRows as error:
         raise ScenarioError(f"[data] {data.source}: {error}.") from None
+
+
+def _load_examples(cell: Cell, seed: int) -> Dataset:
+    data = cell.data
+    site = data.site if data.partition == "sites" else None
+    if data.partition == "sites" and not site:
+        raise ScenarioError(
+            '[data] partition = "sites" needs a site column.', 'add site = "COLUMN" to [data]'
+        )
+    if is_array_source(data.source):
+        return load_array_dataset(cell, seed)
+    return load_dataset(
+        source=data.source,
+        target=data.target,
+        model=cell.protocol.model,
+        alpha=cell.protocol.alpha,
+        test=data.test,
+        limit=data.rows,
+        seed=seed,
+        folder=cell.folder,
+        site=site,
+        define=data.define,
+        where=data.where,
+    )
 
 
 def _load_logs(cell: Cell, seed: int) -> Split:
@@ -466,6 +482,7 @@ def build_world(cell: Cell, seed: int) -> World:
         exchanges=cell.stop.exchanges,
         view=peers.view,
         settings=partitioned.dataset.task.settings,
+        scores_alone=cell.wants_baseline("alone"),
     )
     if cell.has_user_code:
         return world

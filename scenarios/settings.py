@@ -47,7 +47,9 @@ class Data(Table, frozen=True):
 
     source: Annotated[
         str,
-        Meta(description="digits, breast_cancer, wine, iris, diabetes, synthetic, or CSV files"),
+        Meta(
+            description="digits, breast_cancer, wine, iris, diabetes, synthetic, CSV files, arrays or a media folder"
+        ),
     ] = "digits"
     target: Annotated[str | None, Meta(description="target column of the CSV files")] = None
     define: Annotated[
@@ -89,7 +91,8 @@ class Data(Table, frozen=True):
         Meta(description="maximum rows per file or dataset; all if not set"),
     ] = None
     site: Annotated[
-        str | None, Meta(description="column that names each row's site, for the sites partition")
+        str | None,
+        Meta(description="column or array that names each row's site, for the sites partition"),
     ] = None
     late_rows: Annotated[
         Annotated[int, Meta(ge=2)] | None,
@@ -399,7 +402,8 @@ class ModelTable(Table, frozen=True):
         "classification"
     )
     features: Annotated[
-        Literal["standardized", "raw"], Meta(description="scaling of the features")
+        Literal["standardized", "raw"],
+        Meta(description="scaling of the features; raw for arrays if not set"),
     ] = "standardized"
 
 
@@ -614,6 +618,9 @@ values.
 """
 
 
+BaselineName = Literal["alone", "pooled", "fedavg", "scaffold", "best"]
+
+
 class ScenarioHeader(Table, frozen=True):
     """The `[scenario]` table, which holds the name, the description and the seeds."""
 
@@ -626,4 +633,8 @@ class ScenarioHeader(Table, frozen=True):
     release: Annotated[
         str | None,
         Meta(description="release of Chinwag whose defaults apply"),
+    ] = None
+    baselines: Annotated[
+        tuple[BaselineName, ...] | None,
+        Meta(description="baselines to compute; all that apply if not set"),
     ] = None

@@ -8,12 +8,12 @@ happens. `ineffective_settings.py` warns of the other settings without effect.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 from peer.home.toml import SettingError
 
 from .cells import Cell
-from .settings import SETTING_DEPENDENCIES, Data, Peers, Protocol, Upkeep
+from .settings import SETTING_DEPENDENCIES, BaselineName, Data, Peers, Protocol, Upkeep
 
 MAX_APPENDS: Final = 1000
 """Maximum number of appends per peer. Every version of a growing file is held in memory."""
@@ -77,6 +77,7 @@ def reject_ineffective_settings(cells: Sequence[Cell]) -> None:
     for cell in cells:
         _check_growth(cell)
         _check_upkeep(cell)
+    _check_expected_baselines(cells[0])
     with_late = [cell for cell in cells if cell.peers.late]
     if with_late and all(cell.peers.late_at_s >= cell.stop.seconds for cell in with_late):
         at, end = with_late[0].peers.late_at_s, with_late[0].stop.seconds
@@ -149,6 +150,16 @@ def _check_protocol_of_user_code(cell: Cell, given: Mapping[str, Any]) -> None:
         if key not in supported and (key, value) != ("privacy", "open"):
             message = f"[protocol] {key} does not apply to your own functions, which take only {', '.join(supported)} from this table."
             raise SettingError(("protocol",), key, message)
+
+
+def _check_expected_baselines(cell: Cell) -> None:
+    """Raise SettingError if an expectation needs a baseline that the scenario leaves out."""
+    for finding in cell.findings:
+        for measure in (finding.measure, finding.minus):
+            name = "pooled" if measure == "agreeing" else measure
+            if name in get_args(BaselineName) and not cell.wants_baseline(str(name)):
+                message = f'[scenario] baselines lacks "{name}", which a [[finding]] needs.'
+                raise SettingError(("scenario",), "baselines", message)
 
 
 def _check_growth(cell: Cell) -> None:

@@ -168,6 +168,7 @@ class World:
     elsewhere: tuple[int, ...] = ()
     most_together: int = MAX_COHORT_SIZE
     protocol: str = "gossip"
+    scores_alone: bool = True
 
 
 @dataclass(frozen=True, slots=True)

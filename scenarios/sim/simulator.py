@@ -287,7 +287,7 @@ class Simulation:
         )
 
     def _score_alone(self, host: SimulatedHost) -> float | None:
-        return host.trainer.score_local_baseline()
+        return host.trainer.score_local_baseline() if self.world.scores_alone else None
 
     def _get_published_model(self, host: SimulatedHost) -> tuple[Arrays, Arrays] | None:
         """Return the (statistics, weights) that a host predicts with, or None if it has no model.

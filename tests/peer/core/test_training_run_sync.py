@@ -142,7 +142,7 @@ def test_changed_labels_keep_what_a_sleeping_device_taught():
 def test_device_that_deletes_rows_serves_the_old_model_until_the_new_one_is_trained():
     network = Network()
     network.set_rows(network.devices[0], draw_rows(0, 25))
-    network.run(9.0)
+    network.run(13.0)  # A new epoch first shows that all devices are present.
     weights = network.get_weights(0)
     assert weights.run.number == 1
     assert weights.age > 10

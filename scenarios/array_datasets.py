@@ -1,0 +1,184 @@
+"""The dataset of a scenario whose source is arrays.
+
+The user's own model gets the examples as they are, from an `ExampleStore`. A built-in model gets
+them as a table with one column per value.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+
+from peer.learning.encoded_dataset import Rows
+from peer.learning.holdout import split
+from peer.tabular.io.file_listing import list_files
+from protocol.cards.task_fields import MAX_CLASSES
+from protocol.cards.task_record import MAX_COLUMNS
+from protocol.cards.tasks import Column, Target, Task
+from protocol.model_registry import CLASSIFIERS, KINDS
+
+from .array_sources import IN_MEMORY_PREFIX, Array, ExampleSet, read_npz, select_examples
+from .cells import Cell, ScenarioError
+from .datasets import Dataset, card, concatenate_rows, limit_rows
+from .example_store import ExampleStore
+from .partition import group_by_site
+
+
+def load_array_dataset(cell: Cell, seed: int) -> Dataset:
+    """Load a cell's arrays, and hold out test examples unless they are given.
+
+    Raises `ScenarioError` if the arrays or the settings are unusable.
+    """
+    for name in ("target", "define", "where"):
+        if getattr(cell.data, name) is not None:
+            raise ScenarioError(f"[data] {name} needs named columns, which arrays do not have.")
+    train, test = read_examples(cell)
+    sets = [train] if test is None else [train, test]
+    labels, n_classes = _encode_targets(cell, np.concatenate([each.y for each in sets]))
+    store = None
+    if cell.model.train is None:
+        features = _build_table(cell, sets)
+    else:
+        store = ExampleStore(train, test, n_classes)
+        features = np.arange(1.0, len(labels) + 1)[:, None]
+        _check_labels_are_usable(cell, store)
+    task = _draft_task(cell, features, n_classes)
+    rows = Rows(features, labels)
+    training_rows = rows.take(slice(len(train.X)))
+    sites = {} if train.sites is None else group_by_site(train.sites.tolist())
+    batches = tuple(map(training_rows.take, sites.values())) or (training_rows,)
+    batches = limit_rows(batches, cell.data.rows, seed)
+    has_site_tests = cell.data.partition == "sites"
+
+    if test is None:
+        # The split is stratified by the classes of the task, which can list only so many.
+        splitter = task if n_classes <= MAX_CLASSES else _draft_regression(task)
+        splits = [split(splitter, batch, cell.data.test, seed) for batch in batches]
+        batches, tests = zip(*splits, strict=True)
+        test_rows = concatenate_rows(tests)
+    else:
+        test_rows = rows.take(slice(len(train.X), None))
+        tests = ()
+        if has_site_tests and test.sites is not None:
+            tests = tuple(test_rows.take(np.flatnonzero(test.sites == site)) for site in sites)
+    if has_site_tests and not all(map(len, tests)):
+        raise ScenarioError("[data] site: every site needs a training and a test example.")
+    return Dataset(task, batches, test_rows, tests if has_site_tests else (), store)
+
+
+def read_examples(cell: Cell) -> tuple[ExampleSet, ExampleSet | None]:
+    """Return the training set and any test set. With one peer per file, the files are the sites."""
+    source = cell.data.source
+    if source in cell.functions:
+        files = [cell.functions[source]()]
+    elif source.startswith(IN_MEMORY_PREFIX):
+        raise ScenarioError(
+            "The arrays of this scenario were passed from Python and have no file.",
+            "run it from Python, or save them with numpy.savez and name that file as the source",
+        )
+    else:
+        path = Path(cell.folder) / Path(source).expanduser()
+        files = [read_npz(each) for each in list_files(path) or [path]]
+    site = cell.data.site if cell.data.partition == "sites" else None
+    trains = [each for file in files if (each := select_examples(file, "train", site))]
+    tests = [each for file in files if (each := select_examples(file, "test", site))]
+    if len({(each.X.shape[1:], each.y.shape[1:]) for each in (*trains, *tests)}) > 1:
+        raise ScenarioError(f"[data] source: the examples of {source} differ in their shapes.")
+    if cell.data.partition == "files":
+        trains = [replace(each, sites=np.full(len(each.X), k)) for k, each in enumerate(trains)]
+    return _concatenate_sets(trains), _concatenate_sets(tests) if tests else None
+
+
+def _concatenate_sets(sets: list[ExampleSet]) -> ExampleSet:
+    if len(sets) == 1:
+        return sets[0]
+    sites = [each.sites for each in sets if each.sites is not None]
+    return ExampleSet(
+        np.concatenate([each.X for each in sets]),
+        np.concatenate([each.y for each in sets]),
+        np.concatenate(sites) if len(sites) == len(sets) else None,
+    )
+
+
+def _encode_targets(cell: Cell, y: Array) -> tuple[Array, int]:
+    """Return one class index or number per example, and the number of classes."""
+    model = cell.protocol.model
+    is_own_model = cell.model.train is not None
+    if not KINDS[model].has_target:
+        return np.zeros(len(y)), 0
+    is_text = y.dtype.kind in "US"
+    if not is_text and not np.isfinite(y).all():
+        raise ScenarioError("[data] source: some targets are missing or infinite.")
+    if y.ndim > 1:
+        if y.ndim == 2 and np.isin(y, (0, 1)).all() and (y.sum(axis=1) == 1).all():
+            return y.argmax(axis=1), y.shape[1]  # The labels are one-hot.
+        if is_text or cell.model.score is None:
+            raise ScenarioError(
+                f"[data] source: targets of the shape {y.shape[1:]} need numbers, and [model] with a function score."
+            )
+        return np.zeros(len(y), np.int64), int(y.max()) + 1 if y.dtype.kind in "iu" else 0
+    if model not in CLASSIFIERS:
+        if is_text:
+            raise ScenarioError("[data] source: a regression needs numbers as its targets.")
+        return y.astype(np.float64), 0
+    if not is_text and (y != y.astype(np.int64)).any():
+        advice = 'set [model] task = "regression"' if is_own_model else "choose a regression model"
+        raise ScenarioError("[data] source: the targets are fractions, and not classes.", advice)
+    classes, indices = np.unique(y, return_inverse=True)
+    if len(classes) < 2:
+        raise ScenarioError("[data] source: all examples have the same class.")
+    if is_own_model and not is_text and classes[0] >= 0:
+        return y.astype(np.int64), int(classes[-1]) + 1  # The user's model expects these numbers.
+    return indices.astype(np.int64), len(classes)
+
+
+def _check_labels_are_usable(cell: Cell, store: ExampleStore) -> None:
+    """Refuse the settings that read or change labels of a kind that these examples lack."""
+    partition = cell.data.partition
+    changes_labels = partition == "permuted" or cell.attack.kind == "label_flip"
+    if changes_labels and (store.has_array_targets or store.n_classes > MAX_CLASSES):
+        raise ScenarioError(
+            f"permuted and label_flip need one label per example, of at most {MAX_CLASSES} classes."
+        )
+    is_one_hot = store.train.y.shape[1:] == (store.n_classes,) and store.train.y.max() == 1
+    if partition in ("dirichlet", "shards") and store.has_array_targets and not is_one_hot:
+        raise ScenarioError(f'[data] partition = "{partition}" needs one label per example.')
+    if partition == "shifted" and store.train.X.dtype.kind != "f":
+        raise ScenarioError('[data] partition = "shifted" needs floating-point examples.')
+
+
+def _build_table(cell: Cell, sets: list[ExampleSet]) -> Array:
+    model = cell.protocol.model
+    kind = KINDS[model]
+    n_features = sets[0].X[0].size
+    if n_features > MAX_COLUMNS:
+        raise ScenarioError(
+            f"[data] source: an example has {n_features:,} values, and {model} takes at most {MAX_COLUMNS:,}.",
+            "add a [model] of your own, which gets the examples in their own shape",
+        )
+    flat = [each.X.reshape(len(each.X), -1) for each in sets]
+    table = np.concatenate(flat, dtype=np.float64)
+    if kind.has_texts or np.isinf(table).any() or (not kind.has_negatives and (table < 0).any()):
+        raise ScenarioError(f"[data] source: {model} cannot use the values of these arrays.")
+    return table
+
+
+def _draft_task(cell: Cell, features: Array, n_classes: int) -> Task:
+    model = cell.protocol.model
+    kind = KINDS[model]
+    if cell.model.train is None and n_classes > MAX_CLASSES:
+        raise ScenarioError(f"[data] source: {model} takes at most {MAX_CLASSES} classes.")
+    has_missing = np.isnan(features).sum(axis=0) > 0
+    columns = tuple(Column(f"x{k}", bool(is_gappy)) for k, is_gappy in enumerate(has_missing))
+    classes: tuple[str, ...] = ()
+    if model in CLASSIFIERS:
+        classes = tuple(map(str, range(min(max(n_classes, 2), MAX_CLASSES))))
+    target = Target("y" if kind.has_target else "", classes)
+    alpha = kind.alpha if cell.protocol.alpha is None else cell.protocol.alpha
+    return card(columns, target, model, alpha)
+
+
+def _draft_regression(task: Task) -> Task:
+    return card(task.columns, Target("y", ()), "linear-sgd", task.alpha)
