@@ -26,7 +26,7 @@ METADATA.read(ROOT / "setup.cfg")
 IMPORTED_AS = {
     "paho-mqtt": "paho",
     "huggingface-hub": "huggingface_hub",
-    "pi-heif": "pi_heif",
+    "pillow-heif": "pillow_heif",
     "pillow": "PIL",
     "protobuf": "google",
     "python-calamine": "python_calamine",
@@ -132,6 +132,7 @@ def test_declared_dependencies_match_imports() -> None:
     # peer/tabular/io/structured_file_readers.py imports these by name.
     imported = {"pyarrow", "pyreadstat"}
     imported |= {"psycopg", "pymysql"}  # SQLAlchemy imports these drivers.
+    imported |= {"pillow_heif"}  # peer/media/decoding.py imports it by name.
     imported |= {"tzdata"}  # zoneinfo imports it on Windows.
     for path in (path for name in SHIPPED for path in (ROOT / name).rglob("*.py")):
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
@@ -144,6 +145,7 @@ def test_declared_dependencies_match_imports() -> None:
     ]
     lines = "\n".join([METADATA["options"]["install_requires"], *user_extras]).splitlines()
     declared = [re.split(r"[<>=~!\[;]", line)[0] for line in lines if line]
+    declared = [name for name in declared if name != "chinwag"]  # One extra includes others.
     assert {IMPORTED_AS.get(name, name) for name in declared} == imported - set(
         sys.stdlib_module_names
     ) - {*SHIPPED, "chinwag"}

@@ -17,6 +17,7 @@ from ..learning.errors import DataError
 from ..local_api.api_client import ControlError
 from ..media.encoder_files import check_digest, find_encoder, require_media_extra
 from ..media.examples import walk_files
+from ..media.limits import stamp_file
 from ..tabular.io.source_spec import Source
 from .storage import Feed, MediaSettings, find_feed, list_feeds
 
@@ -39,15 +40,6 @@ def find_media_settings(home: Path, source: str) -> MediaSettings | None:
     feed = find_feed(home, source)
     settings = None if feed is None else feed.load_settings()
     return settings if isinstance(settings, MediaSettings) else None
-
-
-def stamp_file(path: Path) -> str:
-    """Return a text that changes with a file's content or permissions."""
-    try:
-        status = path.stat()
-    except OSError:
-        return ""
-    return f"{status.st_size} {status.st_mtime_ns} {status.st_ctime_ns}"
 
 
 def compute_stamp(settings: MediaSettings) -> str:

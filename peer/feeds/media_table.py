@@ -29,8 +29,8 @@ from ..home.atomic_files import TEMPORARY_SUFFIX
 from ..learning.embeddings import NOUNS, VECTOR_UNITS
 from ..learning.errors import DataError, describe_os_error
 from ..media.examples import Example, Listing, Skipped, list_folder, list_texts
-from ..media.limits import UnreadableError, open_example
-from .media_sources import compute_stamp, stamp_file
+from ..media.limits import UnreadableError, open_example, stamp_file
+from .media_sources import compute_stamp
 from .storage import Feed, FeedState, MediaSettings
 from .table_update import TableUpdate
 

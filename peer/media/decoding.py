@@ -1,7 +1,7 @@
 """Decoding of pictures, sounds and text files into the form that encoders take.
 
-These functions are part of the preprocessing. A change to their results needs a new
-`PREPROCESSING_VERSION` in `encoder_files.py`. All of them raise UnreadableError.
+These functions are part of the preprocessing. A change to their results needs a new version in
+`encoder_files.PREPROCESSING_VERSIONS`. All of them raise UnreadableError.
 """
 
 from __future__ import annotations
@@ -11,15 +11,21 @@ import io
 import math
 import struct
 import warnings
+from collections.abc import Iterator
+from dataclasses import dataclass
+from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final, Generic, TypeVar
 
 import numpy as np
-import pi_heif
 import soundfile
 from numpy.typing import NDArray
 from PIL import ExifTags, Image
 
+from ..text.install_advice import format_install_command
+from .deep_pictures import MIN_LEVELS, read_deep_values, scale_to_bytes
+from .encoder_files import PREPROCESSING_VERSIONS
 from .examples import Content
 from .limits import (
     MAX_JPEG_PIXELS,
@@ -29,10 +35,14 @@ from .limits import (
     UnreadableError,
     open_example,
 )
+from .sound_repair import SLOWDOWN, align_channels, find_ultrasound
 
-pi_heif.register_heif_opener(thumbnails=False)
+HEIF_MODULE: Final = next(filter(find_spec, ("pillow_heif", "pi_heif")), None)
+"""The library of the extra `heic`, or the one that earlier releases installed."""
 
-IMAGE_FORMATS: Final = ("JPEG", "PNG", "WEBP", "HEIF", "AVIF", "BMP", "GIF", "TIFF")
+HEIF_BRANDS: Final = (b"ftyphei", b"ftyphev", b"ftypmif", b"ftypmsf")
+
+IMAGE_FORMATS: Final = ("JPEG", "PNG", "WEBP", "AVIF", "BMP", "GIF", "TIFF")
 """The formats that Pillow may try. Some of its others run external programs."""
 
 PILLOW_ERRORS: Final = (
@@ -57,7 +67,12 @@ what most encoders take.
 """
 
 MAX_ASPECT_RATIO: Final = 4
-"""A longer picture is cropped, because scaling its shorter side up could exhaust the memory."""
+"""Version 1 crops a longer picture, because scaling it up could exhaust the memory."""
+
+MAX_MISSING_SHARE: Final = 0.05
+"""The share of its rows that a JPEG picture may lack at its end, and still be used."""
+
+JPEG_BLOCK_ROWS: Final = 16
 
 EXCERPT_S: Final = 10
 MAX_EXCERPTS: Final = 6
@@ -74,24 +89,91 @@ THUMBNAIL_SIDE: Final = 240
 Samples = NDArray[np.float32]
 
 
+Value = TypeVar("Value")
+
+
+@dataclass(frozen=True, slots=True)
+class Decoded(Generic[Value]):
+    """An input for a network. `loss` says what it lacks of its example, if that is substantial."""
+
+    value: Value
+    loss: str = ""
+
+
 def decode_image(content: Path | bytes) -> Image.Image:
     """Return a picture upright, in RGB, with its transparent parts on white."""
+    return read_picture(content, PREPROCESSING_VERSIONS["image"]).value
+
+
+def read_picture(content: Path | bytes, version: int) -> Decoded[Image.Image]:
+    """Decode a picture as a version of the preprocessing does."""
     with open_example(content, "image") as file, warnings.catch_warnings():
         warnings.simplefilter("ignore")  # Pillow warns of large pictures and of odd metadata.
         try:
-            image = Image.open(file, formats=IMAGE_FORMATS)
-            limit = _get_pixel_limit(image)
-            if image.width * image.height > limit:
-                raise UnreadableError(f"has more than {limit // 10**6} megapixels")
-            if image.format in ("JPEG", "MPO"):
-                image.draft(None, (REDUCED_SIDE, REDUCED_SIDE))
-            return _normalize_image(image)
+            image = _load_image(file)
+            transposition = _find_transposition(image)
+            deep = read_deep_values(image, lambda: open_image(file))
+            if deep is not None and version > 1:
+                image = scale_to_bytes(deep)
+            image = _normalize_image(image, transposition)
         except Image.DecompressionBombError:
             raise UnreadableError(f"has more than {MAX_JPEG_PIXELS // 10**6} megapixels") from None
         except Image.UnidentifiedImageError:
             raise UnreadableError("is not a picture in a supported format") from None
         except PILLOW_ERRORS:
             raise UnreadableError("is damaged") from None
+    if version > 1:
+        return Decoded(image)
+    if deep is not None and np.ptp(np.asarray(image)) < MIN_LEVELS:
+        return Decoded(_crop_long_side(image), "loses most of its levels of brightness")
+    return Decoded(_crop_long_side(image))
+
+
+def open_image(file: BinaryIO) -> Image.Image:
+    """Read the header of a picture, and check its size. Raises one of PILLOW_ERRORS as well."""
+    file.seek(0)
+    formats: tuple[str, ...] = IMAGE_FORMATS
+    is_heif = file.read(12)[4:].startswith(HEIF_BRANDS)
+    if is_heif and HEIF_MODULE is not None:
+        import_module(HEIF_MODULE).register_heif_opener(thumbnails=False)
+        formats = ("HEIF", *formats)
+    try:
+        image = Image.open(file, formats=formats)
+    except Image.UnidentifiedImageError:
+        if is_heif and HEIF_MODULE is None:
+            command = format_install_command("pillow-heif")
+            raise UnreadableError(f"is in HEIC, which needs the extra `heic` ({command})") from None
+        raise
+    limit = _get_pixel_limit(image)
+    if image.width * image.height > limit:
+        raise UnreadableError(f"has more than {limit // 10**6} megapixels")
+    if image.format in ("JPEG", "MPO"):
+        image.draft(None, (REDUCED_SIDE, REDUCED_SIDE))
+    return image
+
+
+def _load_image(file: BinaryIO) -> Image.Image:
+    image = open_image(file)
+    try:
+        image.load()
+    except OSError:
+        if image.format not in ("JPEG", "MPO"):
+            raise
+        return _load_truncated_jpeg(file)
+    return image
+
+
+def _load_truncated_jpeg(file: BinaryIO) -> Image.Image:
+    """Decode a picture that lacks its end marker. The decoder fills missing rows with grey."""
+    file.seek(0)
+    image = open_image(io.BytesIO(file.read() + b"\xff\xd9"))
+    image.load()
+    n_allowed = max(int(MAX_MISSING_SHARE * image.height), JPEG_BLOCK_ROWS)
+    top = max(image.height - n_allowed - 1, 0)
+    end = np.asarray(image.crop((0, top, image.width, image.height)))
+    if np.ptp(end) <= 1 and abs(end.mean() - 128) <= 1:
+        raise UnreadableError("is cut off")
+    return image
 
 
 def _get_pixel_limit(image: Image.Image) -> int:
@@ -102,18 +184,24 @@ def _get_pixel_limit(image: Image.Image) -> int:
     return MAX_PIXELS
 
 
-def _normalize_image(image: Image.Image) -> Image.Image:
-    image.load()
+def _find_transposition(image: Image.Image) -> Image.Transpose | None:
     try:
-        transposition = UPRIGHT.get(image.getexif().get(ExifTags.Base.Orientation))
+        return UPRIGHT.get(image.getexif().get(ExifTags.Base.Orientation))
     except PILLOW_ERRORS:
-        transposition = None  # Damaged metadata leaves the pixels usable.
+        return None  # Damaged metadata leaves the pixels usable.
+
+
+def _normalize_image(image: Image.Image, transposition: Image.Transpose | None) -> Image.Image:
     factor = min(image.size) // REDUCED_SIDE
     if factor > 1:
         image = _reduce_image(image, factor)
     image = _convert_to_rgb(image)
     if transposition is not None:
         image = image.transpose(transposition)
+    return image
+
+
+def _crop_long_side(image: Image.Image) -> Image.Image:
     width = min(image.width, MAX_ASPECT_RATIO * image.height)
     height = min(image.height, MAX_ASPECT_RATIO * image.width)
     left = (image.width - width) // 2
@@ -133,7 +221,7 @@ def _reduce_image(image: Image.Image, factor: int) -> Image.Image:
 
 def _convert_to_rgb(image: Image.Image) -> Image.Image:
     if image.mode.startswith("I"):
-        # Pillow would clip 16-bit grey values instead of scaling them.
+        # Version 1 keeps the upper byte. Pillow would clip the values instead.
         grey = Image.fromarray((np.asarray(image).clip(0, 2**16 - 1) >> 8).astype(np.uint8))
         return grey.convert("RGB")
     if not image.has_transparency_data:
@@ -145,39 +233,73 @@ def _convert_to_rgb(image: Image.Image) -> Image.Image:
 
 
 def decode_sound(content: Path | bytes, rate: int) -> list[Samples]:
-    """Return excerpts of equal length from a sound, in mono at `rate` samples per second."""
+    """Return excerpts from a sound, in mono at `rate` samples per second."""
+    return read_sound(content, rate, PREPROCESSING_VERSIONS["sound"]).value
+
+
+def read_sound(content: Path | bytes, rate: int, version: int) -> Decoded[list[Samples]]:
+    """Decode a sound as a version of the preprocessing does."""
+    excerpts = []
+    loss = ""
     with open_example(content, "sound") as file:
         try:
             with soundfile.SoundFile(file) as sound:
-                excerpts = _read_excerpts(sound)
-                return [_resample(excerpt, sound.samplerate, rate) for excerpt in excerpts]
+                for channels in _read_excerpts(sound):
+                    converted = convert_excerpt(channels, sound.samplerate, rate, version)
+                    excerpts += converted.value
+                    loss = loss or converted.loss
         except (soundfile.SoundFileError, OSError):
             raise UnreadableError("is not a readable WAV, FLAC, OGG or MP3 file") from None
+    if not excerpts:
+        raise UnreadableError("contains no sound")
+    return Decoded(excerpts, loss)
 
 
-def _read_excerpts(sound: soundfile.SoundFile) -> list[Samples]:
+def convert_excerpt(
+    channels: Samples, source_rate: int, rate: int, version: int
+) -> Decoded[list[Samples]]:
+    """Mix and resample an excerpt of shape (n_frames, n_channels).
+
+    A slowed copy of its high frequencies follows it if those dominate.
+    """
+    channels = np.nan_to_num(channels, copy=False, posinf=1.0, neginf=-1.0)
+    aligned = align_channels(channels)
+    if aligned is not None and version > 1:
+        samples = aligned
+    else:
+        samples = channels @ np.full(channels.shape[1], 1 / channels.shape[1], np.float32)
+    excerpts = [_resample(samples, source_rate, rate)]
+    high = find_ultrasound(samples, source_rate, rate / 2)
+    if version > 1:
+        if high is not None:
+            excerpts.append(_resample(high, source_rate, rate, SLOWDOWN))
+        return Decoded(excerpts)
+    if aligned is not None:
+        return Decoded(excerpts, "has channels that cancel each other")
+    if high is not None:
+        return Decoded(excerpts, f"loses its sound above {rate / 2000:g} kHz")
+    return Decoded(excerpts)
+
+
+def _read_excerpts(sound: soundfile.SoundFile) -> Iterator[Samples]:
     if sound.samplerate * sound.channels > MAX_SAMPLES_PER_S:
         raise UnreadableError(f"has more than {MAX_SAMPLES_PER_S:,} samples per second")
     max_length = EXCERPT_S * sound.samplerate
     count = min(math.ceil(sound.frames / max_length), MAX_EXCERPTS)
-    excerpts = []
     for index in range(count):
         length = min(sound.frames // count, max_length)
         if index:
             sound.seek(index * (sound.frames - length) // (count - 1))
-        samples = sound.read(length, dtype="float32", always_2d=True).mean(axis=1)
+        samples = sound.read(length, dtype="float32", always_2d=True)
         if not len(samples):
             break  # The header of an interrupted recording overstates its length.
-        excerpts.append(np.nan_to_num(samples, posinf=1.0, neginf=-1.0))
-    if not excerpts:
-        raise UnreadableError("contains no sound")
-    return excerpts
+        yield samples
 
 
-def _resample(samples: Samples, source_rate: int, rate: int) -> Samples:
+def _resample(samples: Samples, source_rate: int, rate: int, slowdown: int = 1) -> Samples:
     from scipy.signal import resample_poly
 
-    resampled = resample_poly(samples, rate, source_rate)
+    resampled = resample_poly(samples, slowdown * rate, source_rate)
     padding = max(int(MIN_EXCERPT_S * rate) - len(resampled), 0)
     return np.pad(resampled, (0, padding)).astype(np.float32)
 

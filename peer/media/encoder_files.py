@@ -9,8 +9,10 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from importlib.util import find_spec
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +20,7 @@ from ..learning.embeddings import DIGEST_DIGITS, NOUNS, Embedding, Medium
 from ..learning.errors import DataError, describe_os_error
 from ..text.formatting import format_bytes
 from ..text.install_advice import format_install_command
+from .limits import stamp_file
 
 DEFAULT_ENCODERS: Final[dict[Medium, str]] = {
     "image": "facebook/dinov2-small",
@@ -25,17 +28,29 @@ DEFAULT_ENCODERS: Final[dict[Medium, str]] = {
     "text": "sentence-transformers/all-MiniLM-L6-v2",
 }
 
-PREPROCESSING_VERSION: Final = 1
-"""The version of Chinwag's own decoding and pooling, which is part of every digest."""
+MULTILINGUAL_ENCODER: Final = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"
+
+REVISIONS: Final = {
+    DEFAULT_ENCODERS["image"]: "ed25f3a31f01632728cabb09d1542f84ab7b0056",
+    DEFAULT_ENCODERS["sound"]: "169d4a4341b33bc18d8881c4b69c2e104e1cc0af",
+    DEFAULT_ENCODERS["text"]: "1110a243fdf4706b3f48f1d95db1a4f5529b4d41",
+}
+"""The commits that are downloaded, so that an edit upstream cannot lock out a later member."""
+
+PREPROCESSING_VERSIONS: Final[dict[Medium, int]] = {"image": 2, "sound": 2, "text": 1}
+"""The latest version of Chinwag's own decoding and pooling, which is part of every digest.
+
+A task keeps its version. Version 2 encodes the whole of a picture, scales deep pictures by their
+range, and keeps sound that is in opposite phase or above the encoder's frequencies.
+"""
 
 PACKAGES: Final = {
-    "torch": "torch",
-    "transformers": "transformers",
+    "huggingface_hub": "huggingface-hub",
     "PIL": "pillow",
-    "pi_heif": "pi-heif",
     "soundfile": "soundfile",
+    "tokenizers": "tokenizers",
 }
-"""The modules of the `media` extra, and the packages that provide them and the others."""
+"""The modules of the extra `media-light`, and the packages that provide them."""
 
 WEIGHTS_FILE: Final = "model.safetensors"
 
@@ -46,7 +61,10 @@ HUB_NAME: Final = re.compile(r"(\w[\w.-]*/)?\w[\w.-]*", re.ASCII)
 
 HUB_TIMEOUT_S: Final = 15.0
 
-COPY_ADVICE: Final = "copy the encoder's folder from another device, and add --encoder FOLDER"
+COPY_ADVICE: Final = (
+    "copy the encoder's folder from another device with `cp -rL`, and add --encoder FOLDER; "
+    "`chinwag data show NAME` there gives its location"
+)
 
 
 def require_media_extra() -> None:
@@ -54,7 +72,18 @@ def require_media_extra() -> None:
     missing = [package for module, package in PACKAGES.items() if find_spec(module) is None]
     if missing:
         raise DataError(
-            "Pictures, sounds and text need Chinwag's extra `media`, which is not installed.",
+            "Pictures, sounds and text need Chinwag's extra `media-light`, which is not installed.",
+            format_install_command(*missing),
+        )
+
+
+def require_torch(encoder: str) -> None:
+    """Raise DataError unless the libraries for an encoder of any architecture are installed."""
+    missing = [module for module in ("torch", "transformers") if find_spec(module) is None]
+    if missing:
+        raise DataError(
+            f"The encoder {encoder} needs PyTorch and Transformers, from Chinwag's extra `media`. "
+            "On Linux, they download about 3 GB unless PyTorch's CPU build is installed first.",
             format_install_command(*missing),
         )
 
@@ -65,30 +94,44 @@ def list_required_files(medium: Medium) -> tuple[str, ...]:
     return ("config.json", preprocessor, WEIGHTS_FILE)
 
 
-def compute_digest(folder: Path, medium: Medium) -> str:
-    """Return the digest of an encoder's weights and preprocessing. Raises DataError."""
-    digest = hashlib.sha256(f"chinwag {medium} encoder {PREPROCESSING_VERSION}".encode())
+def compute_digest(folder: Path, medium: Medium, version: int | None = None) -> str:
+    """Return the digest of an encoder's weights and of a version of the preprocessing, by default
+    the latest. Raises DataError.
+    """
+    version = version or PREPROCESSING_VERSIONS[medium]
+    digest = hashlib.sha256(f"chinwag {medium} encoder {version}".encode())
     for name in list_required_files(medium):
+        path = folder / name
         try:
-            with (folder / name).open("rb") as file:
-                digest.update(hashlib.file_digest(file, "sha256").digest())
+            digest.update(_hash_file(path, stamp_file(path)))
         except FileNotFoundError:
+            if path.is_symlink():
+                raise DataError(f"{path} is a link to a missing file.", COPY_ADVICE) from None
             raise _refuse_missing_file(str(folder), name, medium) from None
         except OSError as error:
-            raise DataError(
-                f"{folder / name} cannot be read: {describe_os_error(error)}."
-            ) from None
+            raise DataError(f"{path} cannot be read: {describe_os_error(error)}.") from None
     return digest.hexdigest()[:DIGEST_DIGITS]
 
 
-def check_digest(folder: Path, embedding: Embedding) -> None:
-    """Raise DataError unless a folder holds the encoder of `embedding`."""
-    if compute_digest(folder, embedding.medium) != embedding.digest:
-        raise DataError(
-            f"The encoder in {folder} differs from the task's, {embedding.encoder}, in its weights "
-            "or its preprocessing, so their vectors cannot be combined.",
-            COPY_ADVICE,
-        )
+@lru_cache(maxsize=32)
+def _hash_file(path: Path, stamp: str) -> bytes:
+    """Hash a file once for each `stamp`. A command checks the same weights several times."""
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").digest()
+
+
+def check_digest(folder: Path, embedding: Embedding) -> int:
+    """Return the version of an embedding's preprocessing. Raises DataError unless the folder holds
+    its encoder.
+    """
+    for version in range(1, PREPROCESSING_VERSIONS[embedding.medium] + 1):
+        if compute_digest(folder, embedding.medium, version) == embedding.digest:
+            return version
+    raise DataError(
+        f"The encoder in {folder} differs from the task's, {embedding.encoder}, in its weights "
+        "or its preprocessing, so their vectors cannot be combined.",
+        COPY_ADVICE,
+    )
 
 
 def check_self_contained(folder: Path) -> None:
@@ -116,21 +159,25 @@ def name_folder(folder: Path) -> str:
 
 def find_cached(name: str, medium: Medium) -> Path | None:
     """Return the folder of an encoder in the Hugging Face cache, if it is complete."""
+    return next(_list_cached([name], medium), None)
+
+
+def _list_cached(names: Iterable[str], medium: Medium) -> Iterator[Path]:
+    """Yield the complete folders of some encoders in the cache, each pinned revision first."""
     from huggingface_hub import try_to_load_from_cache
 
-    if not HUB_NAME.fullmatch(name):
-        return None
-    paths = [try_to_load_from_cache(name, file) for file in list_required_files(medium)]
-    if not all(isinstance(path, str) for path in paths):
-        return None
-    return Path(str(paths[0])).parent
+    files = list_required_files(medium)
+    for name in filter(HUB_NAME.fullmatch, names):
+        for revision in dict.fromkeys([REVISIONS.get(name), None]):
+            paths = [try_to_load_from_cache(name, file, revision=revision) for file in files]
+            if all(isinstance(path, str) for path in paths):
+                yield Path(str(paths[0])).parent
 
 
 def find_encoder(embedding: Embedding, folders: Iterable[Path] = ()) -> Path | None:
     """Return the folder of an embedding's encoder among `folders` and in the cache, or None."""
     names = (embedding.encoder, DEFAULT_ENCODERS[embedding.medium])
-    cached = [find_cached(name, embedding.medium) for name in names]
-    for folder in dict.fromkeys([*folders, *filter(None, cached)]):
+    for folder in chain(folders, _list_cached(names, embedding.medium)):
         try:
             check_digest(folder, embedding)
         except DataError:
@@ -147,8 +194,9 @@ def plan_download(name: str, medium: Medium) -> int:
         raise DataError(f"The encoder {name} is not on this device or on the Hub.", COPY_ADVICE)
     size_bytes = 0
     for file in list_required_files(medium):
+        url = hf_hub_url(name, file, revision=REVISIONS.get(name))
         try:
-            metadata = get_hf_file_metadata(hf_hub_url(name, file), timeout=HUB_TIMEOUT_S)
+            metadata = get_hf_file_metadata(url, timeout=HUB_TIMEOUT_S)
         except errors.EntryNotFoundError:
             raise _refuse_missing_file(name, file, medium) from None
         except errors.HfHubHTTPError as error:
@@ -174,8 +222,9 @@ def download_encoder(name: str, medium: Medium) -> Path:
     """Download an encoder into the Hugging Face cache, and return its folder. Raises DataError."""
     from huggingface_hub import snapshot_download
 
+    files = list(list_required_files(medium))
     try:
-        return Path(snapshot_download(name, allow_patterns=list(list_required_files(medium))))
+        return Path(snapshot_download(name, revision=REVISIONS.get(name), allow_patterns=files))
     except Exception as error:  # As in `plan_download`.
         raise _refuse_download(name, error) from None
 

@@ -1,7 +1,8 @@
-"""Frozen pretrained encoders from `transformers`, which turn examples into vectors of length 1.
+"""Frozen pretrained encoders, which turn examples into vectors of length 1.
 
-Importing this module takes seconds and several hundred megabytes, so the daemon leaves it to a
-child process. A change to the vectors needs a new `PREPROCESSING_VERSION` in `encoder_files.py`.
+A network runs in NumPy if its architecture is that of a default encoder, and otherwise in
+Transformers. Either holds its weights in memory, so the daemon leaves this module to a child
+process. A change to the vectors needs a new version in `encoder_files.PREPROCESSING_VERSIONS`.
 """
 
 from __future__ import annotations
@@ -10,29 +11,25 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from types import ModuleType
 from typing import Any, ClassVar, Final
 
 import numpy as np
-import torch
-import transformers
 from numpy.typing import NDArray
 from PIL import Image
-from tokenizers import Tokenizer
 
 from protocol.cards.task_record import MAX_COLUMNS
 
 from ..learning.embeddings import NOUNS, VECTOR_UNITS, Embedding, Medium
 from ..learning.errors import DataError
-from .decoding import decode_image, decode_sound, decode_text
-from .encoder_files import DEFAULT_ENCODERS, check_digest, check_self_contained
+from .decoding import Decoded, decode_text, read_picture, read_sound
+from .encoder_files import DEFAULT_ENCODERS, check_digest, check_self_contained, require_torch
 from .examples import Content
 from .limits import UnreadableError
+from .numpy_networks import Bert, Dinov2, Tensor, UnsupportedModelError, Whisper
 
-MAX_TOKENS: Final = 256
-"""The number of tokens that are read from a text, as in sentence-transformers."""
-
-UNUSED_WEIGHTS: Final = ("pooler.", "masked_spec_embed", "mask_token")
-"""Parts of a model that a checkpoint may lack, because the vectors then do not depend on them."""
+MAX_UNKNOWN_SHARE: Final = 1 / 3
+"""The share of unknown tokens above which a text is reported. An emoji or two stay below it."""
 
 Vector = NDArray[np.int16]
 """A vector of length 1, in multiples of 1 / VECTOR_UNITS."""
@@ -40,7 +37,11 @@ Vector = NDArray[np.int16]
 
 @dataclass(frozen=True, slots=True)
 class Encoded:
-    """The vector of the input at `index`, or else the `problem` that made it unreadable."""
+    """The vector of the input at `index`, or else the `problem` that made it unreadable.
+
+    A `problem` beside a vector says what the vector lacks of its input. In both cases it completes
+    a sentence that begins with the input's name.
+    """
 
     index: int
     vector: Vector | None
@@ -52,22 +53,9 @@ class Encoder(ABC):
 
     batch_size: ClassVar[int]
 
-    def __init__(self, folder: Path) -> None:
-        model, report = transformers.AutoModel.from_pretrained(
-            folder,
-            local_files_only=True,
-            use_safetensors=True,
-            trust_remote_code=False,
-            dtype=torch.float32,
-            output_loading_info=True,
-        )
-        # Missing weights are initialized at random, and would differ between devices.
-        for key in report["missing_keys"]:
-            if not any(part in key for part in UNUSED_WEIGHTS):
-                raise ValueError(f"its weights lack {key}")
-        self._has_pooler = not any("pooler." in key for key in report["missing_keys"])
-        self._model = model.get_encoder() if model.config.is_encoder_decoder else model
-        self._load_preprocessor(folder)
+    def __init__(self, folder: Path, version: int, *, uses_torch: bool) -> None:
+        self._version = version
+        self._load_network(folder, uses_torch=uses_torch)
         self.width = len(self._encode_batch([self._create_probe()])[0])
 
     def encode(self, contents: Sequence[Content]) -> Iterator[Encoded]:
@@ -82,67 +70,61 @@ class Encoder(ABC):
                     yield Encoded(index, None, str(error))
             if not decoded:
                 continue
-            for index, vector in zip(
-                decoded, self._encode_batch(list(decoded.values())), strict=True
-            ):
+            vectors = self._encode_batch([each.value for each in decoded.values()])
+            for index, vector in zip(decoded, vectors, strict=True):
                 if vector.any():
-                    yield Encoded(index, vector)
+                    yield Encoded(index, vector, decoded[index].loss)
                 else:
                     yield Encoded(index, None, "has values that the encoder cannot process")
 
     def _encode_batch(self, batch: list[Any]) -> Vector:
-        with torch.inference_mode():
+        with np.errstate(all="ignore"):  # An overflow gives a vector of zeros, which is reported.
             features = self._compute_features(batch)
-        # A task has at most MAX_COLUMNS columns, so adjacent values of a wider vector are added.
-        group_size = -(-features.shape[1] // MAX_COLUMNS)
-        features = torch.nn.functional.avg_pool1d(features, group_size, ceil_mode=True)
-        vectors = torch.nn.functional.normalize(features).nan_to_num(0.0)
-        rounded: Vector = (vectors * VECTOR_UNITS).round().to(torch.int16).numpy()
+            # A task has at most MAX_COLUMNS columns, so adjacent values of more are averaged.
+            width = features.shape[1]
+            starts = np.arange(0, width, -(-width // MAX_COLUMNS))
+            features = np.add.reduceat(features, starts, axis=1) / np.diff(starts, append=width)
+            vectors = np.nan_to_num(features / np.linalg.norm(features, axis=1, keepdims=True))
+        rounded: Vector = (vectors * VECTOR_UNITS).round().astype(np.int16)
         return rounded
 
     def _order_inputs(self, contents: Sequence[Content]) -> list[int]:
         return list(range(len(contents)))
 
     @abstractmethod
-    def _load_preprocessor(self, folder: Path) -> None: ...
+    def _load_network(self, folder: Path, *, uses_torch: bool) -> None: ...
 
     @abstractmethod
     def _create_probe(self) -> Any:
         """Return a decoded input with which to test the model."""
 
     @abstractmethod
-    def _decode(self, content: Content) -> Any: ...
+    def _decode(self, content: Content) -> Decoded[Any]: ...
 
     @abstractmethod
-    def _compute_features(self, batch: list[Any]) -> torch.Tensor:
+    def _compute_features(self, batch: list[Any]) -> Tensor:
         """Return the features of decoded inputs, with shape (n_inputs, n_features)."""
 
 
 class ImageEncoder(Encoder):
-    """Encodes a picture as the model's pooled output, or else as its class token."""
+    """Encodes the whole of a picture, or in version 1 of the preprocessing its centre."""
 
     batch_size = 8
 
-    def _load_preprocessor(self, folder: Path) -> None:
-        # The default backend depends on the installed packages, and each resizes differently.
-        self._processor = transformers.AutoImageProcessor.from_pretrained(
-            folder, local_files_only=True, trust_remote_code=False, backend="pil"
-        )
-        self._model = getattr(self._model, "vision_model", self._model)
+    def _load_network(self, folder: Path, *, uses_torch: bool) -> None:
+        self._network = _import_torch().ImageNetwork(folder) if uses_torch else Dinov2(folder)
 
     def _create_probe(self) -> Image.Image:
-        return Image.new("RGB", (64, 64))
+        return Image.new("RGB", self._network.size)
 
-    def _decode(self, content: Content) -> Image.Image:
-        return decode_image(Path(content) if isinstance(content, str) else content)
+    def _decode(self, content: Content) -> Decoded[Image.Image]:
+        picture = read_picture(_locate(content), self._version)
+        if self._version == 1:
+            return Decoded(self._network.crop_centre(picture.value), picture.loss)
+        return Decoded(picture.value.resize(self._network.size, Image.Resampling.BICUBIC))
 
-    def _compute_features(self, batch: list[Image.Image]) -> torch.Tensor:
-        pixels = self._processor(images=batch, return_tensors="pt")["pixel_values"]
-        output = self._model(pixel_values=pixels)
-        pooled = getattr(output, "pooler_output", None)
-        if pooled is not None and self._has_pooler:
-            return pooled.flatten(1)
-        return output.last_hidden_state[:, 0]
+    def _compute_features(self, batch: list[Image.Image]) -> Tensor:
+        return self._network.compute_features(batch)
 
 
 class SoundEncoder(Encoder):
@@ -152,85 +134,51 @@ class SoundEncoder(Encoder):
     sounds better.
     """
 
-    batch_size = 1
+    batch_size = 4
 
-    def _load_preprocessor(self, folder: Path) -> None:
-        self._extractor = transformers.AutoFeatureExtractor.from_pretrained(
-            folder, local_files_only=True, trust_remote_code=False
-        )
-        self._rate = self._extractor.sampling_rate
+    def _load_network(self, folder: Path, *, uses_torch: bool) -> None:
+        self._network = _import_torch().SoundNetwork(folder) if uses_torch else Whisper(folder)
 
-    def _create_probe(self) -> list[NDArray[np.float32]]:
-        return [np.zeros(self._rate, np.float32)]
+    def _create_probe(self) -> list[Tensor]:
+        return [np.zeros(self._network.rate, np.float32)]
 
-    def _decode(self, content: Content) -> list[NDArray[np.float32]]:
-        return decode_sound(Path(content) if isinstance(content, str) else content, self._rate)
+    def _decode(self, content: Content) -> Decoded[list[Tensor]]:
+        return read_sound(_locate(content), self._network.rate, self._version)
 
-    def _compute_features(self, batch: list[list[NDArray[np.float32]]]) -> torch.Tensor:
-        [excerpts] = batch
-        # oneDNN caches a convolution for each length of input, which took 0.6 MiB per clip.
-        was_enabled = torch.backends.mkldnn.enabled
-        torch.backends.mkldnn.enabled = False
-        try:
-            features = [self._pool_layers(self._compute_states(excerpt)) for excerpt in excerpts]
-        finally:
-            torch.backends.mkldnn.enabled = was_enabled
-        return torch.cat(features).mean(dim=0, keepdim=True)
-
-    def _pool_layers(self, states: Sequence[torch.Tensor]) -> torch.Tensor:
-        layers = torch.stack(list(states))
-        normalized = torch.nn.functional.layer_norm(layers, layers.shape[-1:])
-        return normalized.mean(dim=(0, 2))
-
-    def _compute_states(self, excerpt: NDArray[np.float32]) -> Sequence[torch.Tensor]:
-        """Return the output of each layer, with shape (1, n_frames, n_features)."""
-        model = self._model
-        if model.config.model_type != "whisper":
-            inputs = self._extractor(excerpt, sampling_rate=self._rate, return_tensors="pt")
-            return list(model(**inputs, output_hidden_states=True).hidden_states)
-        # Whisper's own forward pass insists on 30 s, which for most clips is mainly padding.
-        inputs = self._extractor(
-            excerpt, sampling_rate=self._rate, padding="longest", return_tensors="pt"
-        )
-        hidden = torch.nn.functional.gelu(model.conv1(inputs["input_features"]))
-        hidden = torch.nn.functional.gelu(model.conv2(hidden)).transpose(1, 2)
-        hidden = hidden + model.embed_positions.weight[: hidden.shape[1]]
-        states = []
-        for layer in model.layers:
-            hidden = layer(hidden, None)
-            states.append(hidden)
-        return states
+    def _compute_features(self, batch: list[list[Tensor]]) -> Tensor:
+        excerpts = [excerpt for sound in batch for excerpt in sound]
+        features = self._network.compute_features(excerpts)
+        ends = np.cumsum([len(sound) for sound in batch])
+        return np.vstack([part.mean(axis=0) for part in np.split(features, ends[:-1])])
 
 
 class TextEncoder(Encoder):
     """Encodes a text as the mean of the last hidden states of its tokens."""
 
-    batch_size = 16
+    batch_size = 32
 
-    def _load_preprocessor(self, folder: Path) -> None:
-        # AutoTokenizer would also read files that the digest does not cover.
-        self._tokenizer = Tokenizer.from_file(str(folder / "tokenizer.json"))
-        self._tokenizer.enable_truncation(MAX_TOKENS)
-        self._tokenizer.enable_padding()
+    def _load_network(self, folder: Path, *, uses_torch: bool) -> None:
+        from .tokenization import Tokenizer
 
-    def _create_probe(self) -> str:
-        return "probe"
+        self._network = _import_torch().TextNetwork(folder) if uses_torch else Bert(folder)
+        self._tokenizer = Tokenizer(folder)
+
+    def _create_probe(self) -> list[int]:
+        return self._tokenizer.tokenize("probe")
 
     def _order_inputs(self, contents: Sequence[Content]) -> list[int]:
         """Order texts by their length, so that a batch needs little padding."""
         lengths = [len(content) if isinstance(content, str) else 0 for content in contents]
         return sorted(range(len(contents)), key=lengths.__getitem__)
 
-    def _decode(self, content: Content) -> str:
-        return decode_text(content)
+    def _decode(self, content: Content) -> Decoded[list[int]]:
+        tokens = self._tokenizer.tokenize(decode_text(content))
+        if self._tokenizer.compute_unknown_share(tokens) > MAX_UNKNOWN_SHARE:
+            return Decoded(tokens, "is largely in characters that the encoder does not know")
+        return Decoded(tokens)
 
-    def _compute_features(self, batch: list[str]) -> torch.Tensor:
-        encodings = self._tokenizer.encode_batch(batch)
-        tokens = torch.tensor([encoding.ids for encoding in encodings])
-        mask = torch.tensor([encoding.attention_mask for encoding in encodings])
-        states = self._model(input_ids=tokens, attention_mask=mask).last_hidden_state
-        # The sum suffices, because the vector is normalized.
-        return (states * mask[:, :, None]).sum(dim=1)
+    def _compute_features(self, batch: list[list[int]]) -> Tensor:
+        return self._network.compute_features(batch)
 
 
 ENCODERS: Final[dict[Medium, type[Encoder]]] = {
@@ -242,15 +190,30 @@ ENCODERS: Final[dict[Medium, type[Encoder]]] = {
 
 def load_encoder(folder: Path, embedding: Embedding) -> Encoder:
     """Load the encoder in a folder, after checking its digest. Raises DataError."""
-    check_digest(folder, embedding)
-    transformers.logging.set_verbosity_error()
-    transformers.logging.disable_progress_bar()
+    version = check_digest(folder, embedding)
+    create = ENCODERS[embedding.medium]
     try:
         check_self_contained(folder)
-        return ENCODERS[embedding.medium](folder)
+        try:
+            return create(folder, version, uses_torch=False)
+        except (UnsupportedModelError, KeyError):  # Transformers has defaults for absent settings.
+            require_torch(embedding.encoder)
+        return create(folder, version, uses_torch=True)
+    except DataError:
+        raise
     except Exception as error:  # An unsuitable model can fail anywhere inside transformers.
         reason = str(error).strip().partition("\n")[0].partition(". ")[0].rstrip(".")
         raise DataError(
             f"{embedding.encoder} cannot encode {NOUNS[embedding.medium]}s: {reason}.",
             f"choose another --encoder, such as {DEFAULT_ENCODERS[embedding.medium]}",
         ) from None
+
+
+def _import_torch() -> ModuleType:
+    from . import torch_networks
+
+    return torch_networks
+
+
+def _locate(content: Content) -> Path | bytes:
+    return Path(content) if isinstance(content, str) else content

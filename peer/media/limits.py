@@ -47,6 +47,15 @@ def open_example(content: Path | bytes, medium: Medium) -> BinaryIO:
         raise UnreadableError(f"cannot be read: {describe_os_error(error)}") from None
 
 
+def stamp_file(path: Path) -> str:
+    """Return a text that changes with a file's content or permissions."""
+    try:
+        status = path.stat()
+    except OSError:
+        return ""
+    return f"{status.st_size} {status.st_mtime_ns} {status.st_ctime_ns}"
+
+
 def _check_size(size_bytes: int, medium: Medium) -> None:
     if size_bytes == 0:
         raise UnreadableError("is empty")

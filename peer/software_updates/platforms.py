@@ -26,7 +26,9 @@ WHEEL_TAGS: Final = {
 """
 
 EXTRAS: Final = {
-    "media": "pi_heif",
+    "heic": "pillow_heif",
+    "media": "transformers",
+    "media-light": "soundfile",
     "onnx": "onnx",
     "parquet": "pyarrow",
     "readstat": "pyreadstat",
@@ -47,4 +49,8 @@ def detect_platform() -> str:
 
 @cache
 def detect_extras() -> frozenset[str]:
-    return frozenset(extra for extra, module in EXTRAS.items() if find_spec(module) is not None)
+    """Return the installed extras, without those that another one includes."""
+    extras = {extra for extra, module in EXTRAS.items() if find_spec(module) is not None}
+    if {"media", "media-light"} <= extras:
+        return frozenset(extras - {"media-light", "heic"})
+    return frozenset(extras - {"media"})  # Transformers alone belongs to the owner's own models.
