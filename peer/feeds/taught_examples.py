@@ -1,0 +1,137 @@
+"""The examples that an owner has uploaded or named in the web page.
+
+    examples/DATASET/LABEL/KEY.SUFFIX
+
+They stay in the home folder, so the owner's own folders are never changed. A dataset consists of
+its source and these examples. One that was uploaded has no other source. The key is a hash of the
+content, so an example that is taught twice exists once, with its latest label.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+from urllib.parse import unquote
+
+from ..home.atomic_files import make_private_folder, replace_file, sync_folder
+from ..learning.errors import DataError, describe_os_error
+from ..media.examples import Example
+from .storage import Feed, MediaSettings
+
+FOLDER: Final = "examples"
+
+MAX_EXAMPLE_BYTES: Final = 32 * 2**20
+"""The largest example. A phone's photo of 48 megapixels takes about 20 MiB."""
+
+MAX_EXAMPLES: Final = 5_000
+MAX_TOTAL_BYTES: Final = 4 * 2**30
+"""The limits for all datasets together, so that a browser cannot fill a small device's disk."""
+
+KEY_DIGITS: Final = 24
+
+_ESCAPED: Final = re.compile(r'[\x00-\x1f\x7f<>:"/\\|?*%]|^[. ]|[. ]$')
+"""The characters of a label that some file system forbids or drops in the name of a folder."""
+
+
+@dataclass(frozen=True, slots=True)
+class TaughtExamples:
+    """The examples of one dataset. `is_source` is True if the dataset has no others.
+
+    Methods that write raise DataError.
+    """
+
+    folder: Path
+    is_source: bool = False
+
+    @classmethod
+    def of_feed(cls, feed: Feed, settings: MediaSettings) -> TaughtExamples:
+        """Return the examples that belong to a feed's source, whichever encoder reads it."""
+        root = feed.folder.parent.parent / FOLDER
+        if Path(settings.source).parent.resolve() == root.resolve():
+            return cls(Path(settings.source), is_source=True)
+        identity = [settings.source, settings.embedding.medium]
+        if settings.text_column is not None:
+            identity += [settings.text_column, settings.target]
+        digest = hashlib.sha256(repr(identity).encode()).hexdigest()
+        return cls(root / f"taught-{digest[:16]}")
+
+    def list_examples(self) -> list[Example]:
+        """Return the examples, ordered by their label."""
+        paths = sorted(self.folder.glob("*/[0-9a-f]*"))
+        labels = [unquote(path.parent.name) for path in paths]
+        return [
+            Example(f"{label}/{path.name}", label, path)
+            for label, path in zip(labels, paths, strict=True)
+        ]
+
+    def holds(self, example: Example) -> bool:
+        """Return True if an example of the dataset is one of these."""
+        return isinstance(example.content, Path) and example.content.parent.parent == self.folder
+
+    def find(self, key: str) -> Path | None:
+        """Return the file of an example, or None. The key may come from a request."""
+        if not re.fullmatch(rf"[0-9a-f]{{{KEY_DIGITS}}}", key):
+            return None
+        return next(self.folder.glob(f"*/{key}.*"), None)
+
+    def check_room(self, upload: Path) -> None:
+        """Raise DataError if the limits leave no room for a file."""
+        sizes = [path.stat().st_size for path in self.folder.parent.glob("*/*/*")]
+        if len(sizes) >= MAX_EXAMPLES or sum(sizes) + upload.stat().st_size > MAX_TOTAL_BYTES:
+            raise DataError(
+                f"A device keeps at most {MAX_EXAMPLES:,} uploaded examples, and "
+                f"{MAX_TOTAL_BYTES >> 30} GiB of them. Delete some, or use a folder on the device."
+            )
+
+    def add(self, upload: Path, label: str, suffix: str) -> str:
+        """Move a file of the home folder into the dataset, and return its key."""
+        with upload.open("rb") as file:
+            key = hashlib.file_digest(file, "sha256").hexdigest()[:KEY_DIGITS]
+        existing = self.find(key)
+        if existing is None:
+            self.check_room(upload)
+            self._move(upload, label, key + suffix)
+        else:
+            self.relabel(existing, label)
+        return key
+
+    def relabel(self, path: Path, label: str) -> None:
+        """Give an example another label."""
+        self._move(path, label, path.name)
+        _remove_if_empty(path.parent)
+
+    def delete(self, path: Path) -> None:
+        """Delete one example."""
+        with self._report_write_errors():
+            path.unlink(missing_ok=True)
+        _remove_if_empty(path.parent)
+
+    def delete_all(self) -> None:
+        """Delete all examples of the dataset."""
+        shutil.rmtree(self.folder, ignore_errors=True)
+
+    def _move(self, path: Path, label: str, name: str) -> None:
+        subfolder = self.folder / _ESCAPED.sub(lambda match: f"%{ord(match[0]):02X}", label)
+        with self._report_write_errors():
+            for folder in (self.folder.parent, self.folder, subfolder):
+                make_private_folder(folder)
+            replace_file(path, subfolder / name)
+            sync_folder(subfolder)
+
+    @contextmanager
+    def _report_write_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise DataError(f"The example cannot be stored: {describe_os_error(error)}.") from None
+
+
+def _remove_if_empty(folder: Path) -> None:
+    with suppress(OSError):
+        folder.rmdir()
