@@ -69,12 +69,14 @@ def list_site(site: Path) -> tuple[Medium, list[Example]]:
     return medium, list_folder(site, medium).examples
 
 
-def locate_encoder(name: str | None, medium: Medium) -> tuple[Path, Embedding]:
+def locate_encoder(
+    name: str | None, medium: Medium, version: int | None = None
+) -> tuple[Path, Embedding]:
     name = name or DEFAULT_ENCODERS[medium]
     folder = find_cached(name, medium)
     if folder is None:
         raise SystemExit(f"Download the encoder first: hf download {name}")
-    return folder, Embedding(medium, name, compute_digest(folder, medium))
+    return folder, Embedding(medium, name, compute_digest(folder, medium, version))
 
 
 def encode_examples(folder: Path, embedding: Embedding, examples: list[Example]) -> NDArray[Any]:
@@ -88,13 +90,13 @@ def encode_examples(folder: Path, embedding: Embedding, examples: list[Example])
     return vectors
 
 
-def load_vectors(dataset: Path, encoder: str | None) -> Vectors:
+def load_vectors(dataset: Path, encoder: str | None, version: int | None = None) -> Vectors:
     vectors = []
     labels = []
     sites = []
     for index, site in enumerate(sorted(dataset.iterdir())):
         medium, examples = list_site(site)
-        folder, embedding = locate_encoder(encoder, medium)
+        folder, embedding = locate_encoder(encoder, medium, version)
         cache = dataset.with_name(f"{dataset.name}-{index}-{embedding.digest}.npy")
         if not cache.exists():
             np.save(cache, encode_examples(folder, embedding, examples))
@@ -275,6 +277,7 @@ def main() -> None:
     parser.add_argument("measure", choices=["accuracy", "speed", "idle"])
     parser.add_argument("path", type=Path)
     parser.add_argument("--encoder", help="Name of the encoder (default: that of the medium).")
+    parser.add_argument("--preprocessing", type=int, help="Its version (default: the latest).")
     parser.add_argument("--model", default="lda", help="Chinwag's model (default: lda).")
     parser.add_argument("--examples", type=int, help="Number of examples to time (default: all).")
     arguments = parser.parse_args()
@@ -285,7 +288,7 @@ def main() -> None:
     if arguments.measure == "idle":
         print_idle_memory(arguments.path)
         return
-    vectors = load_vectors(arguments.path, arguments.encoder)
+    vectors = load_vectors(arguments.path, arguments.encoder, arguments.preprocessing)
     print("| Set | Examples per class and site | Classes per site | Alone | Together | Pooled |")
     for n_examples, chance in SETTINGS:
         scores = measure_accuracy(vectors, n_examples, chance, arguments.model)

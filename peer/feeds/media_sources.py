@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
@@ -16,16 +17,48 @@ from ..learning.embeddings import Embedding
 from ..learning.errors import DataError
 from ..local_api.api_client import ControlError
 from ..media.encoder_files import check_digest, find_encoder, require_media_extra
-from ..media.examples import walk_files
+from ..media.examples import Listing, list_folder, list_texts, walk_files
+from ..media.label_tables import find_root, list_labelled_files
 from ..media.limits import stamp_file
 from ..tabular.io.source_spec import Source
 from .storage import Feed, MediaSettings, find_feed, list_feeds
+
+CURRENT_LAYOUT: Final = 2
 
 
 def name_source(source: str) -> str:
     """Return a name for the dataset of a folder or table."""
     stem = Source.parse(source).path.name.partition(".")[0]
     return "-".join(re.findall(r"[a-z0-9]+", stem.lower()))[:40] or "media"
+
+
+def name_dataset(settings: MediaSettings) -> str:
+    """Return the name under which a feed's table is listed."""
+    if settings.text_column is not None:
+        return f"{name_source(settings.source)}-text"
+    return name_source(str(_find_folder(settings)))
+
+
+def _find_folder(settings: MediaSettings) -> Path:
+    return Path(settings.source) if settings.file_column is None else find_root(settings.source)
+
+
+def list_source(settings: MediaSettings) -> Listing:
+    """List the examples of a feed's folder or table. Raises DataError."""
+    medium = settings.embedding.medium
+    if settings.text_column is not None:
+        return list_texts(settings.source, settings.text_column, settings.target)
+    if settings.file_column is not None:
+        return list_labelled_files(settings.source, settings.file_column, settings.target, medium)
+    return list_folder(Path(settings.source), medium)
+
+
+def choose_layout(home: Path, settings: MediaSettings) -> MediaSettings:
+    """Return the settings with the current layout, unless a stored feed has the same examples."""
+    first = msgspec.structs.replace(settings, layout=1)
+    if choose_media_feed(home, first).is_active:
+        return first
+    return msgspec.structs.replace(settings, layout=CURRENT_LAYOUT)
 
 
 def choose_media_feed(home: Path, settings: MediaSettings) -> Feed:
@@ -47,7 +80,9 @@ def compute_stamp(settings: MediaSettings) -> str:
     if settings.text_column is not None:
         return str(Source.parse(settings.source).stat())
     digest = hashlib.sha256()
-    for path in walk_files(Path(settings.source)):
+    if settings.file_column is not None:
+        digest.update(str(Source.parse(settings.source).stat()).encode())
+    for path in walk_files(_find_folder(settings)):
         digest.update(os.fsencode(path) + b"\0" + stamp_file(path).encode() + b"\0")
     return digest.hexdigest()
 

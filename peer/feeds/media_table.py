@@ -3,7 +3,8 @@
 A database beside the table keeps each vector under the hash of its content, and each file's hash
 under its path. Only new content is therefore encoded, also after a move or an interruption. The
 table has one row for each distinct content, so copies cannot fall on both sides of the test split.
-It holds no file names, so that renaming files does not make their rows look new.
+It holds no file names, so that renaming files does not make their rows look new. Two columns after
+the label give the subfolder and the burst of each file, by which the test examples are chosen.
 """
 
 from __future__ import annotations
@@ -19,20 +20,26 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from ..home.atomic_files import TEMPORARY_SUFFIX
 from ..learning.embeddings import NOUNS, VECTOR_UNITS
 from ..learning.errors import DataError, describe_os_error
-from ..media.examples import Example, Listing, Skipped, list_folder, list_texts
+from ..media.examples import Example, Listing, Skipped, find_subfolder
+from ..media.groups import Fingerprint, Member, assign_groups, parse_time
 from ..media.limits import UnreadableError, open_example, stamp_file
-from .media_sources import compute_stamp
+from ..media.losses import describe_indistinct, describe_losses
+from ..tabular.io.label_text import fold_separators
+from ..worker.media_split import BURST_PREFIX, FOLDER_COLUMN
+from .media_sources import compute_stamp, list_source
 from .storage import Feed, FeedState, MediaSettings
 from .table_update import TableUpdate
+from .taught_examples import TaughtExamples
 
 if TYPE_CHECKING:
     from ..media.encoders import Encoder
@@ -43,6 +50,8 @@ SCHEMA: Final = """
 PRAGMA secure_delete = ON;
 CREATE TABLE IF NOT EXISTS files (path BLOB PRIMARY KEY, stamp TEXT, hash BLOB);
 CREATE TABLE IF NOT EXISTS vectors (hash BLOB UNIQUE, vector BLOB, problem TEXT);
+CREATE TABLE IF NOT EXISTS prints (hash BLOB UNIQUE, taken_at REAL, camera TEXT, sketch BLOB);
+CREATE TABLE IF NOT EXISTS groups (hash BLOB UNIQUE, first_hash BLOB);
 """
 
 STORED_TYPE: Final = "<i2"
@@ -61,13 +70,27 @@ Copies = dict[bytes, list[Example]]
 
 @dataclass(frozen=True, slots=True)
 class MediaUpdate:
-    """The outcome of an update. `classes` counts the rows of each label."""
+    """The outcome of an update. `classes` counts the rows of each label, and `n_groups` the bursts
+    and the examples that belong to none.
+    """
 
     state: FeedState
     classes: Counter[str]
     n_encoded: int
     n_copies: int
     skipped: list[Skipped]
+    n_groups: int
+
+
+@dataclass(frozen=True, slots=True)
+class _Row:
+    """A usable content. `loss` says what its vector lacks, if anything."""
+
+    key: bytes
+    example: Example
+    label: str
+    vector: NDArray[np.int16]
+    loss: str
 
 
 class OutOfTimeError(Exception):
@@ -80,6 +103,7 @@ class MediaTable:
     def __init__(self, feed: Feed, settings: MediaSettings) -> None:
         self._feed = feed
         self._settings = settings
+        self._taught = TaughtExamples.of_feed(feed, settings)
 
     def update(
         self,
@@ -106,15 +130,20 @@ class MediaTable:
                 encoder = load_encoder()
                 changed = self._encode(database, encoder, copies, new, on_progress, time_limit_s)
                 listing.skipped.extend(changed)
-            classes = self._write_table(database, copies, listing.skipped)
+            rows = self._collect_rows(database, copies, listing.skipped)
+            groups = self._group_rows(database, rows)
+            self._write_table(rows, groups)
             self._forget_deleted(database, listing, known - copies.keys())
-        state = FeedState(rows=classes.total(), updated_at=time.time(), stamp=stamp)
+        state = FeedState(rows=len(rows), updated_at=time.time(), stamp=stamp)
+        state.warning = self._describe_losses(rows)
         if changed:
             state.stamp = None  # Update again, even if the folder comes back as it was.
         if listing.skipped:
             state.record_skip(str(listing.skipped[-1]), len(listing.skipped))
         n_copies = sum(len(examples) - 1 for examples in copies.values())
-        return MediaUpdate(state, classes, len(new), n_copies, listing.skipped)
+        classes = Counter(row.label for row in rows)
+        n_groups = len(rows) if groups is None else len(set(groups))
+        return MediaUpdate(state, classes, len(new), n_copies, listing.skipped, n_groups)
 
     def find_examples(self, vectors: Sequence[Sequence[int]]) -> list[Example | None]:
         """Return the example from which each vector was made, or None if it no longer exists."""
@@ -151,10 +180,9 @@ class MediaTable:
             ) from None
 
     def _list_examples(self) -> Listing:
-        settings = self._settings
-        if settings.text_column is None:
-            return list_folder(Path(settings.source), settings.embedding.medium)
-        return list_texts(settings.source, settings.text_column, settings.target)
+        listing = Listing([], []) if self._taught.is_source else list_source(self._settings)
+        listing.examples.extend(self._taught.list_examples())
+        return listing
 
     def _hash_examples(
         self, database: sqlite3.Connection, listing: Listing, time_limit_s: float
@@ -163,7 +191,7 @@ class MediaTable:
         stored = {row[:2]: row[2] for row in database.execute("SELECT * FROM files")}
         deadline = time.monotonic() + time_limit_s
         copies: Copies = {}
-        with _StoredRows(database, "files") as new_files:
+        with _StoredRows(database) as new_files:
             for example in listing.examples:
                 if isinstance(example.content, str):
                     key = hashlib.sha256(example.content.encode(errors="replace")).digest()
@@ -176,7 +204,7 @@ class MediaTable:
                     except UnreadableError as error:
                         listing.skipped.append(Skipped(example.name, str(error)))
                         continue
-                    new_files.add(*version, stored[version])
+                    new_files.add("files", *version, stored[version])
                     if time.monotonic() > deadline:
                         raise OutOfTimeError
                 copies.setdefault(stored[version], []).append(example)
@@ -226,7 +254,7 @@ class MediaTable:
         deadline = time.monotonic() + time_limit_s
         results = encoder.encode([copies[key][0].content for key in new])
         changed = []
-        with _StoredRows(database, "vectors") as new_vectors:
+        with _StoredRows(database) as new_rows:
             for done, result in enumerate(results, start=1):
                 vector = None
                 if result.vector is not None:
@@ -234,7 +262,9 @@ class MediaTable:
                 key = new[result.index]
                 example = copies[key][0]
                 if _still_has_hash(database, example, key):
-                    new_vectors.add(key, vector, result.problem)
+                    new_rows.add("vectors", key, vector, result.problem)
+                    if result.fingerprint is not None:
+                        new_rows.add("prints", key, *astuple(result.fingerprint))
                 else:
                     changed.append(Skipped(example.name, "changed while it was being read"))
                 on_progress(done, len(new))
@@ -242,36 +272,94 @@ class MediaTable:
                     raise OutOfTimeError
         return changed
 
-    def _write_table(
+    def _collect_rows(
         self, database: sqlite3.Connection, copies: Copies, skipped: list[Skipped]
-    ) -> Counter[str]:
-        """Write the rows in the order of their encoding, so that new ones are appended."""
+    ) -> list[_Row]:
+        """Return the rows in the order of their encoding, so that new ones are appended."""
+        settings = self._settings
+        rows = []
+        spellings: dict[str, str] = {}
+        for key, stored, problem in database.execute("SELECT * FROM vectors ORDER BY rowid"):
+            if key not in copies:
+                continue
+            # A label that the owner gave in the page corrects that of the folder.
+            label = _choose_label(list(filter(self._taught.holds, copies[key])) or copies[key])
+            if stored is None or label is None:
+                reason = problem if stored is None else "has a copy with another label"
+                skipped += [Skipped(example.name, reason) for example in copies[key]]
+                continue
+            if settings.layout > 1:
+                label = spellings.setdefault(fold_separators(label), label)
+            vector = np.frombuffer(stored, STORED_TYPE)
+            rows.append(_Row(key, copies[key][0], label, vector, problem))
+        if not rows:
+            example = f": {skipped[0]}" if skipped else ""
+            noun = NOUNS[settings.embedding.medium]
+            raise DataError(f"{settings.source} has no usable {noun}{example}.")
+        return rows
+
+    def _group_rows(self, database: sqlite3.Connection, rows: list[_Row]) -> list[bytes] | None:
+        """Return the burst of each row, or None if the table has no groups. A row keeps its own."""
+        if self._settings.layout == 1 or self._settings.text_column is not None:
+            return None
+        groups = dict(database.execute("SELECT * FROM groups").fetchall())
+        if any(row.key not in groups for row in rows):
+            stored = database.execute("SELECT * FROM prints")
+            prints = {key: Fingerprint(*fields) for key, *fields in stored}
+            members = []
+            for row in rows:
+                fingerprint = prints.get(row.key, Fingerprint())
+                if fingerprint.taken_at is None and not self._taught.holds(row.example):
+                    taken_at = parse_time(row.example.name.rpartition("/")[2])
+                    fingerprint = replace(fingerprint, taken_at=taken_at)
+                members.append(
+                    Member(row.key, row.label, row.vector, fingerprint, groups.get(row.key))
+                )
+            assign_groups(members)
+            assigned = [(each.key, each.group) for each in members if each.key not in groups]
+            # Another process may have grouped the same rows meanwhile, and its choice stands.
+            with database:
+                database.executemany("INSERT OR IGNORE INTO groups VALUES (?, ?)", assigned)
+            groups = dict(database.execute("SELECT * FROM groups").fetchall())
+        return [groups[row.key] for row in rows]
+
+    def _write_table(self, rows: list[_Row], groups: list[bytes] | None) -> None:
         settings = self._settings
         units = range(-VECTOR_UNITS, VECTOR_UNITS + 1)
         cells = np.array([f"{value / VECTOR_UNITS:.4f}," for value in units], dtype=object)
-        classes: Counter[str] = Counter()
+        names = [*settings.embedding.name_columns(len(rows[0].vector)), settings.target]
+        if groups is not None:
+            names += self.name_group_columns()
         temporary = self._feed.folder / f"{secrets.token_hex(4)}{TEMPORARY_SUFFIX}"
         with closing(TableUpdate(self._feed.table, temporary)) as table:
-            for key, stored, problem in database.execute("SELECT * FROM vectors ORDER BY rowid"):
-                if key not in copies:
-                    continue
-                label = _choose_label(copies[key])
-                if stored is None or label is None:
-                    reason = problem or "has a copy with another label"
-                    skipped += [Skipped(example.name, reason) for example in copies[key]]
-                    continue
-                vector = np.frombuffer(stored, STORED_TYPE)
-                if not classes:
-                    names = settings.embedding.name_columns(len(vector))
-                    table.write(_format_line([*names, settings.target]))
-                table.write("".join(cells[vector + VECTOR_UNITS]).encode() + _format_line([label]))
-                classes[label] += 1
-            if not classes:
-                example = f": {skipped[0]}" if skipped else ""
-                noun = NOUNS[settings.embedding.medium]
-                raise DataError(f"{settings.source} has no usable {noun}{example}.")
+            table.write(_format_line(names))
+            for index, row in enumerate(rows):
+                others = [row.label]
+                if groups is not None:
+                    others += [self._identify_subfolder(row.example), f"g{groups[index][:8].hex()}"]
+                table.write(
+                    "".join(cells[row.vector + VECTOR_UNITS]).encode() + _format_line(others)
+                )
             table.commit()
-        return classes
+
+    def name_group_columns(self) -> list[str]:
+        """Return the names of the columns that follow the label, in a table with groups."""
+        is_taken = self._settings.target.casefold() == FOLDER_COLUMN
+        folder = f"sub{FOLDER_COLUMN}" if is_taken else FOLDER_COLUMN
+        return [folder, f"{BURST_PREFIX}{self._feed.folder.name}"]
+
+    def _identify_subfolder(self, example: Example) -> str:
+        name = find_subfolder(example, is_in_class=self._settings.file_column is None)
+        return f"g{hashlib.sha256(name.encode()).hexdigest()[:16]}"
+
+    def _describe_losses(self, rows: list[_Row]) -> str | None:
+        medium = self._settings.embedding.medium
+        losses = [Skipped(row.example.name, row.loss) for row in rows if row.loss]
+        warnings = describe_losses(losses, medium)
+        if 2 * len(losses) < len(rows):
+            labels = [row.label for row in rows]
+            warnings += describe_indistinct([row.vector for row in rows], labels, medium)
+        return " ".join(warnings) or None
 
     def _forget_deleted(
         self, database: sqlite3.Connection, listing: Listing, deleted: set[bytes]
@@ -280,16 +368,16 @@ class MediaTable:
         current = {os.fsencode(content) for content in contents if isinstance(content, Path)}
         gone = [row for row in database.execute("SELECT path FROM files") if row[0] not in current]
         database.executemany("DELETE FROM files WHERE path = ?", gone)
-        database.executemany("DELETE FROM vectors WHERE hash = ?", [[key] for key in deleted])
+        for table in ("vectors", "prints", "groups"):
+            database.executemany(f"DELETE FROM {table} WHERE hash = ?", [[key] for key in deleted])
 
 
 class _StoredRows:
     """Inserts rows in short transactions, so that a command and the daemon can both write."""
 
-    def __init__(self, database: sqlite3.Connection, table: str) -> None:
+    def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
-        self._statement = f"INSERT OR REPLACE INTO {table} VALUES (?, ?, ?)"
-        self._pending: list[tuple[bytes | str | None, ...]] = []
+        self._pending: list[tuple[str, tuple[object, ...]]] = []
         self._committed_at = time.monotonic()
 
     def __enter__(self) -> _StoredRows:
@@ -298,14 +386,16 @@ class _StoredRows:
     def __exit__(self, *exception: object) -> None:
         self._commit()
 
-    def add(self, *row: bytes | str | None) -> None:
-        self._pending.append(row)
+    def add(self, table: str, *row: object) -> None:
+        self._pending.append((table, row))
         if time.monotonic() - self._committed_at > COMMIT_INTERVAL_S:
             self._commit()
 
     def _commit(self) -> None:
         with self._database:
-            self._database.executemany(self._statement, self._pending)
+            for table, row in self._pending:
+                marks = ", ".join("?" * len(row))
+                self._database.execute(f"INSERT OR REPLACE INTO {table} VALUES ({marks})", row)
         self._pending.clear()
         self._committed_at = time.monotonic()
 

@@ -71,8 +71,12 @@ class MqttSettings(
 class MediaSettings(
     msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="media", tag_field="kind"
 ):
-    """A folder with one subfolder per class, or a table with texts in `text_column`, whose examples
-    are kept as vectors. `target` names the column of labels.
+    """Examples that are kept as vectors: a folder with one subfolder per class, or a table with
+    texts in `text_column` or the names of files in `file_column`. `target` names the column of
+    labels.
+
+    With `layout` 2, the table also groups the examples for the test split, and spells each label
+    in one way. A stored feed keeps its layout, so that its test examples stay the same.
 
     A feed of test examples leaves out those of `training_feed`, which is the name of a feed's
     folder.
@@ -84,6 +88,8 @@ class MediaSettings(
     encoder_folder: str
     text_column: str | None = None
     training_feed: str | None = None
+    file_column: str | None = None
+    layout: int = 1
 
     @property
     def address(self) -> str:

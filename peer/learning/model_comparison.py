@@ -185,6 +185,9 @@ class Comparison:
             or len(deviations) < 0.8 * RESAMPLES
             or np.ptp(deviations) < 1e-12 * abs(value)
         ):
+            if metric == "accuracy":
+                # Counting each group as one trial is cautious, and needs no resampling.
+                return _compute_wilson_interval(value, self._n_units)
             return np.nan, np.nan
         bounds = (
             -np.inf if metric == "r2" else 0.0,

@@ -27,6 +27,7 @@ from ..text.install_advice import format_install_command
 from .deep_pictures import MIN_LEVELS, read_deep_values, scale_to_bytes
 from .encoder_files import PREPROCESSING_VERSIONS
 from .examples import Content
+from .groups import Fingerprint, parse_time
 from .limits import (
     MAX_JPEG_PIXELS,
     MAX_PIXELS,
@@ -86,6 +87,8 @@ MAX_TEXT_CHARACTERS: Final = 10_000
 
 THUMBNAIL_SIDE: Final = 240
 
+SKETCH_SIDE: Final = 12
+
 Samples = NDArray[np.float32]
 
 
@@ -98,6 +101,14 @@ class Decoded(Generic[Value]):
 
     value: Value
     loss: str = ""
+    fingerprint: Fingerprint | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class _Metadata:
+    transposition: Image.Transpose | None = None
+    taken_at: float | None = None
+    camera: str = ""
 
 
 def decode_image(content: Path | bytes) -> Image.Image:
@@ -111,22 +122,25 @@ def read_picture(content: Path | bytes, version: int) -> Decoded[Image.Image]:
         warnings.simplefilter("ignore")  # Pillow warns of large pictures and of odd metadata.
         try:
             image = _load_image(file)
-            transposition = _find_transposition(image)
+            metadata = _read_metadata(image)
             deep = read_deep_values(image, lambda: open_image(file))
             if deep is not None and version > 1:
                 image = scale_to_bytes(deep)
-            image = _normalize_image(image, transposition)
+            image = _normalize_image(image, metadata.transposition)
         except Image.DecompressionBombError:
             raise UnreadableError(f"has more than {MAX_JPEG_PIXELS // 10**6} megapixels") from None
         except Image.UnidentifiedImageError:
             raise UnreadableError("is not a picture in a supported format") from None
         except PILLOW_ERRORS:
             raise UnreadableError("is damaged") from None
+    sketch = image.convert("L").resize((SKETCH_SIDE, SKETCH_SIDE), Image.Resampling.BOX)
+    fingerprint = Fingerprint(metadata.taken_at, metadata.camera, sketch.tobytes())
     if version > 1:
-        return Decoded(image)
+        return Decoded(image, "", fingerprint)
+    loss = ""
     if deep is not None and np.ptp(np.asarray(image)) < MIN_LEVELS:
-        return Decoded(_crop_long_side(image), "loses most of its levels of brightness")
-    return Decoded(_crop_long_side(image))
+        loss = "loses most of its levels of brightness"
+    return Decoded(_crop_long_side(image), loss, fingerprint)
 
 
 def open_image(file: BinaryIO) -> Image.Image:
@@ -184,11 +198,20 @@ def _get_pixel_limit(image: Image.Image) -> int:
     return MAX_PIXELS
 
 
-def _find_transposition(image: Image.Image) -> Image.Transpose | None:
+def _read_metadata(image: Image.Image) -> _Metadata:
+    tags = ExifTags.Base
+    transposition = None
     try:
-        return UPRIGHT.get(image.getexif().get(ExifTags.Base.Orientation))
+        exif = image.getexif()
+        transposition = UPRIGHT.get(exif.get(tags.Orientation))
+        details = exif.get_ifd(ExifTags.IFD.Exif)
+        time = details.get(tags.DateTimeOriginal)
+        if time is None and tags.Model in exif:  # Editors put the time of an export here.
+            time = exif.get(tags.DateTime)
+        camera = ascii((exif.get(tags.Model), details.get(tags.BodySerialNumber)))
     except PILLOW_ERRORS:
-        return None  # Damaged metadata leaves the pixels usable.
+        return _Metadata(transposition)  # Damaged metadata leaves the pixels usable.
+    return _Metadata(transposition, parse_time(str(time)), camera)
 
 
 def _normalize_image(image: Image.Image, transposition: Image.Transpose | None) -> Image.Image:

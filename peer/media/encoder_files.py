@@ -63,7 +63,7 @@ HUB_TIMEOUT_S: Final = 15.0
 
 COPY_ADVICE: Final = (
     "copy the encoder's folder from another device with `cp -rL`, and add --encoder FOLDER; "
-    "`chinwag data show NAME` there gives its location"
+    "`chinwag data list` there gives its location"
 )
 
 

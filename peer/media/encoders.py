@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import ModuleType
 from typing import Any, ClassVar, Final
@@ -25,6 +25,7 @@ from ..learning.errors import DataError
 from .decoding import Decoded, decode_text, read_picture, read_sound
 from .encoder_files import DEFAULT_ENCODERS, check_digest, check_self_contained, require_torch
 from .examples import Content
+from .groups import Fingerprint
 from .limits import UnreadableError
 from .numpy_networks import Bert, Dinov2, Tensor, UnsupportedModelError, Whisper
 
@@ -46,6 +47,7 @@ class Encoded:
     index: int
     vector: Vector | None
     problem: str = ""
+    fingerprint: Fingerprint | None = None
 
 
 class Encoder(ABC):
@@ -73,7 +75,7 @@ class Encoder(ABC):
             vectors = self._encode_batch([each.value for each in decoded.values()])
             for index, vector in zip(decoded, vectors, strict=True):
                 if vector.any():
-                    yield Encoded(index, vector, decoded[index].loss)
+                    yield Encoded(index, vector, decoded[index].loss, decoded[index].fingerprint)
                 else:
                     yield Encoded(index, None, "has values that the encoder cannot process")
 
@@ -120,8 +122,10 @@ class ImageEncoder(Encoder):
     def _decode(self, content: Content) -> Decoded[Image.Image]:
         picture = read_picture(_locate(content), self._version)
         if self._version == 1:
-            return Decoded(self._network.crop_centre(picture.value), picture.loss)
-        return Decoded(picture.value.resize(self._network.size, Image.Resampling.BICUBIC))
+            image = self._network.crop_centre(picture.value)
+        else:
+            image = picture.value.resize(self._network.size, Image.Resampling.BICUBIC)
+        return replace(picture, value=image)
 
     def _compute_features(self, batch: list[Image.Image]) -> Tensor:
         return self._network.compute_features(batch)

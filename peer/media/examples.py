@@ -160,7 +160,8 @@ def _check_classes(folder: Path, medium: Medium, examples: Sequence[Example]) ->
     training = next((label for label in labels if "train" in label.lower()), labels[0])
     # Test examples often have no labels, and so no subfolders.
     is_nested = all(each.name.count("/") > 1 for each in examples if each.label == training)
-    if is_nested and all(label.lower() in SPLIT_FOLDERS for label in labels):
+    has_table = any((folder / training).glob("metadata.*"))
+    if (is_nested or has_table) and all(label.lower() in SPLIT_FOLDERS for label in labels):
         raise DataError(
             f"The subfolders of {folder} are not classes: {format_list(labels)}.",
             f"use --data {shlex.quote(str(folder / training))}, and --test for the test examples",
@@ -201,6 +202,15 @@ def locate_column(table: Table, name: str, advice: str) -> int:
     raise DataError(
         f"{table.source.label} has no column {name!r}; it has {format_list(table.names)}.", advice
     )
+
+
+def find_subfolder(example: Example, *, is_in_class: bool) -> str:
+    """Return the visit or site of a file, or "" if it has none.
+
+    That is the folder just below that of its class, or else the folder that holds the file.
+    """
+    folders = example.name.split("/")[:-1]
+    return "/".join(folders[1:2] if is_in_class else folders)
 
 
 def expand_folders(paths: Sequence[Path], medium: Medium) -> list[Path]:

@@ -5,72 +5,31 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 from msgspec.structs import replace
 
+from ...feeds.media_datasets import EncodedDataset, report_write_errors
 from ...feeds.media_sources import (
     choose_media_feed,
     list_encoder_folders,
-    name_source,
     require_encoder,
 )
 from ...feeds.media_table import MediaTable, MediaUpdate
 from ...feeds.storage import Feed, MediaSettings, describe_feed
-from ...home.datasets import DatasetRegistry, find_by_source, merge_budgets
 from ...learning.embeddings import NOUNS, Embedding, Medium
-from ...learning.errors import describe_os_error
 from ...local_api.api_client import ControlError, Exit
 from ...media import encoder_files
 from ...media.examples import describe_skipped
-from ...tabular.io.file_validation import source_id, source_label
+from ...tabular.io.file_validation import source_label
 from ...terminal.output import CommandOutput
 from ...text.formatting import escape_unprintable, format_bytes, plural
 from ..tasks.display import require_consent
 
 if TYPE_CHECKING:
     from ...media.encoders import Encoder
-
-
-@dataclass(frozen=True, slots=True)
-class EncodedDataset:
-    """A table of vectors that has been written, but that the daemon may not follow yet."""
-
-    feed: Feed
-    settings: MediaSettings
-    update: MediaUpdate
-
-    def register(self, home: Path) -> None:
-        """Add the table to the datasets, and activate the feed that keeps it up to date."""
-        from ...worker.dataset_registration import add_dataset
-
-        registry = DatasetRegistry(home)
-        table = str(self.feed.table)
-        if registry.find(table) is None:
-            name = name_source(self.settings.source)
-            if self.settings.text_column is not None:
-                name += "-text"
-            is_taken = registry.get(name) is not None
-            add_dataset(home, table, None if is_taken else name, replace=False, mapping={})
-            _share_budget(registry, table, source_id(self.settings.source))
-        with _report_write_errors(self.feed):
-            self.feed.save_state(self.update.state)
-            self.feed.save_settings(self.settings)
-
-
-def _share_budget(registry: DatasetRegistry, table: str, origin: str) -> None:
-    """Make all datasets from one folder or table spend one privacy budget, whatever the encoder."""
-    with registry.edit() as datasets:
-        dataset = find_by_source(datasets, table)
-        assert dataset is not None, "the table was just registered"
-        for other in datasets:
-            if origin in other.origins:
-                merge_budgets(datasets, kept=other.budget, merged=dataset.budget)
-        if origin not in dataset.origins:
-            dataset.origins.insert(0, origin)
 
 
 def choose_encoder(
@@ -172,7 +131,7 @@ def show_progress(out: CommandOutput, medium: Medium) -> Iterator[Callable[[int,
 def encode_dataset(out: CommandOutput, settings: MediaSettings) -> EncodedDataset:
     """Bring the table of vectors for `settings` up to date, and describe it."""
     feed = choose_media_feed(out.home, settings)
-    with _report_write_errors(feed):
+    with report_write_errors(feed):
         feed.create_folder()
     return EncodedDataset(feed, settings, update_table(out, feed, settings))
 
@@ -207,18 +166,11 @@ def update_table(
     out.print_info(f"{source}: {examples} with {labels}; {update.n_encoded:,} newly encoded.")
     if update.n_copies:
         out.print_info(f"Copies count once, which leaves out {update.n_copies:,}.")
+    if update.n_groups < update.state.rows:
+        groups = plural(update.n_groups, "group")
+        out.print_info(f"Bursts and near copies are held out together, which makes {groups}.")
     for line in describe_skipped(update.skipped, max_named):
         out.note(line)
+    if update.state.warning is not None:
+        out.note(f"warning: {update.state.warning}")
     return update
-
-
-@contextmanager
-def _report_write_errors(feed: Feed) -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise ControlError(
-            f"{feed.folder} cannot be written: {describe_os_error(error)}.",
-            "free some disk space",
-            Exit.FAILED,
-        ) from None

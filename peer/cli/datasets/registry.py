@@ -181,6 +181,7 @@ def list_datasets() -> None:
             status = _describe_feed(control, feed, dataset.name)
             entry["feed"] = unwrap_response(status)
             lines += format_feed(out, status, "feed      ", time.time())
+            lines += _format_encoder(feed)
         if dataset.used_by:
             lines.append(f"  used by   {', '.join(use.name for use in dataset.used_by)}")
         lines += _format_mapping(dataset)
@@ -200,7 +201,7 @@ def list_datasets() -> None:
 
 
 @click.command(
-    cls=Command, short_help="Update a dataset from its database now, or repair its feed."
+    cls=Command, short_help="Update a dataset from its database or folder, or repair its feed."
 )
 @click.argument("name")
 @click.option("--new-password", is_flag=True, help="Replace the stored password.")
@@ -212,7 +213,8 @@ def list_datasets() -> None:
 )
 def refresh(name: str, new_password: bool, password_file: str | None, new_columns: bool) -> None:
     """Copy the rows of the dataset NAME from its database now. For an MQTT feed, test the
-    connection.
+    connection. For pictures, sounds and text, encode the new examples, try the unreadable ones
+    again, and name all that are skipped.
 
     If this fails, the table and the stored password stay as they are.
     """
@@ -349,6 +351,19 @@ def _describe_offline(path: Path) -> list[DatasetSummary]:
     descriptions = describe_datasets(home, registry.load(), config.rows.source, [])
     datasets: list[DatasetSummary] = view_response(descriptions)
     return datasets
+
+
+def _format_encoder(feed: Feed) -> list[str]:
+    from ...feeds.storage import MediaSettings
+    from ...local_api.api_client import ControlError
+
+    try:
+        settings = feed.load_settings()
+    except ControlError:
+        return []  # The feed's status reports that.
+    if not isinstance(settings, MediaSettings):
+        return []
+    return [f"  encoder   {settings.embedding.encoder} in {settings.encoder_folder}"]
 
 
 def _format_mapping(dataset: DatasetSummary) -> list[str]:

@@ -15,7 +15,7 @@ from ...client.models import VARIANTS
 OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--split-by": {
         "metavar": "COLUMN",
-        "help": "Keep rows with the same value, such as a patient id, on one side of the split.",
+        "help": "Keep rows with the same value, such as a patient id, on one side of the split. For pictures and sounds: folder.",
     },
     "--split-time": {
         "metavar": "COLUMN",

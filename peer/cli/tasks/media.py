@@ -17,22 +17,29 @@ import msgspec
 from protocol.model_registry import KINDS
 
 from ...client import routes
+from ...client.responses import unwrap_response
 from ...client.sources import resolve_storable_source
-from ...feeds.media_sources import find_media_settings
+from ...drafting.network_view import NetworkView
+from ...feeds.media_datasets import EncodedDataset, choose_embedding
+from ...feeds.media_sources import CURRENT_LAYOUT, choose_layout, find_media_settings
 from ...feeds.storage import MediaSettings
 from ...home.config import Home, load_config
 from ...learning.embeddings import NOUNS, Embedding, Medium, parse_embedding
 from ...learning.errors import DataError
 from ...local_api.api_client import Control, ControlError, Exit
-from ...media.encoder_files import compute_digest
-from ...media.examples import detect_medium, list_folder, list_texts
+from ...media.encoder_files import DEFAULT_ENCODERS
+from ...media.examples import Example, detect_medium, find_subfolder, list_folder, list_texts
+from ...media.label_tables import LabelTable, find_label_table, list_labelled_files
+from ...tabular.io.label_text import find_spelling
 from ...tabular.io.table import read_table
 from ...tabular.mapping.class_label_mapping import NO, YES
 from ...tabular.profiling.column_profile import MAX_INTEGER_CLASSES
 from ...tabular.profiling.column_types import CATEGORY
 from ...terminal.output import CommandOutput
 from ...text.cell_text import parse_float
-from ..datasets.media import EncodedDataset, choose_encoder, encode_dataset, obtain_task_encoder
+from ...text.formatting import escape_unprintable
+from ...worker.media_split import FOLDER_COLUMN
+from ..datasets.media import choose_encoder, encode_dataset, obtain_task_encoder
 from .evaluation_options import get_evaluation_fields
 from .option_records import AcceptOptions, JoinOptions, NewOptions
 
@@ -68,25 +75,48 @@ class MediaChoice(Generic[Options]):
 
 @dataclass(frozen=True, slots=True)
 class _Examples:
-    """A folder with one subfolder per class, or a table with texts in `text_column`."""
+    """A folder with one subfolder per class, or a table with texts in `text_column` or the names of
+    files in `file_column`.
+    """
 
     source: str
     medium: Medium
     text_column: str | None
     target: str
+    file_column: str | None = None
 
-    def check(self) -> None:
+    @property
+    def is_table(self) -> bool:
+        return self.text_column is not None or self.file_column is not None
+
+    def list_examples(self) -> list[Example]:
         """Raise an error for an unusable source, before anything is downloaded or stored."""
         if self.text_column is not None:
-            list_texts(self.source, self.text_column, self.target)
-        elif Path(self.source).is_file():
+            return list_texts(self.source, self.text_column, self.target).examples
+        if self.file_column is not None:
+            listing = list_labelled_files(self.source, self.file_column, self.target, self.medium)
+            return listing.examples
+        if Path(self.source).is_file():
             raise ControlError(
-                f"The task learns from {NOUNS[self.medium]}s, and {self.source} is not a folder.",
-                "give --data a folder with one subfolder per class",
+                f"The task learns from {NOUNS[self.medium]}s, and {self.source} names none.",
+                "give --data a folder with one subfolder per class, or a table of file names",
                 Exit.SCHEMA,
             )
-        else:
-            list_folder(Path(self.source), self.medium)
+        return list_folder(Path(self.source), self.medium).examples
+
+    def check(self) -> None:
+        """Raise an error unless the examples can be listed, and split as the options say."""
+        examples = self.list_examples()
+        if not get_evaluation_fields().get("split_by"):
+            return
+        if self.text_column is not None:
+            raise click.UsageError("--split-by does not apply to a task with a table of texts.")
+        folders = {find_subfolder(each, is_in_class=not self.is_table) for each in examples}
+        if len(folders) < 2:
+            raise DataError(
+                f"--split-by {FOLDER_COLUMN} needs at least two subfolders in {self.source}.",
+                "arrange the files as CLASS/VISIT/FILE, with the same name for a visit in each class",
+            )
 
 
 def prepare_new_task(
@@ -94,19 +124,26 @@ def prepare_new_task(
 ) -> MediaChoice[NewOptions]:
     """Encode the examples of a new task. The options for an ordinary table stay as they are."""
     chosen, source = _expand_dataset(out, source, chosen)
-    medium = _find_medium(out, source, chosen)
-    if medium is None:
+    examples = _find_examples(out, source, chosen)
+    if examples is None:
         return MediaChoice(chosen)
+    medium = examples.medium
+    target = examples.target
     _reject_table_options(chosen, medium)
-    target = _choose_target(out, chosen)
-    examples = _Examples(source, medium, chosen.text, target)
     examples.check()
     folder, name = choose_encoder(out, chosen.encoder, medium, is_sure=chosen.is_sure)
-    embedding = Embedding(medium, name, compute_digest(folder, medium), examples.text_column)
+    status = unwrap_response(routes.STATUS.call(Control.of(out.home)))
+    members = NetworkView.from_status(status).members
+    preprocessing = choose_embedding(folder, name, medium, examples.text_column, members)
+    if preprocessing.warning is not None:
+        out.note(f"warning: {preprocessing.warning}")
+    embedding = preprocessing.embedding
     _check_names(embedding)
     choice = _encode(out, examples, embedding, folder, chosen)
     training = choice.datasets[0]
-    kinds = dict.fromkeys(read_table(training.feed.table).names[:-1], "number")
+    names = read_table(training.feed.table).names
+    n_features = names.index(target)
+    kinds = dict.fromkeys(names[:n_features], "number")
     model = chosen.model or _choose_model(training, dict(chosen.kinds).get(target))
     if KINDS[model].does == "classifies":
         kinds[target] = CATEGORY
@@ -114,7 +151,12 @@ def prepare_new_task(
     if alpha is None and model in ("ridge", "ridge-classifier"):
         alpha = 0.0  # The penalty is then chosen from the data.
     options = replace(
-        choice.options, target=(target,), kinds=tuple(kinds.items()), model=model, alpha=alpha
+        choice.options,
+        target=(target,),
+        kinds=tuple(kinds.items()),
+        drop=tuple(names[n_features + 1 :]),
+        model=model,
+        alpha=alpha,
     )
     return MediaChoice(options, choice.datasets)
 
@@ -145,9 +187,12 @@ def prepare_acceptance(
     target = mapping.get(card.target, target)
     if text_column is not None and medium != "text":
         raise click.UsageError(f"--text does not apply to a task with {NOUNS[medium]}s.")
-    if medium == "text" and text_column is None and detect_medium(Path(source)) is None:
-        text_column = embedding.text_column or "text"
     examples = _Examples(source, medium, text_column, target)
+    if text_column is None and (known is None or known.file_column is not None):
+        examples = _attach_label_table(examples, is_target_given=card.target in mapping)
+    if medium == "text" and not examples.is_table and detect_medium(Path(source)) is None:
+        examples = replace(examples, text_column=embedding.text_column or "text")
+    target = examples.target
     examples.check()
     folder = obtain_task_encoder(out, embedding, chosen.encoder, is_sure=chosen.is_sure)
     choice = _encode(out, examples, embedding, folder, chosen)
@@ -156,10 +201,31 @@ def prepare_acceptance(
         entries.append(f"{card.target}={target}")
     propose = chosen.propose
     labels = [*card.classes, *choice.datasets[0].update.classes]
-    if propose is None and card.accepts_proposals and not (text_column and _are_codes(labels)):
+    is_coded = examples.is_table and _are_codes(labels)
+    if propose is None and card.accepts_proposals and not is_coded:
         propose = True
+    for label in choice.datasets[0].update.classes:
+        spelling = find_spelling(label, card.classes)
+        if spelling not in (None, label) and f"{card.target}:{label}" not in mapping:
+            out.print_info(escape_unprintable(f"{label} counts as the task's class {spelling}."))
     options = replace(choice.options, texts=tuple(entries), propose=propose)
     return MediaChoice(options, choice.datasets)
+
+
+def _attach_label_table(examples: _Examples, *, is_target_given: bool = False) -> _Examples:
+    """Return the examples with their labels from a table that names their files, if there is one.
+
+    Subfolders that tell those files apart are the classes, unless the table has the target.
+    """
+    table = find_label_table(examples.source)
+    if table is None or table.medium != examples.medium:
+        return examples
+    if not table.gives_labels(examples.source, examples.target):
+        return examples
+    target = table.find_column(examples.target)
+    if target is None and not is_target_given:
+        target = table.guess_target(f"add --map {examples.target}=COLUMN")
+    return _Examples(table.source, table.medium, None, target or examples.target, table.file_column)
 
 
 def _are_codes(labels: Iterable[str]) -> bool:
@@ -179,25 +245,39 @@ def _encode(
     chosen: Options,
 ) -> MediaChoice[Options]:
     """Encode the training examples and those of --test, and point the options at their tables."""
-    test_source = chosen.test and resolve_storable_source(chosen.test)
-    if test_source:
-        replace(examples, source=test_source).check()
+    test = None
+    if chosen.test:
+        test = replace(examples, source=resolve_storable_source(chosen.test), file_column=None)
+        if test.text_column is None:
+            test = _attach_label_table(test, is_target_given=True)
+        test.list_examples()
     settings = MediaSettings(
         source=examples.source,
         target=examples.target,
         embedding=embedding,
         encoder_folder=str(encoder_folder),
         text_column=examples.text_column,
+        file_column=examples.file_column,
+        layout=CURRENT_LAYOUT,
     )
+    if not get_evaluation_fields().get("split_by"):
+        settings = choose_layout(out.home, settings)
+    if examples.file_column is not None:
+        noun = NOUNS[examples.medium]
+        line = f"Learning {examples.target} from the {noun}s that {examples.file_column} names."
+        out.print_info(escape_unprintable(line))
     training = encode_dataset(out, settings)
     options = replace(chosen, source=str(training.feed.table), sheet=None)
-    if not test_source:
+    if test is None:
         return MediaChoice(options, [training])
     settings = msgspec.structs.replace(
-        settings, source=test_source, training_feed=training.feed.folder.name
+        settings,
+        source=test.source,
+        file_column=test.file_column,
+        training_feed=training.feed.folder.name,
     )
-    test = encode_dataset(out, settings)
-    return MediaChoice(replace(options, test=str(test.feed.table)), [training, test])
+    held_out = encode_dataset(out, settings)
+    return MediaChoice(replace(options, test=str(held_out.feed.table)), [training, held_out])
 
 
 def _expand_dataset(out: CommandOutput, source: str, chosen: NewOptions) -> tuple[NewOptions, str]:
@@ -217,6 +297,45 @@ def _expand_dataset(out: CommandOutput, source: str, chosen: NewOptions) -> tupl
     return expanded, known.source
 
 
+def _find_examples(out: CommandOutput, source: str, chosen: NewOptions) -> _Examples | None:
+    """Return the examples of a new task, or None if it learns from an ordinary table."""
+    table = _choose_label_table(out, source, chosen)
+    if table is not None:
+        if chosen.target:
+            target = table.find_column(chosen.target[0]) or chosen.target[0]
+        else:
+            target = table.guess_target(out.settings.extend_command("--target", "COLUMN"))
+        return _Examples(table.source, table.medium, None, target, table.file_column)
+    medium = _find_medium(out, source, chosen)
+    if medium is None:
+        return None
+    return _Examples(source, medium, chosen.text, _choose_target(out, chosen))
+
+
+def _choose_label_table(out: CommandOutput, source: str, chosen: NewOptions) -> LabelTable | None:
+    """Return the table of file names in `source`, unless the owner means its other columns."""
+    if chosen.text is not None or chosen.forecast or chosen.define:
+        return None
+    if chosen.model is not None and not KINDS[chosen.model].has_target:
+        return None
+    table = find_label_table(source)
+    target = chosen.target[0] if chosen.target else ""
+    if table is None or not table.gives_labels(source, target):
+        return None
+    if table.file_column in (*chosen.drop, *chosen.target):
+        return None
+    is_plain = len(table.other_columns) == 1 or table.file_column == "file_name"
+    if is_plain or chosen.encoder is not None:
+        return table
+    if Path(source).is_dir() and not any(getattr(chosen, name) for name in TABLE_OPTIONS):
+        return table
+    out.note(
+        f"The column {table.file_column} names {NOUNS[table.medium]}s, which are not read. To learn "
+        f"from them instead of the other columns, add --encoder {DEFAULT_ENCODERS[table.medium]}."
+    )
+    return None
+
+
 def _find_medium(out: CommandOutput, source: str, chosen: NewOptions) -> Medium | None:
     """Return the medium of a new task's examples, or None if it learns from an ordinary table."""
     if chosen.text is not None:
@@ -226,7 +345,8 @@ def _find_medium(out: CommandOutput, source: str, chosen: NewOptions) -> Medium 
         return None if medium is None or _is_table_meant(out, source, chosen) else medium
     if medium is None:
         raise click.UsageError(
-            "--encoder needs --text COLUMN, or a folder with one subfolder per class as --data."
+            "--encoder needs --text COLUMN, or as --data a folder with one subfolder per class or "
+            "a table that names files."
         )
     return medium
 
@@ -274,10 +394,12 @@ def _choose_model(dataset: EncodedDataset, target_kind: str | None) -> str:
     labels = dataset.update.classes
     if target_kind is not None:
         return "ridge" if target_kind == "number" else "lda"
-    is_numeric = all(parse_float(label) is not None for label in labels)
-    if dataset.settings.text_column and is_numeric and len(labels) > MAX_INTEGER_CLASSES:
-        return "ridge"
-    return "lda"
+    numbers = [number for number in map(parse_float, labels) if number is not None]
+    if len(numbers) < len(labels) or len(labels) <= MAX_INTEGER_CLASSES:
+        return "lda"
+    # Whole numbers beside file names are usually the codes of classes.
+    are_amounts = dataset.settings.file_column and not all(map(float.is_integer, numbers))
+    return "ridge" if dataset.settings.text_column or are_amounts else "lda"
 
 
 def _reject_table_options(chosen: NewOptions, medium: Medium) -> None:
@@ -295,7 +417,9 @@ def _reject_table_options(chosen: NewOptions, medium: Medium) -> None:
 
 
 def _reject_row_options(medium: Medium) -> None:
-    for name in ("split_by", "split_time", "sample_weight"):
+    if (get_evaluation_fields().get("split_by") or FOLDER_COLUMN) != FOLDER_COLUMN:
+        raise click.UsageError(f"With {NOUNS[medium]}s, --split-by takes only `{FOLDER_COLUMN}`.")
+    for name in ("split_time", "sample_weight"):
         if get_evaluation_fields().get(name):
             flag = "--" + name.replace("_", "-")
             raise click.UsageError(f"{flag} does not apply to a task with {NOUNS[medium]}s.")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Iterable
 from typing import Final
 
 from protocol.cards.tasks import MAX_CATEGORY_BYTES
@@ -35,6 +36,21 @@ def shorten_label(label: str) -> str:
 def compute_digest_suffix(label: str) -> str:
     """Return the ending that identifies a shortened label, regardless of its case and spacing."""
     return "…" + hashlib.sha256(normalize_label(label).encode()).hexdigest()[:8]
+
+
+def fold_separators(label: str) -> str:
+    """Return a key that is equal for labels such as "Blue Tit", "blue_tit" and "blue-tit".
+
+    Folder names often replace spaces. Signs that do not follow a letter keep their meaning.
+    """
+    return re.sub(r"(?<=[^\W\d_])[\s_-]+(?=[^\W_])", "", fold_label(label))
+
+
+def find_spelling(label: str, classes: Iterable[str]) -> str | None:
+    """Return the one class that differs from a label only in case and separators, or None."""
+    key = fold_separators(label)
+    equal = [name for name in classes if fold_separators(name) == key]
+    return equal[0] if len(equal) == 1 else None
 
 
 def fold_label(label: str) -> str:

@@ -24,8 +24,10 @@ from protocol.cards.task_revisions import (
 from protocol.cards.tasks import Column, Task
 from protocol.wire import WireError
 
+from ...learning.embeddings import find_embedding
 from ...learning.errors import DataError
 from ...text.cell_text import MISSING, parse_float
+from ..io.label_text import find_spelling
 from ..io.table import process_table
 from ..loader import prepare_table, read_rows
 from ..profiling.column_profile import MAX_INTEGER_CLASSES, category_sort_key
@@ -71,6 +73,8 @@ def find_proposal(
     for name, classes in targets.items():
         labels = _count_labels(task, source, mapping, name, classes)
         added[name] = _list_unknown(labels, classes, min_rows=1)
+        if find_embedding(task) is not None:
+            added[name] = [label for label in added[name] if not find_spelling(label, classes)]
         if added[name] and not is_forced and _are_doubtful(added[name], labels, classes):
             return Proposal(doubtful=added[name])
         rare += [label for label in added[name] if labels[label] < MIN_CATEGORY_ROWS]

@@ -26,7 +26,7 @@ from ...text.cell_text import (
     parse_float,
 )
 from ...text.formatting import format_list
-from ..io.label_text import fold_label, shorten_label
+from ..io.label_text import find_spelling, fold_label, shorten_label
 from ..io.text_table import Table, capitalize_first, quote_cell
 
 NO_CLASS: Final = -1
@@ -60,6 +60,7 @@ class LabelMapper:
         self._task = task
         self._table = table
         self._is_noisy = is_noisy
+        self._is_media = find_embedding(task) is not None
         self._exact = {c: i for i, c in enumerate(task.target.classes)}
         self._classes = {class_key(c): i for i, c in reversed(list(enumerate(task.target.classes)))}
         counts = Counter(map(fold_label, task.target.classes))
@@ -97,6 +98,8 @@ class LabelMapper:
         if (mapped := self._overrides.get(key)) is not None:
             return mapped
         index = self._find_class(cell, key)
+        if index is None and self._is_media:
+            index = self._exact.get(find_spelling(key, self._exact) or "")
         if index is not None:
             self._seen_classes.add(index)
             return index
@@ -160,7 +163,7 @@ class LabelMapper:
                 f"{message} ({format_list(classes)}). The task treats {target} as class labels; to predict a number, create a new task.",
                 shlex.join(["chinwag", *self._regression_command()]),
             )
-        if find_embedding(self._task) is not None and accepts_classes(self._task):
+        if self._is_media and accepts_classes(self._task):
             # The owner does not know the table of vectors, and `status` shows only the sentence.
             labels = format_list([quote_cell(label) for label in self._unknown])
             accept = shlex.join(["chinwag", "task", "accept", self._task.name, "--propose"])

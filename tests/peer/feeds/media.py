@@ -21,6 +21,7 @@ class Result:
     index: int
     vector: np.ndarray | None
     problem: str = ""
+    fingerprint: object = None
 
 
 class NumberEncoder:

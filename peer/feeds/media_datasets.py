@@ -1,0 +1,100 @@
+"""The settings of a new media dataset, and its registration, for the commands and the page."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from protocol.media_preprocessing import MEDIA_2
+
+from ..drafting.network_view import Member
+from ..home.datasets import DatasetRegistry, find_by_source, merge_budgets
+from ..learning.embeddings import Embedding, Medium
+from ..learning.errors import describe_os_error
+from ..local_api.api_client import ControlError, Exit
+from ..media.encoder_files import compute_digest
+from ..tabular.io.file_validation import source_id
+from ..text.formatting import format_list
+from .media_sources import name_dataset
+from .media_table import MediaUpdate
+from .storage import Feed, MediaSettings
+
+FIRST_VERSION_LIMITS: Final[dict[Medium, str]] = {
+    "image": "sees only the centre of each picture",
+    "sound": "hears nothing above 8 kHz",
+}
+"""What a task lacks with version 1 of the preprocessing."""
+
+
+@dataclass(frozen=True, slots=True)
+class EmbeddingChoice:
+    """The embedding of a new task, and a warning if older members limit it."""
+
+    embedding: Embedding
+    warning: str | None = None
+
+
+def choose_embedding(
+    folder: Path, name: str, medium: Medium, text_column: str | None, members: Sequence[Member]
+) -> EmbeddingChoice:
+    """Choose the latest preprocessing that all members have. Raises DataError."""
+    older = [member.name for member in members if not member.supports(MEDIA_2)]
+    if not older or medium not in FIRST_VERSION_LIMITS:
+        return EmbeddingChoice(Embedding(medium, name, compute_digest(folder, medium), text_column))
+    warning = (
+        f"This task {FIRST_VERSION_LIMITS[medium]}, because Chinwag is too old on "
+        f"{format_list(older)}. To avoid that, create it after the update."
+    )
+    return EmbeddingChoice(Embedding(medium, name, compute_digest(folder, medium, 1)), warning)
+
+
+@dataclass(frozen=True, slots=True)
+class EncodedDataset:
+    """A table of vectors that has been written, but that the daemon may not follow yet."""
+
+    feed: Feed
+    settings: MediaSettings
+    update: MediaUpdate
+
+    def register(self, home: Path) -> None:
+        """Add the table to the datasets, and activate the feed that keeps it up to date."""
+        from ..worker.dataset_registration import add_dataset
+
+        registry = DatasetRegistry(home)
+        table = str(self.feed.table)
+        if registry.find(table) is None:
+            name = name_dataset(self.settings)
+            is_taken = registry.get(name) is not None
+            add_dataset(home, table, None if is_taken else name, replace=False, mapping={})
+            _share_budget(registry, table, source_id(self.settings.source))
+        with report_write_errors(self.feed):
+            self.feed.save_state(self.update.state)
+            self.feed.save_settings(self.settings)
+
+
+def _share_budget(registry: DatasetRegistry, table: str, origin: str) -> None:
+    """Make all datasets from one folder or table spend one privacy budget, whatever the encoder."""
+    with registry.edit() as datasets:
+        dataset = find_by_source(datasets, table)
+        assert dataset is not None, "the table was just registered"
+        for other in datasets:
+            if origin in other.origins:
+                merge_budgets(datasets, kept=other.budget, merged=dataset.budget)
+        if origin not in dataset.origins:
+            dataset.origins.insert(0, origin)
+
+
+@contextmanager
+def report_write_errors(feed: Feed) -> Iterator[None]:
+    """Turn an OSError into a ControlError that names the feed's folder."""
+    try:
+        yield
+    except OSError as error:
+        raise ControlError(
+            f"{feed.folder} cannot be written: {describe_os_error(error)}.",
+            "free some disk space",
+            Exit.FAILED,
+        ) from None

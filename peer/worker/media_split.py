@@ -1,0 +1,51 @@
+"""The test split of pictures and sounds, which holds out whole bursts or whole subfolders.
+
+`peer/feeds/media_table.py` writes the group of each example beside its vector.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from protocol.cards.tasks import Task
+
+from ..learning.embeddings import find_embedding
+from ..tabular.train_test_split_keys import SplitColumns
+
+BURST_PREFIX: Final = "burst in "
+"""The start of a column's name. Its end differs between datasets, so each gets its own split."""
+
+FOLDER_COLUMN: Final = "folder"
+
+
+def find_burst_column(task: Task, names: Sequence[str]) -> str | None:
+    """Return the column that groups the examples of a table of vectors, or None."""
+    if not names[-1].startswith(BURST_PREFIX) or find_embedding(task) is None:
+        return None
+    return names[-1]
+
+
+def select_bursts(
+    columns: SplitColumns,
+    labels: NDArray[Any] | None,
+    select: Callable[[SplitColumns, NDArray[Any] | None], NDArray[np.bool_]],
+) -> NDArray[np.bool_]:
+    """Return a mask of the test rows, which `select` chooses among those that may be held out.
+
+    The first burst of each class is always trained on, because it may be the only one. New rows are
+    appended, so they do not change which burst that is.
+    """
+    bursts = columns.groups
+    assert bursts is not None
+    first = [0] if labels is None else np.unique(labels, return_index=True)[1]
+    is_eligible = ~np.isin(bursts, bursts[first])
+    is_test = np.zeros(len(bursts), dtype=bool)
+    if len(np.unique(bursts[is_eligible])) > 1:
+        eligible = replace(columns, groups=bursts[is_eligible])
+        is_test[is_eligible] = select(eligible, None if labels is None else labels[is_eligible])
+    return is_test
