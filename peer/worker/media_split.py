@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from typing import Any, Final
 
 import numpy as np
@@ -15,7 +14,9 @@ from numpy.typing import NDArray
 from protocol.cards.tasks import Task
 
 from ..learning.embeddings import find_embedding
-from ..tabular.train_test_split_keys import SplitColumns
+
+Labels = NDArray[Any] | None
+Mask = NDArray[np.bool_]
 
 BURST_PREFIX: Final = "burst in "
 """The start of a column's name. Its end differs between datasets, so each gets its own split."""
@@ -31,21 +32,18 @@ def find_burst_column(task: Task, names: Sequence[str]) -> str | None:
 
 
 def select_bursts(
-    columns: SplitColumns,
-    labels: NDArray[Any] | None,
-    select: Callable[[SplitColumns, NDArray[Any] | None], NDArray[np.bool_]],
-) -> NDArray[np.bool_]:
-    """Return a mask of the test rows, which `select` chooses among those that may be held out.
+    bursts: Hashes, labels: Labels, select: Callable[[Hashes, Labels], Mask]
+) -> Mask:
+    """Return a mask of the test rows. `select` splits groups by a key that its first call fixes.
 
     The first burst of each class is always trained on, because it may be the only one. New rows are
     appended, so they do not change which burst that is.
     """
-    bursts = columns.groups
-    assert bursts is not None
+    if len(np.unique(bursts)) < 2:
+        return np.zeros(len(bursts), dtype=bool)
     first = [0] if labels is None else np.unique(labels, return_index=True)[1]
     is_eligible = ~np.isin(bursts, bursts[first])
-    is_test = np.zeros(len(bursts), dtype=bool)
     if len(np.unique(bursts[is_eligible])) > 1:
-        eligible = replace(columns, groups=bursts[is_eligible])
-        is_test[is_eligible] = select(eligible, None if labels is None else labels[is_eligible])
-    return is_test
+        # This fixes a key that balances the classes among the rows that may be held out.
+        select(bursts[is_eligible], None if labels is None else labels[is_eligible])
+    return select(bursts, labels) & is_eligible
