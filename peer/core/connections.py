@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import Final
 
 from protocol.audit_checkpoints import WITNESS
@@ -21,7 +22,8 @@ from protocol.connection import Connection
 from protocol.custom_models.app_steps import APPS
 from protocol.exchange import PLANS
 from protocol.forwarding.addresses import is_forwarded
-from protocol.membership.identity import MemberCertificate
+from protocol.forwarding.messages import FORWARDING
+from protocol.membership.identity import MemberCertificate, is_renewable
 from protocol.membership.peer_records import RECORD
 from protocol.membership.revocations import REVOCATION
 from protocol.messages import (
@@ -94,6 +96,8 @@ class ConnectionManager:
         self._agent = agent
         self._me = membership.identity.peer
         self.extension_capabilities: tuple[str, ...] = ()
+        self.forwards_renewals: Callable[[], bool] = lambda: False
+        """Returns whether this device would pass a stream on to an inviter."""
         self.due = math.inf
         """Lower bound on the next connection timeout. Incoming data only postpones it, so it is
         recomputed on a Tick.
@@ -111,7 +115,8 @@ class ConnectionManager:
         )
         if (refusal := self._find_refusal(certificate, event, now)) is not None:
             if event.dialled is not None:
-                self._view.dial_failed(event.dialled, now)
+                reason = "its membership has ended" if refusal == CloseCode.NOT_MEMBER else None
+                self._view.dial_failed(event.dialled, now, reason)
                 return [Disconnect(event.link)]
             self._reputation.count_rejection(refusal)
             return [Send(event.link, connection.close(refusal)), Disconnect(event.link)]
@@ -156,7 +161,7 @@ class ConnectionManager:
         if (
             certificate is not None
             and certificate.not_after <= now
-            and not self._membership.would_renew(certificate, now)
+            and not self._admits_expired(certificate, event.remote, now)
         ):
             return CloseCode.NOT_MEMBER
         if certificate is not None and self._membership.is_silent(now):
@@ -166,6 +171,16 @@ class ConnectionManager:
         ):
             return CloseCode.LIMIT
         return None
+
+    def _admits_expired(
+        self, certificate: MemberCertificate, remote: Address, now: Seconds
+    ) -> bool:
+        """Return True if this device would renew a certificate, or forward to an inviter."""
+        if self._membership.would_renew(certificate, now):
+            return True
+        if is_forwarded(remote[0]):
+            return False
+        return is_renewable(certificate, now) and self.forwards_renewals()
 
     def _admits_inbound(
         self, certificate: MemberCertificate | None, remote: Address, now: Seconds
@@ -190,6 +205,11 @@ class ConnectionManager:
         hello = Greeting.from_hello(message)
         if link.certificate.not_after <= now or self._membership.has_expired(now):
             # With an expired certificate on either side, the link serves only for renewal.
+            is_roundabout = (
+                not self._membership.identity.may_invite and INVITER not in hello.capabilities
+            )
+            if is_roundabout and FORWARDING in hello.capabilities and not link.is_forwarded:
+                self._links.mark_for_renewal(link)
             return self.request_renewal(link, hello, now)
         self._links.mark_established(link, hello)
         peer = link.certificate.peer

@@ -225,6 +225,7 @@ class Node:
         self.forwarding.is_enabled = config.forwards
         self.forwarding.searches_routes = config.searches_routes
         self._status.is_forwarding = lambda: self.forwarding.state == "on"
+        self._connections.forwards_renewals = self.forwarding.forwards_renewals
         self.forwarding.get_wanted = lambda: self._wanted
         self.extensions.get(RecordOffers).attach(self._dissemination)
         self.pacer = UpdatePacer(self._tasks, self.ledger)

@@ -9,7 +9,7 @@ from protocol.membership.identity import PeerId, format_short_id
 
 from ..consent.short_forms import describe_participants
 from ..status.waits import BLOCKED_CAUSES, ROUTINE_CAUSES, choose_wait
-from ..status.wording import Subject, describe_task_wait
+from ..status.wording import Subject, describe_task_wait, describe_wait
 from .connections import ConnectionManager
 from .egress import EgressGate
 from .events import Seconds
@@ -23,6 +23,7 @@ from .release_rule.legacy_task_status import find_legacy_shortage
 from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .scale_notices import describe_scales
 from .secagg.sessions import supports_secagg
+from .tasks.cell_warnings import describe_suspect_cells
 from .tasks.participation import Participation
 from .tasks.participation_status import describe_status, find_state
 from .tasks.status_fields import TaskStatus
@@ -73,6 +74,8 @@ class StatusReporter:
             )
             task_status |= describe_stored_coverage(p, self._me, self._view, now)
             task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
+            task_status |= describe_suspect_cells(p, task_status)
+            task_status |= self._explain_coverage(task_status, diagnosis)
             tasks.append(task_status)
         empty_fields: TaskStatus = {**NO_LEDGER_STATUS, "unreadable": []}
         tasks += [
@@ -138,6 +141,20 @@ class StatusReporter:
             "next": explanation["next"],
             "blocked": explanation["blocked"],
         }
+
+    def _explain_coverage(self, status: TaskStatus, diagnosis: LinkDiagnosis) -> TaskStatus:
+        """Return the status field `coverage` with the lost forwarders of its devices, or {}."""
+        coverage = status["coverage"]
+        if coverage is None or coverage["summary"] is None:
+            return {}
+        names = {*coverage["missing"], *(device["name"] for device in coverage["devices"])}
+        clauses = [coverage["summary"]]
+        for lost in diagnosis.list_lost_forwarders():
+            wait = diagnosis.make_forwarder_wait(lost)
+            why = describe_wait(wait, Subject("", b""))["why"]
+            if why is not None and why != status["why"] and names.intersection(wait.devices):
+                clauses.append(why)
+        return {"coverage": {**coverage, "summary": "; ".join(clauses)}}
 
     def describe_peers(self) -> list[NeighbourFields]:
         """Return the neighbour list shown by `chinwag peers`, as JSON values."""

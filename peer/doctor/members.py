@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from ..text.formatting import join_names, plural
-from .check_result import Check
+from .check_result import WARNING, Check
 
 MAX_LISTED: Final = 5
 """Maximum number of forwarded connections, and of missing links, that are described one by one."""
@@ -40,6 +40,7 @@ class _MissingLink(msgspec.Struct, frozen=True):
     devices: tuple[str, ...]
     why: str
     next: str
+    forwarder: str | None = None
 
 
 class MemberTable(msgspec.Struct, frozen=True):
@@ -92,8 +93,13 @@ def check_members(table: MemberTable) -> list[Check]:
     if absent:
         says += f" Not connected: {join_names(absent)}."
     summary = Check("members", True, says, "chinwag peers", is_verified=not absent)
-    missing = table.missing_links[:MAX_LISTED]
-    return [summary, *(Check("link", False, link.why, link.next) for link in missing)]
+    checks = [summary]
+    for link in table.missing_links[:MAX_LISTED]:
+        if link.forwarder is None:
+            checks.append(Check("link", False, link.why, link.next))
+        else:
+            checks.append(Check(WARNING, True, link.why, link.next))
+    return checks
 
 
 def _list_routes(table: MemberTable, connected: Sequence[Member]) -> list[str]:

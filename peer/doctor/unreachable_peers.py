@@ -76,6 +76,7 @@ ADVICE: Final[Mapping[str, Advice]] = {
         "If this lasts, lower the MTU of the tunnel or interface on both devices.",
     ),
     "its membership has": MEMBERSHIP_EXPIRED,
+    "its membership ended": MEMBERSHIP_EXPIRED,
     "this device's membership has ended": MEMBERSHIP_EXPIRED,
     f"closed with code {int(CloseCode.NOT_MEMBER)}": MEMBERSHIP_EXPIRED,
     "does not accept this peer as a member": NOT_A_MEMBER,

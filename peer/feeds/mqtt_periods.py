@@ -67,10 +67,11 @@ def _has_meaningful_mean(key: str) -> bool:
     if CODE_NAME.fullmatch(key) or SENSOR_KEY.fullmatch(key):
         return False
     hint = interpret_name(key)
-    if hint.kind == "level":
-        return True
+    if hint.mentions_total:
+        # The total power is that of all phases, whereas the total flow is a running total.
+        return hint.kind == "level" and hint.is_momentary
     # Sensors report energy and the like as running totals.
-    return hint.kind is None and not hint.mentions_total
+    return hint.kind in ("level", None)
 
 
 class _Number:

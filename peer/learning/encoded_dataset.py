@@ -11,6 +11,8 @@ from numpy.typing import NDArray
 
 from protocol.light_dataclasses import dataclass
 
+from .suspect_cells import SuspectCell
+
 MAX_VALUE: Final = 1e50
 """Maximum magnitude of a value. The network-wide sum of squares of larger values could overflow
 float64.
@@ -60,6 +62,7 @@ class Rows:
     conventions: InputConventions | None = None
     max_bins: int | None = None
     """The owner's limit on the bins per column, for trees that choose their number."""
+    suspect_cells: tuple[SuspectCell, ...] = ()
 
     def __len__(self) -> int:
         return len(self.X)

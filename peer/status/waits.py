@@ -24,6 +24,7 @@ class WaitCause(StrEnum):
     STORAGE = "storage"
     OWN_CORRECTION = "own-correction"
     NO_LINK = "no-link"
+    NO_FORWARDER = "no-forwarder"
     APPROVAL = "approval"
     CORRECTIONS = "corrections"
     DISAGREEMENT = "disagreement"
@@ -138,6 +139,7 @@ BLOCKED_CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.APPROVAL: "approval",
     WaitCause.CORRECTIONS: "own-approval",
     WaitCause.NO_LINK: "unreachable",
+    WaitCause.NO_FORWARDER: "unreachable",
     WaitCause.DISAGREEMENT: "unreachable",
     WaitCause.NO_ENTRY: "unreachable",
     WaitCause.FORMING: "unreachable",
@@ -191,6 +193,7 @@ class RemedyKind(StrEnum):
     CHECK_STATUS = "check-status"
     DIAGNOSE = "diagnose"
     FORWARD = "forward"
+    CONNECT = "connect"
     REPAIR = "repair"
     EXPORT = "export"
     ACCEPT_STUDY = "accept-study"

@@ -48,6 +48,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
         "[; forwarding is turned off, or paused on a metered network, on {paused}]"
         "[; forwarding needs a newer Chinwag on {offline}]"
     ),
+    WaitCause.NO_FORWARDER: "this device can reach {devices} only through {others}, which {detail}",
     WaitCause.APPROVAL: (
         "comparing the next total with earlier ones could reveal data, so it needs approval on {devices}[, or {batch}]"
         "[; update Chinwag on {others}, where the request cannot appear until then]"
@@ -218,6 +219,9 @@ REMEDIES: Final[Mapping[RemedyKind, Instruction]] = {
     RemedyKind.DIAGNOSE: Instruction("chinwag doctor"),
     RemedyKind.FORWARD: Instruction(
         "set forward = true in config.toml and run chinwag reload, or leave the metered network"
+    ),
+    RemedyKind.CONNECT: Instruction(
+        "put the device on a network with another member, or connect both to a broker with chinwag relay"
     ),
     RemedyKind.EXPORT: Instruction("chinwag model export {reference} -o model.safetensors"),
     RemedyKind.ACCEPT_STUDY: Instruction(

@@ -25,7 +25,7 @@ from .encoding.derived_table import derive_table
 from .encoding.feature_builder import FeatureBuilder
 from .encoding.sample_weights import add_sample_weights
 from .encoding.target_encoding import TargetBuilder
-from .encoding.winsorizing import winsorize_features, winsorize_target
+from .encoding.winsorizing import Winsorizer
 from .io.growing_file_reader import ProgressCallback
 from .io.memory_source import MemorySource
 from .io.source_spec import Source, SourceLike
@@ -114,7 +114,7 @@ def read_rows_and_table(
             mapping,
             on_progress,
             allow_missing=allow_missing,
-            keep_outliers=keep_outliers or allow_missing,
+            keep_outliers=keep_outliers,
         )
         if column := mapping.get(WEIGHT_KEY):
             rows, is_kept = add_sample_weights(task, table, column, rows, is_kept)
@@ -233,7 +233,9 @@ def _load_rows(
     mapped = prepared.mapped
     features = FeatureBuilder(task, mapped, allow_missing=allow_missing)
     target = TargetBuilder(task, mapped) if task.has_target else None
+    lines = []
     for block in mapped.table.blocks(reading):
+        lines.append(block.lines)
         features.add(block)
         if target is not None:
             target.add(block)
@@ -259,10 +261,19 @@ def _load_rows(
     if not is_known.all():
         X = X[is_known]
         y = y[is_known]
-    if not keep_outliers:
-        notes += winsorize_features(task, mapped, X)
-        notes += winsorize_target(task, mapped, y)
-    rows = Rows(X, y, tuple(notes), texts=features.texts(), conventions=features.conventions())
+    winsorizer = Winsorizer(mapped, lines, is_clipping=not keep_outliers)
+    if not allow_missing:
+        winsorizer.add_features(task, X, is_known)
+        winsorizer.add_target(task, y, is_known)
+    notes += [cell.describe(task.name) for cell in winsorizer.cells if cell.n_gross]
+    rows = Rows(
+        X,
+        y,
+        tuple(notes),
+        texts=features.texts(),
+        conventions=features.conventions(),
+        suspect_cells=winsorizer.cells,
+    )
     return (
         _apply_secagg_limits(task, mapped.table, rows, allow_missing=allow_missing),
         prepared.source,
@@ -304,20 +315,23 @@ def _load_several_targets(
     table = mapped.table
     features = FeatureBuilder(prepared.task, mapped, allow_missing=allow_missing)
     targets = {k: TargetBuilder(each, mapped) for k, each in tasks.items()}
+    lines = []
     for block in table.blocks(reading):
+        lines.append(block.lines)
         features.add(block)
         for target in targets.values():
             target.add(block)
     X = features.matrix()
     labels = np.full((len(X), len(names)), np.nan)
     notes = [*mapped.describe(), *features.notes()]
-    if not keep_outliers:
-        notes += winsorize_features(prepared.task, mapped, X)
+    winsorizer = Winsorizer(mapped, lines, is_clipping=not keep_outliers)
+    if not allow_missing:
+        winsorizer.add_features(prepared.task, X, np.ones(len(X), dtype=bool))
     for k, target in targets.items():
         target.labels.check()
         y = target.y[target.is_known]
-        if not keep_outliers:
-            notes += winsorize_target(tasks[k], mapped, y)
+        if not allow_missing:
+            winsorizer.add_target(tasks[k], y, target.is_known)
         limited = _apply_secagg_limits(
             tasks[k],
             table,
@@ -326,6 +340,7 @@ def _load_several_targets(
         )
         labels[target.is_known, k] = limited.y
         notes += [*target.labels.notes(), *limited.notes]
+    notes += [cell.describe(task.name) for cell in winsorizer.cells if cell.n_gross]
     known = np.asarray(~np.isnan(labels).all(axis=1))
     if not known.any():
         raise DataError(
@@ -341,11 +356,15 @@ def _load_several_targets(
         note = add_hint(note, "If a target has another name here, use chinwag data map.")
     notes.append(note)
     y = np.nan_to_num(labels[known, 0]).astype(np.int64 if task.is_classification else np.float64)
-    return (
-        Rows(X[known], y, tuple(notes), targets=labels[known], conventions=features.conventions()),
-        prepared.source,
-        prepared.expand(known),
+    rows = Rows(
+        X[known],
+        y,
+        tuple(notes),
+        targets=labels[known],
+        conventions=features.conventions(),
+        suspect_cells=winsorizer.cells,
     )
+    return rows, prepared.source, prepared.expand(known)
 
 
 def _apply_secagg_limits(task: Task, table: Table, rows: Rows, *, allow_missing: bool) -> Rows:

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Literal
 
 from protocol.membership.identity import PeerId
 
-from ..core.forwarding.missing_links import LinkDiagnosis
+from ..core.forwarding.missing_links import LinkDiagnosis, LostForwarder
+from ..status.waits import Wait
 from ..status.wording import Subject, describe_wait
 from .responses import ResponseModel
 
@@ -31,12 +32,14 @@ class PeerConnection(ResponseModel, frozen=True):
 
 class MissingLinkReport(ResponseModel, frozen=True):
     """Two running devices, given by id, that have no connection, not even through others. `why`
-    gives the cause and `next` the remedy.
+    gives the cause and `next` the remedy. If the only way led through a member that cannot forward
+    now, `forwarder` is its id, and the second device may not be running.
     """
 
     devices: list[str]
     why: str
     next: str
+    forwarder: str | None = None
 
 
 class ConnectionReporter:
@@ -63,17 +66,25 @@ class ConnectionReporter:
         )
 
     def list_missing_links(self) -> list[MissingLinkReport]:
-        subject = Subject("", b"", self._context.view.name(self._context.me))
+        diagnosis = self._diagnosis
         reports = []
-        for link in self._diagnosis.list_missing():
-            described = describe_wait(self._diagnosis.make_wait(link), subject, as_sentence=True)
-            assert described["why"] is not None
-            assert described["next"] is not None  # Every missing link has a remedy.
-            ends = [end.hex() for end in link.ends]
-            reports.append(
-                MissingLinkReport(devices=ends, why=described["why"], next=described["next"])
-            )
+        for link in diagnosis.list_missing():
+            reports.append(self._report(diagnosis.make_wait(link), link.ends))
+        for lost in diagnosis.list_lost_forwarders():
+            for peer in lost.cut_off:
+                wait = diagnosis.make_forwarder_wait(LostForwarder(lost.forwarder, (peer,)))
+                reports.append(self._report(wait, (self._context.me, peer), lost.forwarder.hex()))
         return reports
+
+    def _report(
+        self, wait: Wait, ends: tuple[PeerId, PeerId], forwarder: str | None = None
+    ) -> MissingLinkReport:
+        subject = Subject("", b"", self._context.view.name(self._context.me))
+        described = describe_wait(wait, subject, as_sentence=True)
+        assert described["why"] is not None
+        assert described["next"] is not None  # Every missing link has a remedy.
+        devices = [end.hex() for end in ends]
+        return MissingLinkReport(devices, described["why"], described["next"], forwarder)
 
     def _get_kind(self, peer: PeerId) -> Literal["direct", "broker", "forwarded"] | None:
         links = self._context.links.get_established(peer)

@@ -49,6 +49,7 @@ SNAPSHOT_SETTINGS: Final = (
     "plans",
     "split_by",
     "split_time",
+    "keep_outliers",
 )
 """The keys of `SnapshotSettings`, in the order in which views store them."""
 
@@ -155,11 +156,14 @@ class SnapshotStore:
         self._histories: dict[str, bytes] = {}
         self._unsplit: set[bytes] = set()
 
-    def open(self, scope: bytes, settings: ReadSettings, read: Reader[T]) -> tuple[T, str]:
+    def open(
+        self, scope: bytes, settings: ReadSettings, read: Reader[T], *, waits_to_clip: bool = False
+    ) -> tuple[T, str]:
         """Snapshot and read the dataset of a task or study. Return the data and an id with which
         the same rows can be loaded again.
 
-        If `settings["view"]` holds such an id, load those rows instead. Raises DataError.
+        If `settings["view"]` holds such an id, load those rows instead. With `waits_to_clip`, a
+        file whose outliers were once released keeps them until it changes. Raises DataError.
         """
         self._readers[scope] = settings, read
         if stored := settings.get("view"):
@@ -168,7 +172,12 @@ class SnapshotStore:
         origin, snapshot, (data, cells) = self._capture(own, settings, read)
         if (seed := self._find_inherited_seed(scope, snapshot, own)) is not None:
             own |= {"plans": None, "seed": seed}
-            data, cells = read({**settings, "plans": None, "seed": seed})
+            settings = {**settings, "plans": None, "seed": seed}
+            data, cells = read(settings)
+        if waits_to_clip and self._was_read_with_outliers(snapshot):
+            # Clipping a cell of the same rows would be an edit, which needs the owner's approval.
+            own["keep_outliers"] = True
+            data, cells = read({**settings, "keep_outliers": True})
         view = self._add_view(scope, origin, snapshot, own, cells)
         self.opened[scope] = [
             *(key for key in self.opened.get(scope, ()) if key != view.id),
@@ -294,6 +303,10 @@ class SnapshotStore:
     def delete_copies(self, snapshots: Collection[str]) -> None:
         self.copies.difference_update(snapshots)
 
+    def _was_read_with_outliers(self, snapshot: str) -> bool:
+        views = [view for view in self.views.values() if view.snapshot == snapshot]
+        return any(view.settings.get("keep_outliers") for view in views)
+
     def _find_inherited_seed(
         self, scope: bytes, snapshot: str, own: SnapshotSettings
     ) -> int | None:
@@ -375,6 +388,9 @@ class SnapshotFolder(SnapshotStore):
                 view = msgspec.msgpack.decode(path.read_bytes(), type=View)
             except (OSError, msgspec.DecodeError):
                 continue  # `HistoryTracker` makes up for a missing view.
+            if "holdout" in view.settings:
+                # Up to release 0.7.0, a task read its snapshots without clipping.
+                view.settings.setdefault("keep_outliers", True)
             if all(map(self._pool.attach, view.pooled_arrays)):
                 self.views[path.stem] = view
         self._unsplit = {bytes.fromhex(path.stem) for path in folder.glob("*.unsplit")}

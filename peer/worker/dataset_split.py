@@ -110,8 +110,14 @@ def load_split(
         return _split_readings(task, settings, on_progress)
     mapping, fraction = settings.get("map") or {}, float(settings.get("holdout", 0.2))
     is_growing = bool(settings.get("is_growing"))
+    keep_outliers = bool(settings.get("keep_outliers"))
     rows, table, is_kept = read_rows_and_table(
-        task, settings["source"], mapping, is_growing=is_growing, on_progress=on_progress
+        task,
+        settings["source"],
+        mapping,
+        is_growing=is_growing,
+        keep_outliers=keep_outliers,
+        on_progress=on_progress,
     )
     release_free_memory()
     rows = replace(rows, positions=np.flatnonzero(is_kept))
@@ -164,6 +170,7 @@ def load_split(
             test_source,
             {key: name for key, name in mapping.items() if key != WEIGHT_KEY},
             is_growing=is_growing,
+            keep_outliers=keep_outliers,
             on_progress=on_progress,
         )
     # Scores are unweighted, so that they are comparable across tasks.

@@ -11,6 +11,7 @@ import numpy as np
 
 from protocol.cards.task_record import list_source_columns
 from protocol.cards.tasks import Task
+from protocol.release_rule.policies import IMMEDIATE
 
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows
 from ..learning.secagg.table_cell_hashes import Cells
@@ -93,7 +94,9 @@ def open_split(
         split = load_split(task, located, on_progress)
         return split, hash_training_rows(task, split, located)
 
-    split, view = store.open(task_id, settings, read)
+    settings = {**settings, "keep_outliers": False}
+    waits_to_clip = task.updates != IMMEDIATE.name
+    split, view = store.open(task_id, settings, read, waits_to_clip=waits_to_clip)
     if settings.get("view"):
         return split, view
     if (
@@ -102,7 +105,8 @@ def open_split(
         and 0 < len(split.test) < task.thresholds.min_rows
     ):
         note = UNSPLIT_NOTE.format(test_rows=len(split.test), min_rows=task.thresholds.min_rows)
-        split, view = store.open(task_id, {**settings, "holdout": 0.0}, read)
+        settings = {**settings, "holdout": 0.0}
+        split, view = store.open(task_id, settings, read, waits_to_clip=waits_to_clip)
         split = replace(split, notes=(*split.notes, note))
     return split, view
 

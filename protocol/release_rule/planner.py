@@ -103,9 +103,11 @@ class ReleasePlanner:
 
         self._left = {peer for peer, offer in offers.items() if offer.status == Status.LEFT}
         self._left.update(absences.revoked)
-        self._has_departures = not self._left.isdisjoint(self._included) or not are_in_group(
-            terms.group, self._included
-        )
+        departed = self._left.intersection(self._included)
+        suspended = {peer for peer in departed & self._offers.keys() if offers[peer].is_suspended}
+        self._is_pause = bool(suspended)
+        self._is_removal = departed != suspended or not are_in_group(terms.group, self._included)
+        self._has_departures = self._is_pause or self._is_removal
 
     def decide(self, now: float) -> Decision:
         """Return the aggregate that may run now, or the reason why the full update must wait
@@ -127,7 +129,8 @@ class ReleasePlanner:
         blocked = replace(
             self._explain(best),
             can_use_fresh_rows=self._can_use_fresh_rows(),
-            is_removal=self._has_departures,
+            is_removal=self._is_removal,
+            is_pause=self._is_pause,
         )
         candidates = [self._plan_partial(version) for version in bases]
         partial = [plan for plan in candidates if plan is not None]

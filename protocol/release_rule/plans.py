@@ -237,7 +237,9 @@ class Decision:
     unnecessary.
     """
     is_removal: bool = False
-    """True if the blocked update would remove the rows of a device that has left."""
+    """True if the blocked update would remove the rows of a device that has left for good."""
+    is_pause: bool = False
+    """True if it would remove the rows of a device that may resume sharing."""
     restored: tuple[PeerId, ...] = ()
     """The online devices that cannot replace their snapshots in a carried total, because they were
     restored from backups.

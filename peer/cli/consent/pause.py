@@ -13,9 +13,10 @@ from ...client import routes
 from ...terminal.output import format_time, get_output
 from ..activity_lists import describe_sharing
 from ..root_command import Command
+from ..tasks.removal import Removal, describe_pause
 
 if TYPE_CHECKING:
-    from ...web.responses import Paused
+    from ...web.responses import Paused, Task
 
 
 @click.command(cls=Command, short_help="Pause all sharing.")
@@ -23,20 +24,49 @@ def pause() -> None:
     """Stop sharing anything derived from this device's rows until `chinwag resume`. The pause
     persists across restarts.
 
-    The other devices continue without this device's rows. Its models remain available for
-    predictions.
+    Its rows leave the others' models with the next update that each task allows, and the command
+    reports whether they have. Its models remain available for predictions. To rest without
+    withdrawing the rows, set sharing hours with `chinwag grant TASK --hours` instead.
     """
     out = get_output()
     since = _update_pause(
         out.home, routes.PAUSE, lambda since: time.time() if since is None else since
     )
-    out.print_result(
-        {"paused_since": since},
-        f"Sharing is paused since {format_time(since or 0.0)}: nothing derived from this device's rows leaves it.",
-        "Until you resume, the others remove its rows from their models as if it had left.",
-    )
+    removals = _fetch_removals(out.home)
+    lines = [
+        f"Sharing is paused since {format_time(since or 0.0)}: nothing derived from this device's rows leaves it."
+    ]
+    if removals is None:
+        lines.append("Chinwag is not running, so the rows stay in the others' models until it is.")
+    tasks = []
+    for card, removal in removals or ():
+        lines.append(f"{card.name}: {' '.join(removal.lines)}")
+        tasks.append({"name": card.name, "is_removed": removal.is_removed, "why": removal.why})
+    out.print_result({"paused_since": since, "tasks": tasks}, *lines)
     out.print_info(*describe_sharing(out.home, "Paused"))
+    if removals:
+        out.print_info(
+            "To rest without withdrawing the rows, resume and set sharing hours: chinwag grant TASK --hours 22:00-06:00"
+        )
     out.next("chinwag resume", "to continue sharing")
+
+
+def _fetch_removals(home: Path) -> list[tuple[Task, Removal]] | None:
+    """Return what the pause has done to each running task with a built-in model, or None if the
+    daemon does not answer.
+    """
+    from ...local_api.api_client import Control, ControlError
+
+    try:
+        control = Control.of(home)
+        cards = [
+            card
+            for card in routes.TASKS.call(control).tasks
+            if card.decision == "accepted" and not (card.custom or card.is_closed or card.obstacle)
+        ]
+        return list(zip(cards, describe_pause(control, cards), strict=True))
+    except ControlError:
+        return None
 
 
 @click.command(cls=Command, short_help="Resume sharing after a pause.")

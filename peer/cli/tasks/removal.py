@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -67,6 +68,45 @@ def describe_removal(control: Control, card: Task, *, at_once: bool) -> Removal:
         lines.append(f"Note: {status.coverage.summary}.")
     next_step = status.next if status else None
     return Removal(lines, False, reason, next_step or "chinwag status")
+
+
+def describe_pause(control: Control, cards: Sequence[Task]) -> list[Removal]:
+    """Report for each task whether its model still includes the rows of this paused device."""
+    deadline = time.monotonic() + REMOVAL_WAIT_S
+    removals = []
+    for card in cards:
+        status = _fetch_status(control, card)
+        while _may_be_removed_soon(card, status) and time.monotonic() < deadline:
+            time.sleep(POLL_INTERVAL_S)
+            status = _fetch_status(control, card)
+        removals.append(_describe_paused_task(control, card, status))
+    return removals
+
+
+def _may_be_removed_soon(card: Task, status: TaskStatus | None) -> bool:
+    if status is None or card.updates not in PROMPT_POLICIES:
+        return False
+    return bool(status.is_included) and status.blocked is None and card.epsilon is None
+
+
+def _describe_paused_task(control: Control, card: Task, status: TaskStatus | None) -> Removal:
+    if card.updates and _is_removed(card, status):
+        return Removal([REMOVED], True, REMOVED)
+    peers = routes.PEERS.call(control).peers
+    partners = [peer for peer in peers if card.name in peer.tasks]
+    reason = card.removal or ""
+    if not partners:
+        reason = "No other device is known to take part in this task."
+        return Removal([reason], None, reason)
+    if all(peer.state != "live" for peer in partners):
+        reason = "No other participant is connected, so none has heard of the pause."
+    elif card.privacy != "sums":
+        return Removal([reason], False, reason)
+    elif len(partners) < card.thresholds.min_peers:
+        reason = (
+            "Too few devices remain for an update, so the model stays as it is until you resume."
+        )
+    return Removal([STILL_INCLUDED, reason], False, reason)
 
 
 def _describe_open_removal(control: Control, card: Task) -> Removal:

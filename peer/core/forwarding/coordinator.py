@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable, Collection
 from typing import ClassVar, Final, Literal
 
+from protocol.forwarding.addresses import format_route
 from protocol.forwarding.messages import (
     FORWARDING,
     JOINER,
@@ -25,13 +26,16 @@ from protocol.light_dataclasses import dataclass
 from protocol.membership.identity import PeerId
 from protocol.messages import Message
 
-from ..events import Action, AllowJoins, LinkId, Seconds, ToStreamEnd
+from ..events import Action, AllowJoins, Dial, LinkId, Seconds, ToStreamEnd
 from ..overlay.connection_table import Link
+from ..overlay.membership import INVITER
 from ..overlay.reputation import LruTable, TokenBucket
 from ..persisted_records import Saved
 from ..protocol_extension import Extension, NodeContext
+from .last_routes import LastRoutes
 from .reachability import Reachability, describe_reachability
-from .route_search import Graph, RouteSearch
+from .route_search import Graph, RouteSearch, find_route
+from .route_speeds import RouteSpeeds
 from .stream_switch import LOCAL, Output, StreamSwitch
 
 MIN_REVIEW_GAP_S: Final = 0.1
@@ -72,6 +76,11 @@ class Forwarding(Extension):
         """Returns the members that any protocol of this device is waiting for."""
         self.switch = StreamSwitch()
         self._search = RouteSearch(context)
+        self._speeds = RouteSpeeds(context.me)
+        self._last_routes = LastRoutes(context.view, saved)
+        self._renewal_links: set[LinkId] = set()
+        """The open connections through which this device has tried to reach an inviter."""
+        self._n_renewal_dials = 0
         self._sent_reports: dict[LinkId, Neighbours] = {}
         self._handshakes: LruTable[PeerId, TokenBucket] = LruTable(
             lambda now: TokenBucket.full(HANDSHAKES_PER_S, HANDSHAKES_BURST, now)
@@ -113,6 +122,22 @@ class Forwarding(Extension):
         links = [self.links[port] for port in self.switch.list_ports() if port in self.links]
         return {link.peer for link in links if link.peer is not None}
 
+    def forwards_renewals(self) -> bool:
+        """Return True if a member with an expired certificate could reach an inviter from here."""
+        return self.state == "on" and bool(self._list_inviters())
+
+    def list_cut_off(self, leaving: Collection[PeerId]) -> list[PeerId]:
+        """Return the members to which no route would be known without the members `leaving`."""
+        graph = self._build_graph().neighbours
+        remaining = {peer: graph[peer] for peer in graph if peer not in leaving}
+        return [
+            peer
+            for peer, neighbour in self.context.view.neighbours.items()
+            if peer not in leaving
+            and any(forwarder in leaving for forwarder in neighbour.last_route)
+            and find_route(remaining, self.context.me, peer, {}) is None
+        ]
+
     # Streams
 
     def on_stream_message(self, link: Link, message: StreamMessage, now: Seconds) -> list[Action]:
@@ -120,7 +145,9 @@ class Forwarding(Extension):
         if not isinstance(message, StreamOpen):
             return self._send_all(self.switch.receive(link.id, message, now))
         if link.certificate is None:
-            return self._send_all(self._open_for_joiner(link, message, now))
+            return self._send_all(self._open_one(link, message, self._list_inviting(), now))
+        if link.serves_renewal and link.certificate.not_after <= now:
+            return self._send_all(self._open_one(link, message, self._list_inviters(), now))
         if link.id not in self.links:
             return []
         return self._send_all(self._open_for_member(link, message, now))
@@ -129,7 +156,7 @@ class Forwarding(Extension):
         """Handle a message from this device's own end of a stream."""
         if not isinstance(message, StreamOpen):
             return self._send_all(self.switch.receive(LOCAL, message, now))
-        hop = self._find_hop(message.path[1])
+        hop = self._find_hop(message.path[1]) or self._find_renewal_hop(message.path[1])
         if hop is None:
             return [ToStreamEnd(StreamClose(message.stream))]
         return self._send_all(self.switch.open(LOCAL, hop.id, message, now))
@@ -152,16 +179,18 @@ class Forwarding(Extension):
             return refusal
         return self.switch.open(link.id, hop.id, message, now)
 
-    def _open_for_joiner(self, link: Link, message: StreamOpen, now: Seconds) -> list[Output]:
-        """Open one stream from a client without a certificate to a member with an open invite."""
+    def _open_one(
+        self, link: Link, message: StreamOpen, inviters: list[Link], now: Seconds
+    ) -> list[Output]:
+        """Open one stream from a client without a valid certificate to one of `inviters`."""
         refusal = [Output(link.id, StreamClose(message.stream))]
         if link.is_forwarded or link.id in self.switch.list_ports() or self.state != "on":
             return refusal
         inviter = message.path[-1]
-        inviting = [other for other in self._list_inviting() if other.peer == inviter]
+        inviting = [other for other in inviters if other.peer == inviter]
         if not inviting:
             return refusal
-        path = (JOINER, self.context.me, *inviting[0].forwarders, inviter)
+        path = (link.peer or JOINER, self.context.me, *inviting[0].forwarders, inviter)
         hop = self._find_hop(path[2])
         if hop is None or len(path) > MAX_PATH_LENGTH or len(set(path)) < len(path):
             return refusal
@@ -169,6 +198,14 @@ class Forwarding(Extension):
 
     def _list_inviting(self) -> list[Link]:
         return [link for link in self.links.values() if link.report.is_inviting]
+
+    def _list_inviters(self) -> list[Link]:
+        links = self.links.values()
+        return [link for link in links if link.hello and INVITER in link.hello.capabilities]
+
+    def _find_renewal_hop(self, peer: bytes) -> Link | None:
+        links = [link for link in self.context.links if link.id in self._renewal_links]
+        return next((link for link in reversed(links) if link.peer == peer), None)
 
     def _find_hop(self, peer: bytes) -> Link | None:
         """Return the connection on which streams travel to a neighbour, preferring a direct one."""
@@ -244,10 +281,52 @@ class Forwarding(Extension):
             self._admits_joiners = admits_joiners
             until = Seconds(math.inf) if admits_joiners else None
             actions.append(AllowJoins(until, is_for_others=True))
+        actions += self._last_routes.update(self.context.links)
+        if self.context.membership.has_expired(now):
+            actions += self._dial_inviters()
         if self.searches_routes:
+            graph = self._build_graph()
             streams = self.switch.list_destinations()
-            actions += self._search.update(self._build_graph(), self.get_wanted(), streams, now)
+            actions += self._search.update(graph, self.get_wanted(), streams, now)
+            actions += self._replace_slow_routes(graph, now)
         return actions + self._send_reports(is_forwarding=is_forwarding)
+
+    def _dial_inviters(self) -> list[Dial]:
+        """Dial an inviter through each new neighbour, to renew this device's expired certificate.
+
+        Every second attempt goes to its issuer. The others go to the remaining members in turn,
+        since any of them may have become an inviter. The neighbour refuses those that are none.
+        """
+        issuer = self.context.membership.identity.certificate.invited_by
+        links = [link for link in self.context.links if link.serves_renewal]
+        dials = []
+        for link in links:
+            assert link.peer is not None
+            if link.id in self._renewal_links:
+                continue
+            others = sorted(self.context.view.neighbours.keys() - {issuer, link.peer})
+            turn, is_odd = divmod(self._n_renewal_dials, 2)
+            inviter = others[turn % len(others)] if is_odd and others else issuer
+            self._n_renewal_dials += 1
+            if inviter != link.peer:
+                dials.append(Dial(format_route(inviter, [link.peer]), inviter))
+        self._renewal_links = {link.id for link in links}
+        return dials
+
+    def _replace_slow_routes(self, graph: Graph, now: Seconds) -> list[Dial]:
+        """Dial members on a faster route. The newer connection then replaces the older one."""
+        dials = []
+        for path, bytes_per_s in self.switch.take_speeds().items():
+            peer = PeerId(path[-1])
+            current = tuple(map(PeerId, path[1:-1]))
+            link = self.link_to(peer)
+            if link is None or link.forwarders != current:
+                continue
+            self._speeds.record(peer, current, bytes_per_s, now)
+            route = self._speeds.choose(graph.neighbours, peer, current, now)
+            if route is not None:
+                dials.append(Dial(format_route(peer, route), peer))
+        return dials
 
     def _build_graph(self) -> Graph:
         own: list[PeerId] = []

@@ -3,7 +3,8 @@
 Every component sees such a pair only indirectly, for example as a device that is offline or has not
 accepted. This module finds the pair in the neighbours' reports, and names it as the cause instead.
 
-A device that is merely switched off has no connection to anybody, so it is in no pair.
+A device that is merely switched off has no connection to anybody, so it is in no pair. If it
+was the only forwarder for other members, it is named as the cause of their absence.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from protocol.membership.identity import PeerId
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ..connections import TARGET_LINKS
 from ..overlay.connection_table import Links
-from ..overlay.neighbour import is_unresponsive
+from ..overlay.neighbour import Neighbour, is_unresponsive
 from ..overlay.partial_view import View
 from .reachability import describe_reachability
 
@@ -51,6 +52,17 @@ LINK_SYMPTOMS: Final = frozenset(
 )
 """The waits that a missing link can cause. The others concern this device's own data or consent."""
 
+SHORTAGES: Final = frozenset(
+    {
+        WaitCause.QUORUM,
+        WaitCause.GROUP_QUORUM,
+        WaitCause.FEW_PEERS,
+        WaitCause.FROZEN,
+        WaitCause.ALONE,
+    }
+)
+"""The waits for more devices, which do not name the missing ones."""
+
 
 @dataclass(frozen=True, slots=True)
 class MissingLink:
@@ -72,6 +84,14 @@ class MissingLink:
     witnesses: tuple[PeerId, ...]
     declining: tuple[PeerId, ...]
     outdated: tuple[PeerId, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class LostForwarder:
+    """A member that cannot forward now, and the members to which no other way is known."""
+
+    forwarder: PeerId
+    cut_off: tuple[PeerId, ...]
 
 
 class LinkDiagnosis:
@@ -102,6 +122,47 @@ class LinkDiagnosis:
             missing += self._find_others()
         return missing
 
+    def list_lost_forwarders(self) -> list[LostForwarder]:
+        """Return the forwarders whose absence or release explains why members are not connected."""
+        reachability = self._reachability
+        cut_off: dict[PeerId, list[PeerId]] = {}
+        for peer, neighbour in self._view.neighbours.items():
+            if peer in reachability.routes or reachability.find_witnesses(peer):
+                continue
+            forwarder = self._find_lost_forwarder(neighbour)
+            if forwarder is not None:
+                cut_off.setdefault(forwarder, []).append(peer)
+        return [LostForwarder(forwarder, tuple(peers)) for forwarder, peers in cut_off.items()]
+
+    def _find_lost_forwarder(self, neighbour: Neighbour) -> PeerId | None:
+        routes = self._reachability.routes
+        outdated = self._reachability.unsupported & routes.keys()
+        for forwarder in neighbour.last_route:
+            if forwarder not in routes or forwarder in outdated:
+                return forwarder
+        # A release without forwarding reports no connections, but it passes on members' records.
+        is_never_met = neighbour.silent_since is None and not neighbour.is_lost
+        if is_never_met and neighbour.last_error and self._expects_all_links:
+            return min(outdated, default=None)
+        return None
+
+    def make_forwarder_wait(self, lost: LostForwarder) -> Wait:
+        """Describe a lost forwarder as a wait, with the action that restores the connections."""
+        cut_off = self._name(lost.cut_off)
+        names = self._name([lost.forwarder])
+        neighbour = self._view.neighbours.get(lost.forwarder)
+        if neighbour is None:
+            detail = "is no longer a member"
+            action = Remedy(RemedyKind.CONNECT, cut_off)
+        elif lost.forwarder in self._reachability.routes:
+            version = (neighbour.agent or "").partition("/")[2]
+            detail = f"needs a newer Chinwag than {version or 'its own'} to forward"
+            action = Remedy(RemedyKind.UPDATE, names)
+        else:
+            detail = "is off, asleep or has stopped"
+            action = Remedy(RemedyKind.START_DAEMON, names)
+        return Wait(WaitCause.NO_FORWARDER, cut_off, action=action, others=names, detail=detail)
+
     def explain(self, wait: Wait | None, members: Collection[PeerId] = ()) -> Wait | None:
         """Return the missing link that causes a wait, or else the wait itself.
 
@@ -117,6 +178,11 @@ class LinkDiagnosis:
         for link in self.list_missing():
             if all(map(is_involved, link.ends)):
                 return self.make_wait(link)._replace(can_skip=wait.can_skip)
+        for lost in self.list_lost_forwarders():
+            # A wait for particular devices may have nothing to do with the members behind it.
+            is_missed = wait.cause in SHORTAGES and any(map(is_involved, lost.cut_off))
+            if is_missed or named.intersection(self._name(lost.cut_off)):
+                return self.make_forwarder_wait(lost)._replace(can_skip=wait.can_skip)
         return wait
 
     def make_wait(self, link: MissingLink) -> Wait:

@@ -33,6 +33,9 @@ MAX_STREAMS_PER_PORT: Final = MAX_STREAMS // 2
 WINDOW_BUDGET_BYTES: Final = 8 * 1024 * 1024
 """The growth allowed to all windows together. Eight transfers can run at the full window."""
 
+MIN_MEASURED_S: Final = 2.0
+"""Seconds for which data must have waited for credit before a stream's speed counts as known."""
+
 Port = LinkId | None
 
 LOCAL: Final = None
@@ -53,6 +56,18 @@ class _Side:
     window: ReceiveWindow
     queue: SendQueue
     is_closed: bool = False
+    queued_since: float | None = None
+    """The time of the last progress, while data waits in the queue."""
+    waited_s: float = 0.0
+    waited_bytes: int = 0
+    """The time for which data has waited since the last measurement, and the data sent in it."""
+
+    def measure(self, size_bytes: int, now: float) -> None:
+        """Count data that has just been sent to the port."""
+        if self.queued_since is not None:
+            self.waited_s += now - self.queued_since
+            self.waited_bytes += size_bytes
+        self.queued_since = now if self.queue else None
 
 
 @dataclass(slots=True, eq=False)
@@ -100,6 +115,21 @@ class StreamSwitch:
         """Return the members to which this device has opened a stream that is still open."""
         own = [stream for stream in self._streams.values() if stream.source.port is LOCAL]
         return {stream.path[-1] for stream in own if not stream.source.is_closed}
+
+    def take_speeds(self) -> dict[tuple[bytes, ...], float]:
+        """Return the bytes per second at which this device's own data has left, by the path from
+        this device. A stream is listed once its data has had to wait for long enough.
+        """
+        speeds = {}
+        for stream in self._streams.values():
+            side = stream.target if stream.source.port is LOCAL else stream.source
+            if stream.is_forwarded or side.waited_s < MIN_MEASURED_S:
+                continue
+            path = stream.path if side is stream.target else stream.path[::-1]
+            speeds[path] = side.waited_bytes / side.waited_s
+            side.waited_s = 0.0
+            side.waited_bytes = 0
+        return speeds
 
     def open(self, source: Port, target: Port, message: StreamOpen, now: float) -> list[Output]:
         """Join two ports by a new stream, or refuse it if there is no room."""
@@ -169,6 +199,7 @@ class StreamSwitch:
                 outputs += self._remove(stream)
             return outputs
         size_bytes = sum(len(segment.data) for segment in segments)
+        receiver.measure(size_bytes, now)
         grant_bytes = sender.window.release(size_bytes, now)
         if grant_bytes:
             outputs.append(Output(sender.port, StreamCredit(stream.id, grant_bytes)))

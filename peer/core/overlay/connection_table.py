@@ -65,6 +65,8 @@ class Link:
     """
     report: Neighbours = NO_REPORT
     """The remote peer's latest report of its own connections."""
+    serves_renewal: bool = False
+    """True if a certificate has expired, and the link may carry one stream to an inviter."""
 
     @property
     def peer(self) -> PeerId | None:
@@ -155,6 +157,10 @@ class Links:
     def mark_established(self, link: Link, hello: Greeting) -> None:
         """Mark the link as established and store the remote peer's HELLO."""
         link.hello = hello
+        self.changes += 1
+
+    def mark_for_renewal(self, link: Link) -> None:
+        link.serves_renewal = True
         self.changes += 1
 
     def get_established(self, peer: PeerId | None = None) -> list[Link]:

@@ -85,6 +85,8 @@ class Neighbour:
     is_lost: bool = False
     has_route: bool = False
     """True if a member that forwards reports a connection to the peer."""
+    last_route: tuple[PeerId, ...] = ()
+    """The forwarders of the latest connection, nearest first. It is empty if that needed none."""
     was_cut: bool = False
     """True if the last connection ended without CLOSE and the peer has not reconnected."""
     last_error: str | None = None

@@ -321,19 +321,22 @@ class ScopeState:
         or a log that has moved on.
 
         A departure or an edit must take effect even if no row ever follows, and an owner who has
-        approved wants the update now.
+        approved wants the update now. A pause may end at any moment, so it justifies no waiver.
         """
         decision = self.decision
-        if (
-            decision.cause != Cause.APPROVAL
-            or not decision.can_use_fresh_rows
-            or decision.is_removal
-        ):
-            return False
-        if self.terms.is_study or self.terms.sums_subsets or self.status != Status.READY:
+        if decision.cause != Cause.APPROVAL or decision.is_removal or self.terms.is_study:
             return False
         if self.terms.scope in self.dataset.record.waivers or self.record.approves_correction(
             self.view
+        ):
+            return False
+        if decision.is_pause:
+            has_edits = not (self.is_current or self.choice.waiting_rows or self._logged_rows)
+            return self.status != Status.READY or not has_edits or self.choice.change is None
+        if (
+            not decision.can_use_fresh_rows
+            or self.terms.sums_subsets
+            or self.status != Status.READY
         ):
             return False
         if self.record.number > 0 or self.progress is not None:

@@ -31,17 +31,23 @@ MAX_NAMED_COLUMNS: Final = 3
 
 MIN_OTHER_ROWS: Final = 2
 
+MIN_SPREAD_RATIO: Final = 3.0
+"""Ratio of a deviation to a difference of means that points to under a tenth of the rows."""
+
 MIN_RELATIVE_DEVIATION: Final = 1e-7
 """A deviation below this fraction of the pooled one is the residue that subtraction leaves of a
 constant column.
 """
 
 
-def describe_unit_mismatch(task: Task, own: Arrays, pooled: Arrays) -> str | None:
+def describe_unit_mismatch(
+    task: Task, own: Arrays, pooled: Arrays, *, ignores_spread: bool = False
+) -> str | None:
     """Return a warning about the columns whose local values lie far from those of the other
     devices, or None.
 
     `own` holds this device's statistics, and `pooled` those of all devices including this one.
+    With `ignores_spread`, a difference that a few extreme cells could cause does not count.
     """
     own_moments = _read_moments(task, own, 1.0)
     pooled_moments = _read_moments(task, pooled, round(estimate_peer_count(pooled) or 1.0))
@@ -51,14 +57,18 @@ def describe_unit_mismatch(task: Task, own: Arrays, pooled: Arrays) -> str | Non
     for index, name in _list_measurements(task).items():
         scale = Scale(*own_moments[1:, index].tolist())
         others = _subtract_moments(pooled_moments[:, index], own_moments[:, index])
-        if others is not None and are_distant(scale, others):
+        if others is None or (ignores_spread and _differ_in_spread_only([scale, others])):
+            continue
+        if are_distant(scale, others):
             clauses.append(
                 f"{name} averages {format_scale(scale)} here and {format_scale(others)} elsewhere"
             )
     return _join_clauses(clauses)
 
 
-def describe_distant_devices(task: Task, devices: Sequence[tuple[str, Arrays]]) -> str | None:
+def describe_distant_devices(
+    task: Task, devices: Sequence[tuple[str, Arrays]], *, ignores_spread: bool = False
+) -> str | None:
     """Return a warning that names the devices whose values lie far from the others', or None, given
     each one's name and statistics.
     """
@@ -72,10 +82,21 @@ def describe_distant_devices(task: Task, devices: Sequence[tuple[str, Arrays]]) 
     clauses = []
     for index, name in _list_measurements(task).items():
         scales = [Scale(*moments[1:, index].tolist()) for moments in all_moments]
+        if ignores_spread and _differ_in_spread_only(scales):
+            continue
         means = describe_distant_sites(device_names, scales)
         if means is not None:
             clauses.append(f"{name} averages {means}")
     return _join_clauses(clauses)
+
+
+def _differ_in_spread_only(scales: Sequence[Scale]) -> bool:
+    """Return True if the means are close compared with the largest deviation.
+
+    One extreme cell among n rows adds about sqrt(n) times more to the deviation than to the mean.
+    """
+    means = [scale.mean for scale in scales]
+    return max(scale.deviation for scale in scales) > MIN_SPREAD_RATIO * (max(means) - min(means))
 
 
 def _list_measurements(task: Task) -> dict[int, str]:

@@ -5,24 +5,24 @@ and variance. It would thus ruin the column, or for a target the whole model, on
 rule is much stricter than the one that only warns (`profiling/outliers.py`), so that long tails
 stay as they are.
 
-It applies only to gossip training. Every other model equals the pooled fit of the rows as they are.
+It applies to every built-in model, except where the task declares a range. Studies do not use it.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from protocol.cards.tasks import Task
-from protocol.model_registry import KINDS
 
+from ...learning.embeddings import find_embedding
 from ...learning.measurement_units import convert_values
 from ...learning.stats.sufficient_statistics import Floats
+from ...learning.suspect_cells import SuspectCell
 from ...text.cell_text import parse_float
-from ...text.formatting import plural
-from ...text.user_messages import add_hint
 from ..mapping.mapped_table import MappedTable
 from .encoders import select_overrides
 
@@ -41,27 +41,99 @@ MIN_ORDINARY_VALUES: Final = 8
 MIN_RANGE_VALUES: Final = 30
 """Number of ordinary values from which the replacement of a value in the first rows is taken."""
 
+MIN_EXCESS: Final = 1.0
+"""Distance beyond the range of the earlier rows, in widths of that range, from which a value is
+extreme.
+"""
 
-def winsorize_features(task: Task, mapped: MappedTable, X: Floats) -> list[str]:
-    """Winsorize in place the numeric features without a declared range, and return notes on the
-    replaced values.
+
+class Winsorizer:
+    """Winsorizes the columns of one table in place, and collects the cells that its owner should
+    check.
+
+    `lines` holds the line numbers of the table's blocks. Unless `is_clipping`, no value changes.
     """
-    if not _is_gossip_trained(task):
-        return []
-    notes = []
-    for index, column in enumerate(task.columns):
-        if column.source is None and not column.is_category and column.high is None:
-            notes += _winsorize_column(mapped, column.name, X[:, index])
-    return notes
 
+    def __init__(
+        self, mapped: MappedTable, lines: Sequence[Sequence[int]], *, is_clipping: bool
+    ) -> None:
+        self._mapped = mapped
+        self._lines = lines
+        self._is_clipping = is_clipping
+        self._gross: list[SuspectCell] = []
+        self._most_extreme: SuspectCell | None = None
+        self._largest_excess = MIN_EXCESS
 
-def winsorize_target(task: Task, mapped: MappedTable, y: Floats) -> list[str]:
-    """Winsorize in place a regression target without a declared range, and return notes on the
-    replaced values.
-    """
-    if not _is_gossip_trained(task) or task.is_classification or task.target.high is not None:
-        return []
-    return _winsorize_column(mapped, task.target.name, y)
+    @property
+    def cells(self) -> tuple[SuspectCell, ...]:
+        """The first gross error of each column, and the most extreme of the other cells."""
+        if self._most_extreme is None:
+            return tuple(self._gross)
+        return (*self._gross, self._most_extreme)
+
+    def add_features(self, task: Task, X: Floats, is_kept: NDArray[np.bool_]) -> None:
+        """Winsorize the numeric features. `is_kept` marks the table's rows that `X` holds."""
+        # With noise, no row may influence how another is read. Nobody types an embedding.
+        if task.epsilon is not None or find_embedding(task) is not None:
+            return
+        for index, column in enumerate(task.columns):
+            if column.source is None and not column.is_category and column.high is None:
+                self._add_column(column.name, X[:, index], is_kept)
+
+    def add_target(self, task: Task, y: Floats, is_kept: NDArray[np.bool_]) -> None:
+        """Winsorize a regression target. `is_kept` marks the table's rows that `y` holds."""
+        if task.epsilon is None and task.does == "estimates" and task.target.high is None:
+            self._add_column(task.target.name, y, is_kept)
+
+    def _add_column(self, name: str, values: Floats, is_kept: NDArray[np.bool_]) -> None:
+        is_confirmed = self._mark_confirmed(name, values)
+        limit = find_largest_ordinary(values)
+        gross_rows = np.flatnonzero((np.abs(values) > limit) & ~is_confirmed)
+        if len(gross_rows):
+            row = gross_rows[0]
+            location = self._locate(row, is_kept)
+            value = self._convert_to_file_unit(name, values[row])
+            self._gross.append(
+                SuspectCell(location, name, value, len(gross_rows), self._is_clipping)
+            )
+            if self._is_clipping:
+                _clip_to_earlier_rows(values, gross_rows, np.flatnonzero(np.abs(values) <= limit))
+            return
+        excess = _compute_excess(values)
+        excess[is_confirmed] = 0.0
+        if excess.max(initial=0.0) > self._largest_excess:
+            row = excess.argmax()
+            self._largest_excess = excess[row]
+            value = self._convert_to_file_unit(name, values[row])
+            self._most_extreme = SuspectCell(self._locate(row, is_kept), name, value)
+
+    def _mark_confirmed(self, name: str, values: Floats) -> NDArray[np.bool_]:
+        """Return a mask of the numbers that the owner's mapping gives to a column's cells."""
+        is_confirmed = np.zeros(len(values), dtype=np.bool_)
+        for meaning in select_overrides(self._mapped.mapping, name).values():
+            number = parse_float(meaning)
+            if number is None:
+                continue
+            confirmed = np.array([number])
+            if name in self._mapped.conversions:
+                confirmed = convert_values(confirmed, *self._mapped.conversions[name])
+            # A value that was converted back for display may differ in its last digits.
+            is_confirmed |= np.isclose(values, confirmed, rtol=1e-11, atol=0.0)
+        return is_confirmed
+
+    def _convert_to_file_unit(self, name: str, value: float) -> float:
+        if name not in self._mapped.conversions:
+            return float(value)
+        given, wanted = self._mapped.conversions[name]
+        return float(convert_values(np.array([value]), wanted, given)[0])
+
+    def _locate(self, row: np.intp, is_kept: NDArray[np.bool_]) -> str:
+        position = int(np.flatnonzero(is_kept)[row])
+        for lines in self._lines:
+            if position < len(lines):
+                return self._mapped.table.describe_line(lines[position])
+            position -= len(lines)
+        raise AssertionError("every row belongs to a block")
 
 
 def find_largest_ordinary(values: Floats) -> float:
@@ -84,26 +156,18 @@ def find_largest_ordinary(values: Floats) -> float:
     return float(below_gap[0]) if len(below_gap) else np.inf
 
 
-def _is_gossip_trained(task: Task) -> bool:
-    return KINDS[task.model].is_trained and not task.has_private_sums
-
-
-def _winsorize_column(mapped: MappedTable, name: str, values: Floats) -> list[str]:
-    limit = find_largest_ordinary(values)
-    is_gross = np.abs(values) > limit
-    if not is_gross.any():
-        return []
-    is_gross &= ~np.isin(values, _list_confirmed_values(mapped, name))
-    if not is_gross.any():
-        return []
-    example = values[is_gross][0]
-    _clip_to_earlier_rows(values, np.flatnonzero(is_gross), np.flatnonzero(np.abs(values) <= limit))
-    statement = (
-        f"{name}: training clips {plural(int(is_gross.sum()), 'value')} far beyond all others, "
-        f"such as {example:.15g}, to the ordinary range."
-    )
-    hint = "To keep such values, make the task with a --range for this column."
-    return [add_hint(statement, hint)]
+def _compute_excess(values: Floats) -> Floats:
+    """Return the distance of each value beyond the range of those before it, in widths of that
+    range. It is 0 in the first rows, and while the column is constant.
+    """
+    excess = np.zeros(len(values))
+    later = values[MIN_RANGE_VALUES:]
+    low = np.fmin.accumulate(values)[MIN_RANGE_VALUES - 1 : -1]
+    high = np.fmax.accumulate(values)[MIN_RANGE_VALUES - 1 : -1]
+    distance = np.maximum(later - high, low - later)
+    is_beyond = (distance > 0.0) & (high > low)
+    np.divide(distance, high - low, out=excess[MIN_RANGE_VALUES:], where=is_beyond)
+    return excess
 
 
 def _clip_to_earlier_rows(
@@ -120,12 +184,3 @@ def _clip_to_earlier_rows(
     low = np.minimum.accumulate(ordinary)[last]
     high = np.maximum.accumulate(ordinary)[last]
     values[gross_rows] = np.clip(values[gross_rows], low, high)
-
-
-def _list_confirmed_values(mapped: MappedTable, name: str) -> Floats:
-    """Return the numbers that the owner's mapping gives to a column's cells, in the task's unit."""
-    meanings = map(parse_float, select_overrides(mapped.mapping, name).values())
-    confirmed = np.array([number for number in meanings if number is not None], dtype=np.float64)
-    if name in mapped.conversions:
-        return convert_values(confirmed, *mapped.conversions[name])
-    return confirmed

@@ -14,6 +14,7 @@ import numpy as np
 
 from ...learning.errors import DataError
 from ...text.user_messages import add_hint, suggest_options
+from .added_cells import RecentRows
 from .cell_type_detection import (
     COMMENT,
     STATISTIC_LABEL,
@@ -46,6 +47,12 @@ MAX_DAMAGED_LINES: Final = 3
 MAX_DAMAGED_FRACTION: Final = 0.01
 """Rows of the wrong width are damage up to this count plus this fraction of the lines. More
 indicate a systematic fault.
+"""
+
+MIN_LONGER_LINES: Final = 3
+MAX_COMPARED_LINES: Final = 8
+"""Numbers of consecutive longer lines that can show that a log has gained cells, and that are
+compared with the rows before them.
 """
 
 UNIX_TIME: Final = re.compile(r"[12]\d{9}")
@@ -235,7 +242,11 @@ class RowFilter:
         self._n_damaged = 0
         self._longer: list[Record] = []
         """The latest lines, if they may be the first to which a logger has added cells."""
-        self._has_gained_cells = False
+        self._gained_widths: set[int] = set()
+        """The numbers of cells with which longer lines have continued the named columns."""
+        self._first_misfit: int | None = None
+        """The first of the consecutive lines that were skipped for their number of cells."""
+        self.recent = RecentRows(width)
 
     def can_skip(self, text: str, last_row: list[str]) -> bool:
         """Return True if a chunk of CSV text can bypass row-by-row filtering, because it shows no
@@ -310,7 +321,7 @@ class RowFilter:
         """At the end of the file, return the rows that were held back, and record the buffered
         non-data lines as a skipped footer. Raises DataError if they form a second table.
         """
-        self._has_gained_cells = True
+        self._review_longer()
         held_back = list(self._release_longer())
         if (
             len(self._pending) > 2
@@ -503,7 +514,7 @@ class RowFilter:
         """
         if self._longer:
             is_held = len(cells) >= len(self._longer[0][1])
-        elif self._has_gained_cells or not any(cells[self._width :]):
+        elif self._gained_widths or not any(cells[self._width :]):
             is_held = False
         else:
             is_held = self._has_added_columns(cells) and not self._ends_in_remark(cells)
@@ -513,8 +524,22 @@ class RowFilter:
             return
         self._longer.append((line, cells))
         if len(self._longer) > _compute_damage_limit(line):
-            self._has_gained_cells = True
+            self._review_longer()
             yield from self._release_longer()
+
+    def _review_longer(self) -> None:
+        """Accept the width of the lines that are held back, if they continue the named columns."""
+        lines = [cells for _, cells in self._longer[:MAX_COMPARED_LINES]]
+        if len(lines) >= MIN_LONGER_LINES and self.recent.is_continued_by(lines):
+            self._gained_widths.add(len(lines[0]))
+
+    def _has_gained_cells(self, cells: Sequence[str]) -> bool:
+        """Return True if a longer line continues a log that is known to have gained cells."""
+        if not self._gained_widths or not self._has_added_columns(cells):
+            return False
+        if len(cells) not in self._gained_widths and self.recent.is_continued_by([cells]):
+            self._gained_widths.add(len(cells))
+        return len(cells) in self._gained_widths
 
     def _release_longer(self) -> Iterator[Record]:
         longer = self._longer
@@ -528,21 +553,31 @@ class RowFilter:
         Raises DataError if neither is acceptable.
         """
         if len(cells) >= self._width and not any(cells[self._width :]):
-            yield line, cells[: self._width]
+            yield self._trim(line, cells)
         elif self._ends_in_remark(cells):
             self._irregular.add(REMARKS, self._file, line)
-            yield line, cells[: self._width]
-        elif self._has_gained_cells and self._has_added_columns(cells):
+            yield self._trim(line, cells)
+        elif self._has_gained_cells(cells):
             self._irregular.add(UNNAMED, self._file, line)
-            yield line, cells[: self._width]
-        elif self._pattern.is_regular and self._n_damaged < _compute_damage_limit(line):
+            yield self._trim(line, cells)
+        elif self._n_damaged < _compute_damage_limit(line) and (
+            self._pattern.is_regular or self._is_shifted(cells)
+        ):
             self._n_damaged += 1
+            self._first_misfit = self._first_misfit or line
             self._skip(DAMAGED, line)
+        elif self._is_shifted(cells) or (self._first_misfit and self._has_added_columns(cells)):
+            raise DataError(
+                f"From line {self._first_misfit or line} of {self._file} on, lines have {len(cells)} values, "
+                f"but the header names {self._width} columns, and the values may have moved to other columns.",
+                "correct these lines, or move them to a new file with its own header in the same folder, and use that folder",
+            )
         elif self._pattern.is_regular and len(cells) == 1 and not any(map(str.isdigit, cells[0])):
             # Loggers mark events in this way.
             self._skip(TEXT, line)
         elif 1 < len(cells) < self._width:
             self._irregular.add(SHORT, self._file, line)
+            self.recent.restart()  # In a table of abbreviated rows, few lines are then compared.
             yield line, cells + [""] * (self._width - len(cells))
         else:
             sentence = f"Line {line} of {self._file} has {len(cells)} values, the header names {self._width} columns."
@@ -554,6 +589,14 @@ class RowFilter:
                     "header",
                 ),
             )
+
+    def _trim(self, line: int, cells: list[str]) -> Record:
+        self.recent.add(cells)
+        self._first_misfit = None
+        return line, cells[: self._width]
+
+    def _is_shifted(self, cells: Sequence[str]) -> bool:
+        return len(cells) < self._width and self.recent.is_shifted(cells)
 
     def _has_added_columns(self, cells: Sequence[str]) -> bool:
         """Return True for a complete row of a log that is followed by cells without a header.

@@ -148,6 +148,8 @@ def _split_blocks(
             if columns is not None and (
                 rows is None or rows.can_skip(text, [cells[-1:][0] for cells in columns])
             ):
+                if rows is not None:
+                    rows.recent.restart(columns)
                 yield Block(range(at + 1, at + 1 + len(columns[0])), columns)
                 at += len(columns[0])
                 continue

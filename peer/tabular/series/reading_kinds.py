@@ -55,6 +55,9 @@ OVERRIDING_WORDS: Final = frozenset({
 })  # fmt: skip
 """Words that make a level wherever they stand, as in "consumption (W)" and "tank litres"."""
 
+MOMENTARY_WORDS: Final = frozenset({*ELECTRICAL_WORDS, *LEVEL_UNITS, "rate"})
+"""Levels whose total is a sum over phases or devices, and not over time."""
+
 TOTAL_WORDS: Final = frozenset({
     "total", "counter", "cumulative", "lifetime", "today", "daily", "weekly", "monthly", "yearly",
     "event",
@@ -93,12 +96,14 @@ class NameHint:
 
     `is_ambiguous` is true if the name also suggests something else. `mentions_total` is true if it
     has a word such as "today", and `window_s` is set if it names a time such as the last hour.
+    `is_momentary` is true if it names something that cannot accumulate, as in "total power".
     """
 
     kind: SeriesKind | None
     is_ambiguous: bool = False
     mentions_total: bool = False
     window_s: int | None = None
+    is_momentary: bool = False
 
 
 def interpret_name(name: str, unit: str | None = None) -> NameHint:
@@ -111,7 +116,8 @@ def interpret_name(name: str, unit: str | None = None) -> NameHint:
         is_ambiguous = False
     windows_s = [length_s for pattern, length_s in WINDOWS_S.items() if pattern.search(text)]
     mentions_total = not TOTAL_WORDS.isdisjoint(words)
-    return NameHint(kind, is_ambiguous, mentions_total, max(windows_s, default=None))
+    is_momentary = not is_ambiguous and not MOMENTARY_WORDS.isdisjoint(words)
+    return NameHint(kind, is_ambiguous, mentions_total, max(windows_s, default=None), is_momentary)
 
 
 def names_an_amount(name: str, unit: str | None = None) -> bool:

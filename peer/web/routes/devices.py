@@ -396,6 +396,13 @@ class DeviceEndpoints:
         effects = describe_effects(
             list_trained_tasks(node), leaving, format_list([name, *dependents])
         )
+        cut_off = sorted(map(get_name, node.forwarding.list_cut_off(leaving)))
+        if cut_off:
+            warning = (
+                f"This cuts off {format_list(cut_off)}, which this device can reach only through {name}. "
+                "To avoid that, first provide another way, such as a second member on that network or a broker."
+            )
+            effects.insert(0, warning)
         effects.append(
             "Saved models, custom and vertical models, and past answers of studies are not changed."
         )

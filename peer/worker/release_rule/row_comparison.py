@@ -196,4 +196,18 @@ class RowComparison:
         return progress is not None and progress.kept > 0
 
     def _only_adds_to(self, earlier: View) -> bool:
-        return self._view.cells.contains(earlier.cells)
+        return self._view.cells.contains(earlier.cells) or self._extends_file_of(earlier)
+
+    def _extends_file_of(self, earlier: View) -> bool:
+        """Return True if the file has gained training rows, and its owner has changed nothing else.
+
+        The earlier rows can still be encoded differently, because whether a value is clipped as an
+        outlier depends on the whole column.
+        """
+        ours = self._view.cells.source
+        theirs = earlier.cells.source
+        if ours is None or theirs is None or self._view.mapping != earlier.mapping:
+            return False
+        if self._view.names != earlier.names or len(ours.positions) <= len(theirs.positions):
+            return False
+        return ours.cells.take(ours.positions).contains(theirs.cells.take(theirs.positions))

@@ -1,0 +1,53 @@
+"""The part of a task's status that names this device's suspect cells, and explains a model that has
+become much worse. Nothing is sent.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ...text.user_messages import join_messages
+from .participation import Participation
+from .score_history import Points
+from .score_tracker import ALARM_STANDARD_ERRORS, compute_noise_margin
+from .status_fields import TaskStatus
+
+MIN_SCORE_DROP: Final = 0.02
+"""The smallest loss of accuracy or R² that counts as much worse."""
+
+MAX_NAMED_CELLS: Final = 3
+
+
+def describe_suspect_cells(participation: Participation, status: TaskStatus) -> TaskStatus:
+    """Return the status field `warning` with the suspect cells added, or {} if there are none."""
+    opened = participation.opened
+    if opened is None or participation.decision != "accepted":
+        return {}
+    # A wrong cell spoils its own device's local model too, which tells that device from the others.
+    is_cause = has_worsened(participation) and _has_fallen(
+        participation, participation.scoring.history.alone
+    )
+    cells = [cell for cell in opened.suspect_cells if cell.n_gross or is_cause]
+    if not cells:
+        return {}
+    sentences = [status["warning"]]
+    if is_cause:
+        sentences.append("The model has become much worse, and so has this device's own.")
+    sentences += [cell.describe(participation.task.name) for cell in cells[:MAX_NAMED_CELLS]]
+    return {"warning": join_messages(*filter(None, sentences))}
+
+
+def has_worsened(participation: Participation) -> bool:
+    """Return True if the shared model scores much worse on this device than it once did."""
+    return _has_fallen(participation, participation.scoring.history.now)
+
+
+def _has_fallen(participation: Participation, curve: Points) -> bool:
+    opened = participation.opened
+    if not curve or opened is None or not opened.test_rows:
+        return False
+    best = max(score for _, score in curve)
+    margin = compute_noise_margin(best, opened.test_rows, participation.task.is_classification)
+    standard_error = margin / ALARM_STANDARD_ERRORS
+    _, latest = curve[-1]
+    return best - latest > max(MIN_SCORE_DROP, standard_error)
