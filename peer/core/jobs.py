@@ -14,6 +14,7 @@ import msgspec
 from msgspec import Struct
 
 from ..learning.score_fields import Assessment, ErrorMetrics, SubmodelReport
+from ..learning.suspect_cells import SuspectCell
 from ..text.user_messages import UserMessage
 
 if TYPE_CHECKING:
@@ -76,9 +77,11 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
     """The reason why earlier rows stand in for the file (`peer/worker/last_reads.py`)."""
     is_partly_labelled: bool | None = None
     """None unless the task has several targets."""
+    suspect_cells: Sequence[SuspectCell] = ()
 
     def to_json(self) -> dict[str, Any]:
         values = super().to_json()
+        del values["suspect_cells"]  # The notes describe them.
         for name in ("view", "file_problem", "is_partly_labelled"):
             if values[name] is None:
                 del values[name]

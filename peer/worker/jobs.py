@@ -348,6 +348,7 @@ class JobRunner:
             view=opened.view,
             file_problem=None if opened.problem is None else opened.problem.sentence,
             is_partly_labelled=is_partly_labelled(split.rows) if task.extra_targets else None,
+            suspect_cells=split.rows.suspect_cells,
         )
         if task.has_private_sums:
             arrays["version"] = np.array(file_version)

@@ -46,6 +46,8 @@ class SnapshotSettings(TypedDict, total=False):
     """The file that stores the splits shared by several tasks, or None to split by `seed`."""
     split_by: str | None
     split_time: str | None
+    keep_outliers: bool
+    """True for rows that were released before tasks with secure aggregation clipped outliers."""
 
 
 class ReadSettings(SnapshotSettings, total=False):
