@@ -43,6 +43,7 @@ from ..tabular.train_test_split_keys import (
 )
 from .free_memory import release_free_memory
 from .live_logs import limit_to_newest_part
+from .media_split import Labels, Mask, find_burst_column, select_bursts
 from .requests import ReadSettings
 
 KEY_BITS: Final = 48
@@ -144,13 +145,19 @@ def load_split(
             hashed = plan.columns
         else:
             hashed = choose_hashed_columns(task, rows, table, mapping)
+        bursts = find_burst_column(task, table.names)
         columns = read_split_columns(
-            table, is_kept, hashed if fraction and not (by or time) else [], by, time
+            table, is_kept, hashed if fraction and not (by or time or bursts) else [], by, time
         )
+        if bursts is not None and not by:
+            columns = replace(columns, groups=read_groups(table, is_kept, bursts, columns.hashes))
         if not fraction or len(rows) < 2:
             is_test = np.zeros(len(rows), dtype=bool)
         elif columns.times is not None:
             is_test = holdout.select_latest(columns.times, fraction, columns.groups)
+        elif bursts is not None:
+            labels = rows.y if task.is_classification else None
+            is_test = _select_media(path, bursts, by, columns, labels, fraction)
         else:
             is_test = _select_by_hash(
                 path, plan, hashed, columns, rows.y if task.is_classification else None, fraction
@@ -161,6 +168,8 @@ def load_split(
         train = rows.take(slice(n_train))
         test = rows.take(slice(n_train, None))
         suggested = columns.suggest_split(task.target.name) if task.has_target else {}
+        if bursts is not None:
+            suggested = {}
         order = columns.groups if columns.groups is not None else columns.times
         folds = holdout.assign_folds(order[~is_test]) if order is not None else None
         groups = columns.groups[is_test] if columns.groups is not None and fraction else None
@@ -269,6 +278,21 @@ def _find_plan(plans: list[SplitPlan], names: tuple[str, ...], by: str | None) -
     return next(
         (plan for plan in plans if not plan.is_grouped and set(plan.columns) <= set(names)), None
     )
+
+
+def _select_media(
+    path: Path, bursts: str, by: str | None, columns: SplitColumns, labels: Labels, fraction: float
+) -> Mask:
+    """Return a mask of the test rows of pictures or sounds, grouped by `by` or else by burst."""
+    name = f"{by} and {bursts}" if by else bursts  # Each dataset gets a plan of its own.
+
+    def select(groups: holdout.Hashes, labels: Labels) -> Mask:
+        plan = _find_plan(_load_plans(path), (), name)
+        grouped = replace(columns, groups=groups)
+        return _select_by_hash(path, plan, [name], grouped, labels, fraction)
+
+    assert columns.groups is not None
+    return select(columns.groups, labels) if by else select_bursts(columns.groups, labels, select)
 
 
 def _select_by_hash(

@@ -16,6 +16,7 @@ import numpy as np
 from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
+from ..embeddings import find_embedding
 from .pooled_moments import zero_small_variances
 from .scale_comparison import Scale, are_distant, describe_distant_sites, format_scale
 from .sufficient_statistics import (
@@ -106,6 +107,8 @@ def _list_measurements(task: Task) -> dict[int, str]:
     names = {
         index: column.origin for index, column in enumerate(task.columns) if column.source is None
     }
+    if find_embedding(task) is not None:
+        names = {}  # Vectors have no unit, and differ between devices with their classes.
     names[len(task.columns)] = task.target.name
     return names
 
