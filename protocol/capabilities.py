@@ -57,6 +57,8 @@ FLAGGED_CAPABILITIES: Final[tuple[str, ...]] = (
     "forwarding",
     "device-counts",
     "record-offers",
+    "paced-gossip",
+    "media-2",
 )
 """The later capabilities. The position of each is its bit, so new ones are appended and none is
 removed.

@@ -9,6 +9,7 @@ from typing import TypeVar
 
 from protocol.custom_models.messages import CONTROL_VARIATES
 from protocol.custom_models.reduce_scatter import DIRECT_ROUNDS
+from protocol.media_preprocessing import MEDIA_2
 from protocol.membership.identity import PeerId
 from protocol.membership.membership_messages import SETTLED_REVOCATIONS
 from protocol.messages import Message
@@ -90,6 +91,7 @@ class ExtensionRouter:
             RESTORED_DEVICES,
             AWAY_DEVICES,
             SETTLED_REVOCATIONS,
+            MEDIA_2,
             STUDIES_2,
             STUDIES_3,
             STUDIES_4,
