@@ -1,4 +1,4 @@
-"""The dataset of a scenario whose source is arrays.
+"""The dataset of a scenario whose source is arrays, or media that an encoder turns into arrays.
 
 The user's own model gets the examples as they are, from an `ExampleStore`. A built-in model gets
 them as a table with one column per value.
@@ -23,6 +23,7 @@ from .array_sources import IN_MEMORY_PREFIX, Array, ExampleSet, read_npz, select
 from .cells import Cell, ScenarioError
 from .datasets import Dataset, card, concatenate_rows, limit_rows
 from .example_store import ExampleStore
+from .media_sources import find_media, read_media
 from .partition import group_by_site
 
 
@@ -31,9 +32,10 @@ def load_array_dataset(cell: Cell, seed: int) -> Dataset:
 
     Raises `ScenarioError` if the arrays or the settings are unusable.
     """
-    for name in ("target", "define", "where"):
+    has_label_table = any(media.file_column for media in find_media(cell))
+    for name in ("define", "where") if has_label_table else ("target", "define", "where"):
         if getattr(cell.data, name) is not None:
-            raise ScenarioError(f"[data] {name} needs named columns, which arrays do not have.")
+            raise ScenarioError(f"[data] {name} needs named columns, which this source lacks.")
     train, test = read_examples(cell)
     sets = [train] if test is None else [train, test]
     labels, n_classes = _encode_targets(cell, np.concatenate([each.y for each in sets]))
@@ -44,8 +46,8 @@ def load_array_dataset(cell: Cell, seed: int) -> Dataset:
         store = ExampleStore(train, test, n_classes)
         features = np.arange(1.0, len(labels) + 1)[:, None]
         _check_labels_are_usable(cell, store)
-    task = _draft_task(cell, features, n_classes)
-    rows = Rows(features, labels)
+    task = _draft_task(cell, features, n_classes, train.names if store is None else ())
+    rows = Rows(features, labels, positions=np.arange(len(labels)))
     training_rows = rows.take(slice(len(train.X)))
     sites = {} if train.sites is None else group_by_site(train.sites.tolist())
     batches = tuple(map(training_rows.take, sites.values())) or (training_rows,)
@@ -55,7 +57,9 @@ def load_array_dataset(cell: Cell, seed: int) -> Dataset:
     if test is None:
         # The split is stratified by the classes of the task, which can list only so many.
         splitter = task if n_classes <= MAX_CLASSES else _draft_regression(task)
-        splits = [split(splitter, batch, cell.data.test, seed) for batch in batches]
+        splits = [
+            _split_bursts(splitter, batch, train.bursts, cell.data.test, seed) for batch in batches
+        ]
         batches, tests = zip(*splits, strict=True)
         test_rows = concatenate_rows(tests)
     else:
@@ -63,13 +67,38 @@ def load_array_dataset(cell: Cell, seed: int) -> Dataset:
         tests = ()
         if has_site_tests and test.sites is not None:
             tests = tuple(test_rows.take(np.flatnonzero(test.sites == site)) for site in sites)
+    if not len(test_rows):
+        raise ScenarioError("[data] source: too few distinct examples to hold any out for testing.")
     if has_site_tests and not all(map(len, tests)):
         raise ScenarioError("[data] site: every site needs a training and a test example.")
     return Dataset(task, batches, test_rows, tests if has_site_tests else (), store)
 
 
+def _split_bursts(
+    task: Task, rows: Rows, bursts: Array | None, fraction: float, seed: int
+) -> tuple[Rows, Rows]:
+    """Hold out about `fraction` of each class, as whole bursts if there are any."""
+    if bursts is None:
+        return split(task, rows, fraction, seed)
+    own = bursts[rows.positions]
+    leaders = rows.take(np.sort(np.unique(own, return_index=True)[1]))
+    _, held_out = split(task, leaders, fraction, seed)
+    is_test = np.isin(own, bursts[held_out.positions])
+    return rows.take(np.flatnonzero(~is_test)), rows.take(np.flatnonzero(is_test))
+
+
 def read_examples(cell: Cell) -> tuple[ExampleSet, ExampleSet | None]:
     """Return the training set and any test set. With one peer per file, the files are the sites."""
+    trains = [read_media(cell, media) for media in find_media(cell)]
+    tests: list[ExampleSet] = []
+    if not trains:
+        trains, tests = _read_arrays(cell)
+    if cell.data.partition == "files":
+        trains = [replace(each, sites=np.full(len(each.X), k)) for k, each in enumerate(trains)]
+    return _concatenate_sets(trains), _concatenate_sets(tests) if tests else None
+
+
+def _read_arrays(cell: Cell) -> tuple[list[ExampleSet], list[ExampleSet]]:
     source = cell.data.source
     if source in cell.functions:
         files = [cell.functions[source]()]
@@ -86,19 +115,20 @@ def read_examples(cell: Cell) -> tuple[ExampleSet, ExampleSet | None]:
     tests = [each for file in files if (each := select_examples(file, "test", site))]
     if len({(each.X.shape[1:], each.y.shape[1:]) for each in (*trains, *tests)}) > 1:
         raise ScenarioError(f"[data] source: the examples of {source} differ in their shapes.")
-    if cell.data.partition == "files":
-        trains = [replace(each, sites=np.full(len(each.X), k)) for k, each in enumerate(trains)]
-    return _concatenate_sets(trains), _concatenate_sets(tests) if tests else None
+    return trains, tests
 
 
 def _concatenate_sets(sets: list[ExampleSet]) -> ExampleSet:
     if len(sets) == 1:
         return sets[0]
     sites = [each.sites for each in sets if each.sites is not None]
+    bursts = [each.bursts for each in sets if each.bursts is not None]
     return ExampleSet(
         np.concatenate([each.X for each in sets]),
         np.concatenate([each.y for each in sets]),
         np.concatenate(sites) if len(sites) == len(sets) else None,
+        np.concatenate(bursts) if bursts else None,
+        sets[0].names,
     )
 
 
@@ -120,9 +150,10 @@ def _encode_targets(cell: Cell, y: Array) -> tuple[Array, int]:
             )
         return np.zeros(len(y), np.int64), int(y.max()) + 1 if y.dtype.kind in "iu" else 0
     if model not in CLASSIFIERS:
-        if is_text:
-            raise ScenarioError("[data] source: a regression needs numbers as its targets.")
-        return y.astype(np.float64), 0
+        try:
+            return y.astype(np.float64), 0
+        except ValueError:
+            raise ScenarioError("[data] source: a regression needs numbers as targets.") from None
     if not is_text and (y != y.astype(np.int64)).any():
         advice = 'set [model] task = "regression"' if is_own_model else "choose a regression model"
         raise ScenarioError("[data] source: the targets are fractions, and not classes.", advice)
@@ -165,18 +196,21 @@ def _build_table(cell: Cell, sets: list[ExampleSet]) -> Array:
     return table
 
 
-def _draft_task(cell: Cell, features: Array, n_classes: int) -> Task:
+def _draft_task(cell: Cell, features: Array, n_classes: int, names: tuple[str, ...]) -> Task:
     model = cell.protocol.model
     kind = KINDS[model]
     if cell.model.train is None and n_classes > MAX_CLASSES:
         raise ScenarioError(f"[data] source: {model} takes at most {MAX_CLASSES} classes.")
-    has_missing = np.isnan(features).sum(axis=0) > 0
-    columns = tuple(Column(f"x{k}", bool(is_gappy)) for k, is_gappy in enumerate(has_missing))
+    has_missing = [bool(count) for count in np.isnan(features).sum(axis=0)]
+    columns = tuple(map(Column, names or [f"x{k}" for k in range(len(has_missing))], has_missing))
     classes: tuple[str, ...] = ()
     if model in CLASSIFIERS:
         classes = tuple(map(str, range(min(max(n_classes, 2), MAX_CLASSES))))
     target = Target("y" if kind.has_target else "", classes)
-    alpha = kind.alpha if cell.protocol.alpha is None else cell.protocol.alpha
+    alpha = cell.protocol.alpha
+    if alpha is None:
+        # As in `task new`, the penalty of a ridge model on vectors is chosen from the data.
+        alpha = 0.0 if names and model in ("ridge", "ridge-classifier") else kind.alpha
     return card(columns, target, model, alpha)
 
 

@@ -31,11 +31,17 @@ SITE_KEY: Final = "site"
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ExampleSet:
-    """Examples `X` (n, ...), their targets `y` (n, ...) and, if named, their `sites` (n,)."""
+    """Examples `X` (n, ...), their targets `y` (n, ...) and, if named, their `sites` (n,).
+
+    The vectors of media also have `bursts` (n,), each of which stays on one side of the test split,
+    and the `names` of their columns, which identify the encoder.
+    """
 
     X: Array
     y: Array
     sites: Array | None
+    bursts: Array | None = None
+    names: tuple[str, ...] = ()
 
 
 def is_array_source(source: object) -> bool:

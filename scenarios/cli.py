@@ -126,6 +126,7 @@ def run(
     for warning in list_warnings(chosen):
         out.note(f"warning: {warning}")
     _announce_code(out, chosen)
+    _encode_media(out, chosen)
     places = runner.ExecutorOptions(jobs or os.cpu_count() or 1, cluster)
     cost = runner.estimate_total_cost(chosen, planned)
     try:
@@ -314,6 +315,22 @@ def _announce_code(out: CommandOutput, chosen: ScenarioFile) -> None:
         if path.resolve().is_relative_to(BUILTIN_DIRECTORY.resolve()):
             continue
         out.note(f"This scenario runs your code in {path}. No code travels between peers.")
+
+
+def _encode_media(out: CommandOutput, chosen: ScenarioFile) -> None:
+    """Encode a scenario's media, with the download prompt, progress and warnings of `task new`."""
+    from peer.cli.datasets.media import choose_encoder, update_table
+
+    from .media_sources import find_media, locate_encoder, prepare_feed
+    from .scenario import expand_cells
+
+    cells = {(cell.data.source, cell.data.encoder): cell for cell in expand_cells(chosen)}
+    for cell in cells.values():
+        for media in find_media(cell):
+            is_sure = out.settings.is_unattended or cell.data.encoder is not None
+            choose_encoder(out, locate_encoder(cell), media.medium, is_sure=is_sure)
+            feed, settings = prepare_feed(cell, media)
+            feed.save_state(update_table(out, feed, settings).state)
 
 
 def _print_comparison(

@@ -144,7 +144,8 @@ def _check_cells(cells: Sequence[Cell], seed: int, on: RunBackend) -> None:
             f"{importing} runs a scenario when it is imported.",
             'put that call under `if __name__ == "__main__":`',
         )
-    if len(cells) > 1 or cells[0].has_user_code:
+    # Media are encoded here, because several workers would each do so.
+    if len(cells) > 1 or cells[0].has_user_code or cells[0].data.has_file_source:
         for cell in cells:
             if cell.upkeep.days is None:
                 _build_checked_world(cell, seed, on)

@@ -36,6 +36,7 @@ from .dataset_edits import apply_script, schedule_growth
 from .datasets import Dataset, concatenate_rows, load_dataset
 from .edge_lists import Graph, is_edge_list, load_graph
 from .forecasts import load_logs
+from .media_sources import find_media
 from .release_defaults import parse_release, restore_defaults
 from .settings import TABLES, Data, Expectation, ScenarioHeader, ScheduledFault
 from .settings_validation import (
@@ -365,7 +366,10 @@ def _load_examples(cell: Cell, seed: int) -> Dataset:
         raise ScenarioError(
             '[data] partition = "sites" needs a site column.', 'add site = "COLUMN" to [data]'
         )
-    if is_array_source(data.source):
+    has_media = bool(find_media(cell))
+    if data.encoder is not None and not has_media:
+        raise ScenarioError(f"[data] encoder: {data.source} holds no pictures, sounds or texts.")
+    if has_media or is_array_source(data.source):
         return load_array_dataset(cell, seed)
     return load_dataset(
         source=data.source,

@@ -24,6 +24,7 @@ from peer.drafting.options import (
 from peer.drafting.rules import apply_rules
 from peer.home.toml import Table
 from peer.learning.model_plugins import list_all_kinds
+from peer.tabular.io.sklearn_datasets import DATASETS
 from protocol.cards.forecasts import FORECAST_MODEL, MAX_HORIZON_STEPS
 from protocol.custom_models.messages import MAX_ROUNDS
 from protocol.model_registry import KINDS
@@ -52,6 +53,10 @@ class Data(Table, frozen=True):
         ),
     ] = "digits"
     target: Annotated[str | None, Meta(description="target column of the CSV files")] = None
+    encoder: Annotated[
+        str | None,
+        Meta(description="encoder of a media folder, as in task new --encoder"),
+    ] = None
     define: Annotated[
         str | None,
         Meta(
@@ -107,6 +112,11 @@ class Data(Table, frozen=True):
     initial: Annotated[
         float, Meta(gt=0, lt=1, description="fraction of its rows with which a growing file starts")
     ] = 0.1
+
+    @property
+    def has_file_source(self) -> bool:
+        """True unless the source is a bundled or synthetic dataset."""
+        return self.source not in (*DATASETS, "synthetic")
 
 
 class Peers(Table, frozen=True):
