@@ -7,6 +7,7 @@ encoded once for all cells, workers and runs.
 from __future__ import annotations
 
 import csv
+import warnings
 from dataclasses import dataclass
 from functools import lru_cache, partial
 from pathlib import Path
@@ -21,7 +22,7 @@ from peer.feeds.media_table import MediaTable
 from peer.feeds.storage import Feed, MediaSettings
 from peer.learning.embeddings import Embedding, Medium
 from peer.media import encoder_files
-from peer.media.examples import detect_medium
+from peer.media.examples import describe_skipped, detect_medium
 from peer.media.label_tables import find_label_table
 from peer.tabular.io.file_listing import list_entries, list_files
 from peer.worker.media_split import FOLDER_COLUMN
@@ -128,7 +129,10 @@ def _read_version(feed: Feed, settings: MediaSettings, stamp: str, has_sites: bo
         from peer.media.encoders import load_encoder
 
         load = partial(load_encoder, Path(settings.encoder_folder), settings.embedding)
-        feed.save_state(MediaTable(feed, settings).update(load).state)
+        update = MediaTable(feed, settings).update(load)
+        feed.save_state(update.state)
+        for line in filter(None, [*describe_skipped(update.skipped, 5), update.state.warning]):
+            warnings.warn(line, stacklevel=1)
     with feed.table.open(encoding="utf-8", newline="") as file:
         reader = csv.reader(file)
         names = next(reader)[:-3]
