@@ -119,10 +119,12 @@ def compute_baselines(
     data_split = partition_dataset(cell, seed)
     dataset = data_split.dataset
     no_scores = (None,) * len(data_split.shares)
-    if dataset.task.metric is None or cell.baselines == ():
+    if cell.baselines == ():
         return Baselines({}, no_scores)
     if dataset.task.forecast is not None:
         return Baselines(*forecasts.score_baselines(dataset))
+    if dataset.task.metric is None:
+        return Baselines({}, no_scores)
     selection = BaselineSelection(cell, seed, cache or BaselineCache())
     is_heterogeneous = cell.data.partition in heterogeneous_data.PARTITIONS
     score_alone: Callable[[], PeerScores] = partial(score_local_baselines, data_split)

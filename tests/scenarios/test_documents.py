@@ -66,8 +66,9 @@ def test_reference_lists_all_bundled_scenarios() -> None:
         )
 
 
-def test_algorithm_tutorial_shows_the_example_script() -> None:
+@pytest.mark.parametrize("name", ["compare_algorithms", "cnn_on_arrays"])
+def test_algorithm_tutorial_shows_the_example_script(name) -> None:
     root = Path(__file__).parents[2]
-    assert (root / "examples/compare_algorithms.py").read_text("utf-8") in (
+    assert (root / f"examples/{name}.py").read_text("utf-8") in (
         root / "docs/tutorials/compare-algorithms.md"
     ).read_text("utf-8")
