@@ -18,7 +18,7 @@ from ..learning.errors import DataError
 from ..local_api.api_client import ControlError
 from ..media.encoder_files import check_digest, find_encoder, require_media_extra
 from ..media.examples import Listing, list_folder, list_texts, walk_files
-from ..media.label_tables import find_root, list_labelled_files
+from ..media.label_tables import find_label_table, find_root, list_labelled_files
 from ..media.limits import stamp_file
 from ..tabular.io.source_spec import Source
 from .storage import Feed, MediaSettings, find_feed, list_feeds
@@ -51,6 +51,18 @@ def list_source(settings: MediaSettings) -> Listing:
     if settings.file_column is not None:
         return list_labelled_files(settings.source, settings.file_column, settings.target, medium)
     return list_folder(Path(settings.source), medium)
+
+
+def attach_label_table(settings: MediaSettings) -> MediaSettings:
+    """Return settings that read the labels from a table of file names, if their source has one
+    with the target.
+    """
+    table = None if settings.text_column else find_label_table(settings.source)
+    if table is None or not table.gives_labels(settings.source, settings.target):
+        return settings
+    if table.medium != settings.embedding.medium or not table.find_column(settings.target):
+        return settings
+    return msgspec.structs.replace(settings, source=table.source, file_column=table.file_column)
 
 
 def choose_layout(home: Path, settings: MediaSettings) -> MediaSettings:

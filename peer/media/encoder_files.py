@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from functools import lru_cache
 from importlib.util import find_spec
 from itertools import chain
@@ -158,26 +158,28 @@ def name_folder(folder: Path) -> str:
 
 
 def find_cached(name: str, medium: Medium) -> Path | None:
-    """Return the folder of an encoder in the Hugging Face cache, if it is complete."""
-    return next(_list_cached([name], medium), None)
+    """Return the folder of an encoder in the Hugging Face cache, if it is complete.
 
-
-def _list_cached(names: Iterable[str], medium: Medium) -> Iterator[Path]:
-    """Yield the complete folders of some encoders in the cache, each pinned revision first."""
+    A default encoder's revision in REVISIONS is preferred to the latest one.
+    """
     from huggingface_hub import try_to_load_from_cache
 
+    if not HUB_NAME.fullmatch(name):
+        return None
     files = list_required_files(medium)
-    for name in filter(HUB_NAME.fullmatch, names):
-        for revision in dict.fromkeys([REVISIONS.get(name), None]):
-            paths = [try_to_load_from_cache(name, file, revision=revision) for file in files]
-            if all(isinstance(path, str) for path in paths):
-                yield Path(str(paths[0])).parent
+    for revision in (REVISIONS.get(name), None):
+        paths = [try_to_load_from_cache(name, file, revision=revision) for file in files]
+        if all(isinstance(path, str) for path in paths):
+            return Path(str(paths[0])).parent
+    return None
 
 
 def find_encoder(embedding: Embedding, folders: Iterable[Path] = ()) -> Path | None:
     """Return the folder of an embedding's encoder among `folders` and in the cache, or None."""
     names = (embedding.encoder, DEFAULT_ENCODERS[embedding.medium])
-    for folder in chain(folders, _list_cached(names, embedding.medium)):
+    # The Hub's library is slow to import, so the cache is searched last and only if needed.
+    cached = (find_cached(name, embedding.medium) for name in names)
+    for folder in chain(folders, filter(None, cached)):
         try:
             check_digest(folder, embedding)
         except DataError:
