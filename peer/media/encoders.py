@@ -30,7 +30,7 @@ from .limits import UnreadableError
 from .numpy_networks import Bert, Dinov2, Tensor, UnsupportedModelError, Whisper
 
 MAX_UNKNOWN_SHARE: Final = 1 / 3
-"""The share of unknown tokens above which a text is reported. An emoji or two stay below it."""
+"""The share of lost letters above which a text is reported. A foreign name stays below it."""
 
 Vector = NDArray[np.int16]
 """A vector of length 1, in multiples of 1 / VECTOR_UNITS."""
@@ -176,8 +176,9 @@ class TextEncoder(Encoder):
         return sorted(range(len(contents)), key=lengths.__getitem__)
 
     def _decode(self, content: Content) -> Decoded[list[int]]:
-        tokens = self._tokenizer.tokenize(decode_text(content))
-        if self._tokenizer.compute_unknown_share(tokens) > MAX_UNKNOWN_SHARE:
+        text = decode_text(content)
+        tokens = self._tokenizer.tokenize(text)
+        if self._tokenizer.compute_unknown_share(text, tokens) > MAX_UNKNOWN_SHARE:
             return Decoded(tokens, "is largely in characters that the encoder does not know")
         return Decoded(tokens)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -13,6 +14,9 @@ MAX_TOKENS: Final = 256
 """The number of tokens that are read from a text, as in sentence-transformers."""
 
 UNKNOWN_TOKENS: Final = ("[UNK]", "<unk>")
+
+_LETTERS: Final = re.compile(r"[\u3400-\u9fff]|[^\W\d_]+")
+"""A word, or one Chinese character, which tokenizers treat as a word."""
 
 
 class Tokenizer:
@@ -32,13 +36,18 @@ class Tokenizer:
             tokenizer.enable_truncation(MAX_TOKENS)
             tokenizer.no_padding()
         self._tokenizer = tokenizer
-        self._n_markers = len(self.tokenize(""))
 
     def tokenize(self, text: str) -> list[int]:
         """Return the tokens of a text's start, with the markers that the model expects."""
         return list(self._tokenizer.encode(text).ids)
 
-    def compute_unknown_share(self, tokens: Sequence[int]) -> float:
-        """Return the share of a text's tokens that stand for characters outside the vocabulary."""
-        n_unknown = sum(token in self._unknown for token in tokens)
-        return n_unknown / max(len(tokens) - self._n_markers, 1)
+    def compute_unknown_share(self, text: str, tokens: Sequence[int]) -> float:
+        """Return the share of a text's letters that are in words outside the vocabulary.
+
+        Tokens would mislead, because a whole sentence of Thai becomes a single unknown one.
+        """
+        if self._unknown.isdisjoint(tokens):
+            return 0.0
+        runs = _LETTERS.findall(text)[:MAX_TOKENS]
+        lost = [run for run in runs if not self._unknown.isdisjoint(self.tokenize(run))]
+        return sum(map(len, lost)) / sum(map(len, runs)) if runs else 1.0
