@@ -24,6 +24,7 @@ from peer.drafting.options import (
 from peer.drafting.rules import apply_rules
 from peer.home.toml import Table
 from peer.learning.model_plugins import list_all_kinds
+from peer.tabular.io.sklearn_datasets import DATASETS
 from protocol.cards.forecasts import FORECAST_MODEL, MAX_HORIZON_STEPS
 from protocol.custom_models.messages import MAX_ROUNDS
 from protocol.model_registry import KINDS
@@ -47,9 +48,15 @@ class Data(Table, frozen=True):
 
     source: Annotated[
         str,
-        Meta(description="digits, breast_cancer, wine, iris, diabetes, synthetic, or CSV files"),
+        Meta(
+            description="digits, breast_cancer, wine, iris, diabetes, synthetic, CSV files, arrays or a media folder"
+        ),
     ] = "digits"
     target: Annotated[str | None, Meta(description="target column of the CSV files")] = None
+    encoder: Annotated[
+        str | None,
+        Meta(description="encoder of a media folder, as in task new --encoder"),
+    ] = None
     define: Annotated[
         str | None,
         Meta(
@@ -89,7 +96,8 @@ class Data(Table, frozen=True):
         Meta(description="maximum rows per file or dataset; all if not set"),
     ] = None
     site: Annotated[
-        str | None, Meta(description="column that names each row's site, for the sites partition")
+        str | None,
+        Meta(description="column or array that names each row's site, for the sites partition"),
     ] = None
     late_rows: Annotated[
         Annotated[int, Meta(ge=2)] | None,
@@ -104,6 +112,11 @@ class Data(Table, frozen=True):
     initial: Annotated[
         float, Meta(gt=0, lt=1, description="fraction of its rows with which a growing file starts")
     ] = 0.1
+
+    @property
+    def has_file_source(self) -> bool:
+        """True unless the source is a bundled or synthetic dataset."""
+        return self.source not in (*DATASETS, "synthetic")
 
 
 class Peers(Table, frozen=True):
@@ -399,7 +412,8 @@ class ModelTable(Table, frozen=True):
         "classification"
     )
     features: Annotated[
-        Literal["standardized", "raw"], Meta(description="scaling of the features")
+        Literal["standardized", "raw"],
+        Meta(description="scaling of the features; raw for arrays if not set"),
     ] = "standardized"
 
 
@@ -614,6 +628,9 @@ values.
 """
 
 
+BaselineName = Literal["alone", "pooled", "fedavg", "scaffold", "best"]
+
+
 class ScenarioHeader(Table, frozen=True):
     """The `[scenario]` table, which holds the name, the description and the seeds."""
 
@@ -626,4 +643,8 @@ class ScenarioHeader(Table, frozen=True):
     release: Annotated[
         str | None,
         Meta(description="release of Chinwag whose defaults apply"),
+    ] = None
+    baselines: Annotated[
+        tuple[BaselineName, ...] | None,
+        Meta(description="baselines to compute; all that apply if not set"),
     ] = None
