@@ -29,7 +29,7 @@ def find_examples(source, **options):
     chosen = SimpleNamespace(**unset | {"target": (), "drop": ()} | options)
     notes = []
     settings = SimpleNamespace(extend_command=lambda *words: " ".join(words))
-    out = SimpleNamespace(note=notes.append, settings=settings, home=source)
+    out = SimpleNamespace(note=notes.append, settings=settings)
     return _find_examples(out, str(source), chosen), notes
 
 
@@ -60,7 +60,7 @@ def test_missing_ambiguous_and_unlabelled_files_are_named(tmp_path):
 def test_subfolders_are_the_classes_unless_the_table_has_the_target(tmp_path):
     rows = "file,site\nowl/a.jpg,north\nwren/b.jpg,south\n"
     write_files(tmp_path, {"owl/a.jpg": "1", "wren/b.jpg": "2", "metadata.csv": rows})
-    assert find_examples(tmp_path)[0].file_column is None
+    assert find_examples(tmp_path, target=("class",))[0].file_column is None
     assert find_examples(tmp_path, target=("site",))[0].file_column == "file"
 
 
