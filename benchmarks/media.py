@@ -1,17 +1,22 @@
 """Measure the accuracy and the cost of learning from pictures, sounds and text.
 
-    python -m benchmarks.media accuracy SET [--encoder NAME]
-    python -m benchmarks.media speed SITE
+    python -m benchmarks.media accuracy SET [--encoder NAME] [--preprocessing VERSION]
+    python -m benchmarks.media visits SITE
+    python -m benchmarks.media speed SITE --release SOURCE
+    python -m benchmarks.media predict SITE --release SOURCE
     python -m benchmarks.media idle SET
 
 SET is a folder with one entry per site. An entry is a folder with one subfolder per class, or a CSV
-file with the columns `text` and `class`. SITE is one such entry. The vectors of a set are cached
-beside it. The encoders must be in the Hugging Face cache.
+file with the columns `text` and `class`. SITE is one such entry. For `visits`, it is the only entry,
+and holds CLASS/VISIT/FILE. SOURCE is the source tree of an earlier release. The vectors of a set
+are cached beside it. The encoders must be in the Hugging Face cache.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
+import pickle
 import subprocess
 import sys
 import tempfile
@@ -35,11 +40,14 @@ from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit
 from peer.local_api.api_client import Control
 from peer.media.encoder_files import DEFAULT_ENCODERS, compute_digest, find_cached
-from peer.media.examples import Example, detect_medium, list_folder, list_texts
+from peer.media.examples import Example, detect_medium, find_subfolder, list_folder, list_texts
+from peer.media.groups import Member, assign_groups
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
 
 from .processes import list_children, read_rss_mib
+
+ROOT: Final = Path(__file__).parents[1]
 
 N_SPLITS: Final = 3
 
@@ -172,55 +180,91 @@ def measure_accuracy(vectors: Vectors, n_examples: int, chance: float, model: st
     return [np.mean(alone), np.mean(together), np.mean(pooled, axis=0).max()]
 
 
-def run_plain_loop(folder: Path, medium: Medium, examples: list[Example]) -> None:
-    """Encode examples as the documentation of transformers does, in batches of 16."""
-    import soundfile
-    import torch
-    import transformers
-    from PIL import Image
-    from scipy.signal import resample_poly
+def print_visit_accuracy(site: Path, version: int | None) -> None:
+    """Print the cross-validated accuracy on one camera's frames for three ways to split them."""
+    from peer.media.decoding import read_picture
 
-    model = transformers.AutoModel.from_pretrained(folder)
-    if medium == "text":
-        processor = transformers.AutoTokenizer.from_pretrained(folder)
-    elif medium == "image":
-        processor = transformers.AutoImageProcessor.from_pretrained(folder)
-    else:
-        processor = transformers.AutoFeatureExtractor.from_pretrained(folder)
-        model = model.get_encoder()
-    for start in range(0, len(examples), 16):
-        batch = [example.content for example in examples[start : start + 16]]
-        if medium == "text":
-            inputs = processor(batch, padding=True, truncation=True, return_tensors="pt")
-        elif medium == "image":
-            images = [Image.open(path).convert("RGB") for path in batch]
-            inputs = processor(images=images, return_tensors="pt")
-        else:
-            sounds = [soundfile.read(path, always_2d=True) for path in batch]
-            waves = [resample_poly(wave.mean(axis=1), 16_000, rate) for wave, rate in sounds]
-            inputs = processor(waves, sampling_rate=16_000, return_tensors="pt")
-        with torch.inference_mode():
-            model(**inputs)
-
-
-def print_speed(site: Path, n_examples: int | None) -> None:
-    """Print the CPU time of both ways to encode a site's examples, with the model's loading."""
-    medium, examples = list_site(site)
-    examples = examples[:n_examples]
-    folder, embedding = locate_encoder(None, medium)
-    seconds = []
-    for encode in (
-        lambda some: encode_examples(folder, embedding, some),
-        lambda some: run_plain_loop(folder, medium, some),
-    ):
-        encode(examples[:1])  # The first call imports the model's modules.
-        started = time.process_time()
-        encode(examples)
-        seconds.append(time.process_time() - started)
-    own, plain = seconds
+    vectors = load_vectors(site.parent, None, version)
+    _, examples = list_site(site)
+    members = []
+    for index, example in enumerate(examples):
+        fingerprint = read_picture(Path(example.content), 2).fingerprint
+        assert fingerprint is not None
+        vector = (vectors.X[index] * VECTOR_UNITS).astype(np.int16)
+        members.append(Member(b"%d" % index, example.label, vector, fingerprint, None))
+    assign_groups(members)
+    groupings = {
+        "single frames": [member.key for member in members],
+        "bursts": [member.group for member in members],
+        "visits": [find_subfolder(example, is_in_class=True) for example in examples],
+    }
+    counts = np.bincount(vectors.y)
     print(
-        f"{len(examples)} examples: {own:.1f} s, plain loop {plain:.1f} s, {own / plain:.2f} times"
+        f"{counts.sum()} frames, {len(counts)} classes, the largest {counts.max() / counts.sum():.1%}"
     )
+    for name, groups in groupings.items():
+        units = np.unique(groups, return_inverse=True)[1]
+        is_right = np.zeros((N_SPLITS, len(units)))
+        for seed in range(N_SPLITS):
+            folds = np.random.default_rng(seed).permutation(units.max() + 1)[units] % 5
+            for fold in range(5):
+                predict = fit_together(vectors, folds != fold, "lda")
+                is_test = folds == fold
+                is_right[seed, is_test] = predict(vectors.X[is_test]) == vectors.y[is_test]
+        recalls = np.bincount(vectors.y, is_right.mean(axis=0)) / counts
+        print(
+            f"| {name} | {units.max() + 1} | {100 * is_right.mean():.1f} | {100 * recalls.mean():.1f} |"
+        )
+
+
+ENCODING_PROGRAM: Final = """
+import pickle, sys, time
+from peer.learning.embeddings import Embedding
+from peer.media.encoder_files import compute_digest
+from peer.media.encoders import load_encoder
+
+folder, medium, contents = pickle.load(sys.stdin.buffer)
+encoder = load_encoder(folder, Embedding(medium, "default", compute_digest(folder, medium)))
+list(encoder.encode(contents[:1]))
+started = time.process_time()
+list(encoder.encode(contents))
+print(time.process_time() - started)
+"""
+
+
+def print_speed(site: Path, n_examples: int | None, release: Path) -> None:
+    """Print the CPU time that a loaded encoder takes here and in a release, the best of two."""
+    medium, examples = list_site(site)
+    contents = [example.content for example in examples[:n_examples]]
+    folder, _ = locate_encoder(None, medium)
+    request = pickle.dumps((folder, medium, contents))
+    command = [sys.executable, "-c", ENCODING_PROGRAM]
+    seconds = [
+        float(subprocess.check_output(command, input=request, cwd=source))
+        for source in 2 * [ROOT, release]
+    ]
+    own = min(seconds[::2])
+    old = min(seconds[1::2])
+    print(f"{len(contents)} examples: {own:.1f} s, release {old:.1f} s, {own / old:.2f} times")
+
+
+def print_prediction_cost(site: Path, release: Path) -> None:
+    """Print the CPU time and peak memory of `chinwag predict` for one file, three times each."""
+    _, examples = list_site(site)
+    with start_local_peers(1) as [peer]:
+        program = [sys.executable, "-m", "chinwag", "--home", str(peer.home)]
+        # The release creates the task, so that both can read it.
+        creation = [*program, "task", "new", "cost", "--data", str(site), "--yes"]
+        subprocess.run(creation, cwd=release, check=True, stdout=subprocess.DEVNULL)
+        command = [*program, "predict", str(examples[0].content)]
+        while subprocess.run(command, cwd=ROOT, capture_output=True).returncode:
+            time.sleep(1.0)
+        for source in 3 * [ROOT, release]:
+            with subprocess.Popen(command, cwd=source, stdout=subprocess.DEVNULL) as process:
+                _, status, usage = os.wait4(process.pid, 0)
+            assert status == 0
+            seconds = usage.ru_utime + usage.ru_stime
+            print(f"{source}: {seconds:.2f} s, {usage.ru_maxrss * 1024 / 1e6:.0f} MB", flush=True)
 
 
 def wait_for_task(home: Path, n_peers: int) -> None:
@@ -252,8 +296,10 @@ def measure_idle_memory(sources: list[Path], options: list[str], copies: Path) -
             wait_for_task(peer.home, len(peers))
             for table in peer.home.glob("feeds/*/*.csv"):
                 header, rows = table.read_text().split("\n", 1)
-                names = [f"x{index}" for index in range(header.count(","))]
-                (copies / f"{peer.name}.csv").write_text(f"{','.join(names)},class\n{rows}")
+                width = header.split(",").index("class")
+                names = [*(f"x{index}" for index in range(width)), "class"]
+                lines = [names, *(row.split(",")[: width + 1] for row in rows.splitlines())]
+                (copies / f"{peer.name}.csv").write_text("\n".join(map(",".join, lines)))
         time.sleep(SETTLING_S)
         sizes = []
         for peer in peers:
@@ -274,16 +320,25 @@ def print_idle_memory(dataset: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("measure", choices=["accuracy", "speed", "idle"])
+    parser.add_argument("measure", choices=["accuracy", "visits", "speed", "predict", "idle"])
     parser.add_argument("path", type=Path)
     parser.add_argument("--encoder", help="Name of the encoder (default: that of the medium).")
     parser.add_argument("--preprocessing", type=int, help="Its version (default: the latest).")
     parser.add_argument("--model", default="lda", help="Chinwag's model (default: lda).")
     parser.add_argument("--examples", type=int, help="Number of examples to time (default: all).")
+    parser.add_argument("--release", type=Path, help="Source tree to compare with.")
     arguments = parser.parse_args()
+    if arguments.measure in ("speed", "predict") and arguments.release is None:
+        parser.error(f"{arguments.measure} needs --release")
     warnings.simplefilter("ignore")  # Some of the rivals do not converge.
     if arguments.measure == "speed":
-        print_speed(arguments.path, arguments.examples)
+        print_speed(arguments.path.resolve(), arguments.examples, arguments.release)
+        return
+    if arguments.measure == "predict":
+        print_prediction_cost(arguments.path.resolve(), arguments.release)
+        return
+    if arguments.measure == "visits":
+        print_visit_accuracy(arguments.path, arguments.preprocessing)
         return
     if arguments.measure == "idle":
         print_idle_memory(arguments.path)
