@@ -7,9 +7,9 @@
     python -m benchmarks.media idle SET
 
 SET is a folder with one entry per site. An entry is a folder with one subfolder per class, or a CSV
-file with the columns `text` and `class`. SITE is one such entry. For `visits`, it is the only entry,
-and holds CLASS/VISIT/FILE. SOURCE is the source tree of an earlier release. The vectors of a set
-are cached beside it. The encoders must be in the Hugging Face cache.
+file with the columns `text` and `class`. SITE is one such entry. For `visits`, it is the only one
+in its set, and holds CLASS/VISIT/FILE. SOURCE is the source tree of an earlier release. The vectors
+of a set are cached beside it. The encoders must be in the Hugging Face cache.
 """
 
 from __future__ import annotations
