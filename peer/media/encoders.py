@@ -117,7 +117,7 @@ class ImageEncoder(Encoder):
         self._network = _import_torch().ImageNetwork(folder) if uses_torch else Dinov2(folder)
 
     def _create_probe(self) -> Image.Image:
-        return Image.new("RGB", self._network.size)
+        return self._network.create_probe()
 
     def _decode(self, content: Content) -> Decoded[Image.Image]:
         picture = read_picture(_locate(content), self._version)

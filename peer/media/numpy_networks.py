@@ -187,6 +187,10 @@ class Dinov2(Transformer):
         self._n_patches = self.size[0] // self._config["patch_size"]
         self._positions = self._interpolate_positions()
 
+    def create_probe(self) -> Image.Image:
+        """Return a single patch, which uses all weights in a fraction of a picture's time."""
+        return Image.new("RGB", (self._config["patch_size"], self._config["patch_size"]))
+
     def crop_centre(self, image: Image.Image) -> Image.Image:
         """Return the part of a picture that the publisher's preprocessor keeps."""
         width = int(self._shorter_side * image.width / min(image.size))
@@ -207,10 +211,11 @@ class Dinov2(Transformer):
     def _embed(self, image: Image.Image) -> Tensor:
         pixels = (np.asarray(image, np.float32) / 255 - self._mean) / self._deviation
         side = self._config["patch_size"]
-        grid = pixels.reshape(self._n_patches, side, self._n_patches, side, 3)
-        patches = grid.transpose(0, 2, 4, 1, 3).reshape(self._n_patches**2, -1)
+        grid = pixels.reshape(image.height // side, side, image.width // side, side, 3)
+        patches = grid.transpose(0, 2, 4, 1, 3).reshape(-1, 3 * side**2)
         tokens = self._project(patches, "embeddings.patch_embeddings.projection")
-        return np.vstack([self._load("embeddings.cls_token")[0], tokens]) + self._positions
+        tokens = np.vstack([self._load("embeddings.cls_token")[0], tokens])
+        return tokens + self._positions[: len(tokens)]
 
     def _forward(self, batch: list[Image.Image]) -> Tensor:
         return np.vstack([self._encode_picture(image) for image in batch])

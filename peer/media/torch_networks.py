@@ -67,6 +67,10 @@ class ImageNetwork(TorchNetwork):
         self._model = getattr(self._model, "vision_model", self._model)
         self.size: tuple[int, int] = self.crop_centre(Image.new("RGB", (224, 224))).size
 
+    def create_probe(self) -> Image.Image:
+        """Return a picture with which to test the model."""
+        return Image.new("RGB", self.size)
+
     def crop_centre(self, image: Image.Image) -> Image.Image:
         """Return the part of a picture that the publisher's preprocessor keeps."""
         output = self._processor(images=[image], do_rescale=False, do_normalize=False)

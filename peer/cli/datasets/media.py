@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -88,7 +89,7 @@ def _download(
 
 
 def load_with_spinner(out: CommandOutput, folder: Path, embedding: Embedding) -> Encoder:
-    """Load an encoder, and say so, because it takes several seconds."""
+    """Load an encoder, and say so, because it can take several seconds."""
     with out.busy(f"loading {embedding.encoder}"):
         from ...media.encoders import load_encoder
 
@@ -100,29 +101,40 @@ def show_progress(out: CommandOutput, medium: Medium) -> Iterator[Callable[[int,
     """Yield a callback for the numbers of encoded and of all examples. It draws a progress bar on a
     terminal, and otherwise prints a line every few seconds.
     """
-    from rich.console import Console
-    from rich.progress import MofNCompleteColumn, Progress
-
     message = f"encoding {NOUNS[medium]}s"
-    console = Console(stderr=True, no_color=not out.has_colour)
-    columns = (*Progress.get_default_columns(), MofNCompleteColumn())
-    progress = Progress(*columns, console=console, transient=True, redirect_stdout=False)
-    bar = progress.add_task(message)
+    if sys.stderr.isatty() and not out.settings.is_quiet:
+        with _draw_progress_bar(out, message) as draw:
+            yield draw
+        return
     reported_at = time.monotonic()
 
     def report(done: int, total: int) -> None:
         nonlocal reported_at
-        if console.is_terminal and not out.settings.is_quiet:
-            progress.update(bar, completed=done, total=total)
-            progress.start()
-        elif done == 1:
+        if done == 1:
             reported_at = time.monotonic()
         elif not out.is_json and time.monotonic() > reported_at + 10.0:
             reported_at = time.monotonic()
             out.note(f"{message}: {done:,} of {total:,}")
 
+    yield report
+
+
+@contextmanager
+def _draw_progress_bar(out: CommandOutput, message: str) -> Iterator[Callable[[int, int], None]]:
+    from rich.console import Console
+    from rich.progress import MofNCompleteColumn, Progress
+
+    console = Console(stderr=True, no_color=not out.has_colour)
+    columns = (*Progress.get_default_columns(), MofNCompleteColumn())
+    progress = Progress(*columns, console=console, transient=True, redirect_stdout=False)
+    bar = progress.add_task(message)
+
+    def draw(done: int, total: int) -> None:
+        progress.update(bar, completed=done, total=total)
+        progress.start()
+
     try:
-        yield report
+        yield draw
     finally:
         if progress.live.is_started:
             progress.stop()
