@@ -69,7 +69,8 @@ def load_model(
         in the order of the task's columns. Derived columns are computed from their sources, and a
         frame with the device's own column names is mapped. Call this function again for a newer
         model. A model of pictures or sounds takes a list of files, folders or bytes instead, and a
-        model of text a list of texts or a frame with the text column.
+        model of text a list of texts or a frame with the text column. Their method
+        `predict_unfamiliar` marks the inputs that resemble none of the classes.
 
     Raises
     ------

@@ -248,6 +248,19 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
         result: Floats = self._apply_model("predict_proba", X)
         return result
 
+    def predict_unfamiliar(self, X: Any) -> Any:
+        """Return the mask (n,) of the pictures, sounds or texts that resemble none of the classes.
+
+        Raises ValueError for a model that cannot tell, such as one of a table.
+        """
+        features = self._validate_for_predict(X)
+        if self.model_.regions is None:
+            raise ValueError(
+                "this needs a model of pictures, sounds or text of the kind lda, qda, "
+                "ridge-classifier or gaussian-nb, without noise"
+            )
+        return self.model_.regions.find_unfamiliar(self.model_.filled(features))
+
     @available_if(_model_supports("predict_proba"))
     def predict_log_proba(self, X: Any) -> Any:
         """Return the log class probabilities (n, K), in the order of `classes_`."""

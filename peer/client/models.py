@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from ..core.persisted_records import KeepResult, Saved
     from ..home.config import TaskTable
     from ..learning.fitted_models import Model
+    from ..learning.unsent_statistics import Total
     from ..web.responses import TaskStatus
     from ..worker.dataset_split import DatasetSplit
     from ..worker.serving import ModelServer
@@ -46,6 +47,8 @@ class StoredModel:
     table: TaskTable
     per_target: tuple[Model, ...] = ()
     """The models of a task with several targets."""
+    total: Total | None = None
+    """The total of a summed classifier."""
 
     @property
     def metric(self) -> str | None:
@@ -169,7 +172,11 @@ def load_served_model(home: Path, name: str | None, use: str | None = None) -> S
     models = tuple(
         served.get(model.task.target.name, model) for model in stored.per_target or [stored.model]
     )
-    return replace(stored, model=models[0], per_target=models if stored.per_target else ())
+    if stored.per_target:
+        return replace(stored, model=models[0], per_target=models)
+    return replace(
+        stored, task=servers[0][0].task if stored.total else stored.task, model=models[0]
+    )
 
 
 def select_target_model(stored: StoredModel, target: str | None) -> StoredModel:
@@ -204,25 +211,44 @@ def open_model_servers(
     from ..worker.jobs import fit_local_model
     from ..worker.serving import ModelServer, get_target_serving
 
+    if serving["use"] != "shared":
+        stored = _add_newer_classes(stored)
     split, servers = load_own_split(home, stored.task_id, stored.task, stored.table), []
     for model in stored.per_target or [stored.model]:
         index = [each.target.name for each in list_target_tasks(stored.task)].index(
             model.task.target.name
         )
         if (labelled := split.select_target(stored.task, index)).train:
-            servers.append(
-                (
-                    model,
-                    ModelServer(labelled, partial(fit_local_model, model.task)),
-                    get_target_serving(serving, index),
-                )
-            )
+            server = ModelServer(labelled, partial(fit_local_model, model.task))
+            server.total = stored.total
+            servers.append((model, server, get_target_serving(serving, index)))
     if not servers:
         raise DataError(
             f"This device has no labels for {stored.task.target.name}, so it has only the shared model.",
             "choose shared",
         )
     return servers
+
+
+def _add_newer_classes(stored: StoredModel) -> StoredModel:
+    """Return the model of an earlier revision as one of the newest, if that only adds classes.
+
+    This device's rows may have those classes.
+    """
+    from ..core.tasks.revisions import TaskLineage
+    from ..learning.models import fit
+    from ..learning.unsent_statistics import only_adds_classes
+    from .task_lookup import decode_built_in_tasks
+
+    newest_id = TaskLineage(stored.saved).find_newest(stored.task_id)
+    if stored.total is None or newest_id == stored.task_id:
+        return stored
+    newest = decode_built_in_tasks(stored.saved).get(newest_id)
+    if newest is None or not only_adds_classes(stored.task, newest):
+        return stored
+    total = stored.total.add_classes(stored.task, newest)
+    model = fit(newest, total.statistics)
+    return replace(stored, task_id=newest_id, task=newest, model=model, total=total)
 
 
 def load_own_split(home: Path, task_id: TaskId, task: Task, table: TaskTable) -> DatasetSplit:
@@ -321,7 +347,20 @@ def load_stored_model(home: Path, name: str | None) -> StoredModel:
             models if task.extra_targets else (),
         )
     model = _add_count(fit(task, statistics, weights), count)
-    return StoredModel(task_id, task, model, result, dict(table.map), saved, table)
+    total = _find_total(saved, task_id, task, result)
+    return StoredModel(task_id, task, model, result, dict(table.map), saved, table, total=total)
+
+
+def _find_total(saved: Saved, task_id: TaskId, task: Task, result: KeepResult) -> Total | None:
+    """Return the result of a summed classifier with this device's part of it, or None."""
+    from ..core.model_state.counted_statistics import CountedStatistics
+    from ..learning.unsent_statistics import is_summed_classifier
+
+    if not is_summed_classifier(task):
+        return None
+    states = {part: state for (owner, part), state in saved.states.items() if owner == task_id}
+    counted = CountedStatistics(task_id, task, states)
+    return counted.find_total(result, saved.shown.get(task_id, ()))
 
 
 def _add_count(model: Model, count: ModelCount | None, *, is_submodel: bool = False) -> Model:

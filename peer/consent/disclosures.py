@@ -23,6 +23,11 @@ TRUST_WARNING: Final = (
 )
 """The statement that every form and every list of details makes about work without noise."""
 
+VECTOR_WARNING: Final = (
+    "With few examples, members can test whether one was used. "
+    "A class that only you have shows your own sum."
+)
+
 WHOLE_ROW_WARNING: Final = (
     "This rule protects devices, not people: an update can hold the only new row of a class or category. It also counts whole rows. "
     "Rewriting one column in many rows does not hide an edit in another column, and two tasks whose ranges or weights affect only this "

@@ -7,7 +7,7 @@ from __future__ import annotations
 from typing import Final
 
 from ..learning.embeddings import summarize_columns
-from .disclosures import TRUST_WARNING, Kind
+from .disclosures import TRUST_WARNING, VECTOR_WARNING, Kind
 from .short_forms import FORMAT_DISCLOSURE, PERMANENCE, ShortForm, describe_participants
 from .standing_consent import MIN_CELL, StandingTerms, list_covered_kinds
 
@@ -34,6 +34,9 @@ def build_standing_form(
         risk = "The noise hides one row at a time, and each request spends privacy budget without your review."
     if terms.open_tasks:
         content = "Sums, scores and frequent labels, possibly unencrypted."
+    columns = summarize_columns(terms.columns)
+    if terms.updates is not None and columns != list(terms.columns):
+        risk = f"{risk} {VECTOR_WARNING}"
     requests = "; ".join(_list_requests(terms, total_epsilon))
     return ShortForm(
         kind="standing",
@@ -41,7 +44,7 @@ def build_standing_form(
         request=f"accept requests from {terms.device_name} automatically",
         purpose=f"Until {last_day or 'revoked'}: {requests}. Anything else still asks.",
         who=describe_participants(),
-        columns=summarize_columns(terms.columns),
+        columns=columns,
         also_reads=_describe_later_columns(terms),
         sends=f"{content} {_AUDIENCES[terms.updates]}",
         risk=risk,

@@ -24,6 +24,7 @@ from ..learning.models import kind_of
 from ..learning.trees.privacy_limits import describe_bins
 from ..privacy.accounting import DELTA
 from .disclosures import (
+    VECTOR_WARNING,
     WHOLE_ROW_WARNING,
     Disclosure,
     DisclosureRecord,
@@ -102,9 +103,11 @@ def _list_statistics(task: Task) -> list[Disclosure]:
         noun = NOUNS[embedding.medium]
         detail += (
             f". A row is the vector that {embedding.encoder} computes from one {noun}, and the {noun} itself stays on this device. "
-            "The total of a class with few examples is close to their vectors, from which they can be recognized or roughly reconstructed"
+            "The total of a class with few examples is close to their vectors, from which they can be recognized or roughly reconstructed. "
+            "The total of a class that only one device has is that device's own sum. "
+            f"While the task has fewer than {len(task.columns)} examples, a member can test whether a {noun} that it has was used"
         )
-        warning = "A class with few examples can be recognized from its totals."
+        warning = VECTOR_WARNING
     disclosures = [Disclosure(Kind.SUMS, f"{detail}.", "sums", warning)]
 
     shown_values = kind_of(task).shows(task)

@@ -63,13 +63,14 @@ class DescribeForm(ModelQuery[InputForm], frozen=True):
 
 class Prediction(JobResult, frozen=True):
     """A class with the `chances` of all classes, a number with its `margin`, or the columns that a
-    transformer has `made`.
+    transformer has `made`. `unfamiliar` is True if the input resembles none of the classes.
     """
 
     answer: str | float | None = None
     chances: dict[str, float | None] | None = None
     margin: float | None = None
     made: dict[str, float | None] | None = None
+    unfamiliar: bool | UnsetType = UNSET
 
 
 class TargetPrediction(Struct, frozen=True):

@@ -23,6 +23,7 @@ from protocol.custom_models.messages import CUSTOM
 from protocol.forwarding.addresses import SCHEME as FORWARDED_SCHEME
 from protocol.membership.identity import Identity
 from protocol.membership.peer_records import format_address
+from protocol.tensors import Arrays
 from protocol.wire import WireError
 
 from ..consent.audit_log import AuditEntry
@@ -52,6 +53,7 @@ from ..core.persisted_records import KeepAuthority, KeepLeaf, Saved
 from ..core.release_rule.jobs import DeleteCopies, LoadLegacyRows
 from ..core.software_distribution import ReleaseJob, Releases
 from ..core.studies.jobs import ReadStudyRows, StudyFileRegistered
+from ..core.tasks.latest_total import find_latest_total
 from ..core.tasks.status_fields import TaskStatus
 from ..discovery.interfaces import (
     InterfaceChoice,
@@ -65,6 +67,7 @@ from ..home.datasets import DatasetRegistry
 from ..home.mqtt_settings import RETAINED_FILE, BrokerSettings, load_brokers
 from ..home.store import Store, StoreError
 from ..home.uploads import is_upload
+from ..learning.embeddings import find_embedding
 from ..links.forwarded_streams import ForwardedCarrier
 from ..links.transport import Transport
 from ..links.transport_backends import read_address
@@ -275,7 +278,7 @@ class PeerRuntime:
 
     async def ask_model(self, task: TaskId, query: ModelQuery[R_co]) -> R_co | JobFailed | None:
         """Answer a query with a task's current model, or return None if there is no model yet."""
-        arrays = self.node.get_model_arrays(task)
+        arrays = self._get_served_arrays(task)
         if arrays is None:
             return None
         serving = Serving(**self._sources.table(task, self._name(task)).serving)
@@ -285,6 +288,19 @@ class PeerRuntime:
         else:
             response = await self._trainer.run(request)
         return cast("R_co | JobFailed", response.result)
+
+    def _get_served_arrays(self, task: TaskId) -> Arrays | None:
+        """Return the arrays from which the trainer builds a task's models, or None if it cannot."""
+        table = self.node.ledger.context.table
+        total = find_latest_total(table, task)
+        if total is not None:
+            return total.to_arrays()
+        arrays = self.node.get_model_arrays(task)
+        participation = table.supported.get(task)
+        if arrays is not None or participation is None or participation.decision != "accepted":
+            return arrays
+        # An owner who teaches in the page expects answers before the examples suffice for a sum.
+        return None if find_embedding(participation.task) is None else {}
 
     async def read_file(self, job: Job[R_co]) -> R_co | JobFailed:
         """Run a job that belongs to no task, such as inspecting a file, and return its result."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from dataclasses import asdict
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,7 +22,11 @@ from ..expressions.definition_text import format_derived_columns, format_populat
 from .embeddings import find_embedding
 from .encoded_dataset import Rows
 from .stats.sufficient_statistics import Floats, get_clipping_bounds, units
+from .unfamiliar_inputs import ClassRegions
 from .unknown_categories import Imputation, plan_imputation
+
+REGIONS: Final = "class_regions"
+"""The entry of `Model.about` that holds `ClassRegions`. Model files store them as arrays."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -92,8 +96,17 @@ class Model(ABC):
             **({"updates": self.task.updates} if self.task.uses_ledger else {}),
             **_describe_definitions(self.task.definitions),
             **_describe_encoder(self.task),
-            **self.about,
+            **self.describe_training(),
         }
+
+    def describe_training(self) -> dict[str, Any]:
+        """Return the entries of `about` that belong in the model card."""
+        return {name: value for name, value in self.about.items() if name != REGIONS}
+
+    @property
+    def regions(self) -> ClassRegions | None:
+        """The regions outside which an input is unfamiliar, if the model can tell."""
+        return self.about.get(REGIONS)
 
     def filled(self, X: Floats) -> Floats:
         """Impute the missing values and unknown categories of `X`, and clip its features to the

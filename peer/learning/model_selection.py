@@ -32,7 +32,8 @@ class ModelVariants:
 
     `shared` is the federated model, and `fit_local` trains a model from scratch on given rows. The
     local-only model (`local`) and each training row's cross-validation fold (`folds`) may be
-    supplied if known.
+    supplied if known. `fit_updated` returns the federated model with this device's unsent rows, on
+    which personalization then builds, or None if there are none.
     """
 
     def __init__(
@@ -42,7 +43,9 @@ class ModelVariants:
         fit_local: Callable[[Rows], Model],
         folds: NDArray[np.intp] | None = None,
         local: Model | None = None,
+        fit_updated: Callable[[], Model | None] | None = None,
     ) -> None:
+        self._fit_updated = fit_updated
         self.shared = shared
         self.train = train
         self._fit_local = fit_local
@@ -50,11 +53,15 @@ class ModelVariants:
         self._local = local
         self._local_losses: Floats | None = None
 
-    def with_shared(self, shared: Model) -> ModelVariants:
+    def with_shared(
+        self, shared: Model, fit_updated: Callable[[], Model | None] | None = None
+    ) -> ModelVariants:
         """Return a copy for an updated federated model, reusing the local-only model and its
         cross-validation losses.
         """
-        updated = ModelVariants(shared, self.train, self._fit_local, self._folds, self._local)
+        updated = ModelVariants(
+            shared, self.train, self._fit_local, self._folds, self._local, fit_updated
+        )
         updated._local_losses = self._local_losses
         return updated
 
@@ -93,7 +100,8 @@ class ModelVariants:
 
     @cached_property
     def _personalized(self) -> tuple[Model, Floats]:
-        return personalize(self.shared, self.train, self._validation)
+        updated = None if self._fit_updated is None else self._fit_updated()
+        return personalize(updated or self.shared, self.train, self._validation)
 
 
 def apply_decision_rule(

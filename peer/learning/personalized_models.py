@@ -146,7 +146,9 @@ def _describe_corrected(model: CorrectedClassifier | CorrectedRegressor) -> dict
     card = model.shared.describe()
     formula = f"{card.get('predicts')}; features @ correction_coef + correction_intercept is added to the scores of correction_outputs"
     return (
-        card | model.about | {"form": "Corrected", "shared_form": card["form"], "predicts": formula}
+        card
+        | model.describe_training()
+        | {"form": "Corrected", "shared_form": card["form"], "predicts": formula}
     )
 
 

@@ -54,6 +54,7 @@ from ..learning.secagg.training import run_training_job
 from ..learning.training import gossip_sgd
 from ..learning.training.local_baseline import fit_local_baseline
 from ..learning.trees.privacy_limits import TreeLimits, check_tree_limits
+from ..learning.unsent_statistics import Total
 from ..tabular.io.file_validation import source_label, source_version
 from ..tabular.io.growing_file_reader import ProgressCallback
 from .algorithm_steps import advance_algorithm, return_arrays
@@ -300,7 +301,10 @@ class JobRunner:
         if task not in self._predictors:
             self._predictors[task] = _create_predictor(open_built_in_task(job.card), None, {})
         statistics, weights = split_model_arrays(arrays)
-        return self._predictors[task].run_job(query, job.serving, statistics, weights)
+        predictor = self._predictors[task]
+        if isinstance(predictor, RowPredictor):
+            predictor.set_total(Total.from_arrays(statistics, arrays))
+        return predictor.run_job(query, job.serving, statistics, weights)
 
     def _open(self, task_id: bytes, job: OpenRows) -> JobOutput:
         source = job.settings["source"]

@@ -43,6 +43,7 @@ from ..learning.fitted_models import Classifier, Model, Transformer
 from ..learning.models import fit
 from ..learning.score_fields import Assessment
 from ..learning.stats.sufficient_statistics import Floats
+from ..learning.unsent_statistics import Total, is_summed_classifier
 from ..tabular.encoding.encoders import HOURS, CategoryEncoder, add_conventions
 from ..tabular.io.output_format import write_table
 from ..tabular.loader import read_manual_row, read_to_predict
@@ -97,10 +98,22 @@ class RowPredictor:
         statistics: Arrays,
         weights: Arrays | None,
     ) -> JobResult:
-        """Build the federated model from its statistics and weights, and answer a query with it."""
+        """Build the federated model from its statistics and weights, and answer a query with it.
+
+        Without statistics, the local model stands in for it.
+        """
         if query.target not in (None, self._task.target.name):
             raise DataError(f"{self._task.name} has no model for {query.target!r}.")
-        return self.run(query, serving, self.fit_model(statistics, weights))
+        if statistics:
+            return self.run(query, serving, self.fit_model(statistics, weights))
+        if self._baseline is None:
+            raise DataError(f"There is no model of {self._task.name} on this device yet.")
+        return self.run(query, serving, self._baseline)
+
+    def set_total(self, total: Total) -> None:
+        """Name the total of the next job, which a personalized model brings up to date."""
+        if self.server is not None and is_summed_classifier(self._task):
+            self.server.total = total if total.statistics else None
 
     def select(self, shared: Model, serving: Serving) -> Model:
         """Return the federated, personalized or local model, as the `serving` settings specify.
@@ -231,7 +244,11 @@ class RowPredictor:
         if isinstance(model, Classifier):
             classes = self._task.target.classes
             chances = dict(zip(classes, model.predict_proba(X)[0].tolist(), strict=True))
-            return Prediction(answer=classes[int(prediction)], chances=chances)
+            answer = Prediction(answer=classes[int(prediction)], chances=chances)
+            if model.regions is None:
+                return answer
+            is_unfamiliar = bool(model.regions.find_unfamiliar(model.filled(X))[0])
+            return msgspec.structs.replace(answer, unfamiliar=is_unfamiliar)
         if isinstance(model, Transformer):
             made = dict(zip(model.outputs, map(_to_json_number, prediction), strict=True))
             return Prediction(made=made)

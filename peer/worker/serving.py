@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final
 
 import numpy as np
@@ -17,8 +18,10 @@ from ..learning.metrics import compute_diagnostics
 from ..learning.model_comparison import Comparison
 from ..learning.model_diagnostics import list_coefficients
 from ..learning.model_selection import ModelVariants
+from ..learning.models import fit
 from ..learning.personalization import has_all_classes
 from ..learning.score_fields import Assessment, RareClass
+from ..learning.unsent_statistics import Total
 from .dataset_split import DatasetSplit
 
 VARIANTS: Final = ("local", "shared", "personalized")
@@ -47,6 +50,8 @@ class ModelServer:
         self.split, self._fit_local, self._local = split, fit_local, local
         self._variants: ModelVariants | None = None
         self._better: str | None = None
+        self.total: Total | None = None
+        """The total of a summed classifier. Set it before asking for a variant of its model."""
 
     def select(self, shared: Model, serving: Mapping[str, Any]) -> Model:
         """Return the model to predict with: the federated model `shared`, a personalized version or
@@ -120,13 +125,26 @@ class ModelServer:
         }
 
     def _get_variants(self, shared: Model) -> ModelVariants:
+        fit_updated = partial(self._fit_updated, shared)
         if self._variants is None:
             self._variants = ModelVariants(
-                shared, self.split.train, self._fit_local, self.split.folds, self._local
+                shared,
+                self.split.train,
+                self._fit_local,
+                self.split.folds,
+                self._local,
+                fit_updated,
             )
         elif self._variants.shared is not shared:
-            self._variants = self._variants.with_shared(shared)
+            self._variants = self._variants.with_shared(shared, fit_updated)
         return self._variants
+
+    def _fit_updated(self, shared: Model) -> Model | None:
+        """Return the federated model with the rows that its total lacks, or None if it has all."""
+        if self.total is None:
+            return None
+        statistics = self.total.update(shared.task, self.split.train)
+        return None if statistics is None else fit(shared.task, statistics)
 
     def _summarize(
         self, comparison: Comparison, subject: str, names: tuple[str, ...], better: str | None

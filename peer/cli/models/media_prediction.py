@@ -6,8 +6,10 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Final
 
 import click
 import numpy as np
@@ -18,6 +20,8 @@ from ...feeds.media_sources import find_media_settings
 from ...feeds.storage import Feed, MediaSettings
 from ...learning.embeddings import NOUNS, VECTOR_UNITS, Embedding
 from ...learning.errors import DataError
+from ...learning.fitted_models import Model
+from ...learning.unfamiliar_inputs import NONE_OF_THESE
 from ...media.examples import (
     Content,
     Skipped,
@@ -27,6 +31,7 @@ from ...media.examples import (
     get_medium,
     locate_column,
 )
+from ...media.limits import UnreadableError
 from ...tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
 from ...tabular.io.table import read_table
 from ...terminal.output import CommandOutput
@@ -34,6 +39,9 @@ from ...worker.file_prediction import format_predictions
 from ..datasets.media import load_with_spinner, obtain_task_encoder, show_progress, update_table
 from .input_source import open_source
 from .input_stream import write_rows
+from .long_recordings import suggest_windows
+
+MAX_NAMED_WINDOWS: Final = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +53,39 @@ class _Inputs:
     names: list[str]
     contents: Sequence[Content]
     style: OutputFormat
+
+    @property
+    def sounds(self) -> list[Path | bytes]:
+        """The contents for a model of sounds, which are never texts."""
+        return [content for content in self.contents if not isinstance(content, str)]
+
+
+@dataclass(frozen=True, slots=True)
+class _PredictionColumns:
+    """The columns that a model adds. Only output that `is_for_reader` changes a prediction."""
+
+    model: Model
+    style: OutputFormat
+    with_probabilities: bool
+    is_for_reader: bool
+
+    def list_names(self) -> list[str]:
+        X = self.model.fill[None]
+        names, _ = format_predictions(self.model, X, self.style, self.with_probabilities)
+        return [*names, "unfamiliar"] if self.model.task.is_classification else names
+
+    def format(self, vectors: Sequence[NDArray[np.int16]]) -> list[list[str]]:
+        X = np.array(vectors) / VECTOR_UNITS
+        _, lines = format_predictions(self.model, X, self.style, self.with_probabilities)
+        if not self.model.task.is_classification:
+            return lines
+        if self.model.regions is None:
+            return [[*cells, ""] for cells in lines]
+        for cells, is_unfamiliar in zip(lines, self.model.regions.find_unfamiliar(X), strict=True):
+            if is_unfamiliar and self.is_for_reader:
+                cells[0] = f"{NONE_OF_THESE} (closest: {cells[0]})"
+            cells.append("true" if is_unfamiliar else "false")
+        return lines
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,9 +100,15 @@ class MediaModel:
     sheet: str | None
 
     def predict(
-        self, files: Sequence[str], target: str, form: str | None, *, with_probabilities: bool
+        self,
+        files: Sequence[str],
+        target: str,
+        form: str | None,
+        window_s: float | None,
+        *,
+        with_probabilities: bool,
     ) -> int:
-        """Write one line per file, or per row of a table, and return their number.
+        """Write one line per file, window of a sound or row of a table, and return their number.
 
         The prediction is empty for an input that cannot be read.
         """
@@ -69,12 +116,25 @@ class MediaModel:
             inputs = self._read_table(files[0], target, form)
         else:
             inputs = self._list_files(files, target, form)
+        is_for_reader = target == "-" and not self.out.is_json and sys.stdout.isatty()
+        columns = _PredictionColumns(
+            self.loaded.model, inputs.style, with_probabilities, is_for_reader
+        )
+        if window_s is not None:
+            header = ["file", "start", *columns.list_names()]
+            lines = self._predict_windows(inputs, window_s, columns)
+            # An error should come before the header, as it does without windows.
+            first = next(lines)
+            header = [inputs.style.text(name) for name in header]
+            return write_rows(self.out, target, header, chain([first], lines), inputs.style)
+
         vectors, skipped = self._encode(inputs)
         if not vectors:
             raise DataError(f"{skipped[0]}." if skipped else "There is nothing to predict.")
-        X = np.array(list(vectors.values())) / VECTOR_UNITS
-        added, cells = format_predictions(self.loaded.model, X, inputs.style, with_probabilities)
-        predictions = dict(zip(vectors, cells, strict=True))
+        added = columns.list_names()
+        predictions = dict(zip(vectors, columns.format(list(vectors.values())), strict=True))
+        if self.embedding.medium == "sound":
+            self._suggest_windows(inputs)
         for line in describe_skipped(skipped):
             self.out.note(line)
         header = [*inputs.header, *(make_unique_name(name, inputs.header) for name in added)]
@@ -84,6 +144,47 @@ class MediaModel:
         )
         header = [inputs.style.text(name) for name in header]
         return write_rows(self.out, target, header, rows, inputs.style)
+
+    def _predict_windows(
+        self, inputs: _Inputs, window_s: float, columns: _PredictionColumns
+    ) -> Iterator[list[str]]:
+        """Yield the line of each window as soon as it is known."""
+        encoder = load_with_spinner(self.out, self._obtain_encoder(), self.embedding)
+        from ...media.sound_windows import read_windows
+
+        empty = [""] * len(columns.list_names())
+        skipped = []
+        for name, content in zip(inputs.names, inputs.sounds, strict=True):
+            cell = inputs.style.text(name)
+            try:
+                for window in read_windows(content, window_s):
+                    start = inputs.style.number(f"{round(window.start_s, 3):.10g}")
+                    [result] = encoder.encode([window.content])
+                    if result.vector is None:
+                        skipped.append(Skipped(f"{name} at {start} s", result.problem))
+                        yield [cell, start, *empty]
+                    else:
+                        yield [cell, start, *columns.format([result.vector])[0]]
+            except UnreadableError as error:
+                if len(inputs.names) == 1:
+                    raise DataError(f"{name} {error}.") from None
+                skipped.append(Skipped(name, str(error)))
+                yield [cell, "", *empty]
+        for line in describe_skipped(skipped, MAX_NAMED_WINDOWS):
+            self.out.note(line)
+
+    def _suggest_windows(self, inputs: _Inputs) -> None:
+        own = self._find_own_settings()
+        folder = None if own is None else Path(own.source)
+        note = suggest_windows(inputs.names, inputs.sounds, folder)
+        if note is not None:
+            self.out.note(note)
+
+    def _find_own_settings(self) -> MediaSettings | None:
+        """Return the settings of this device's dataset for the model, if it has one."""
+        if isinstance(self.loaded, StoredModel) and self.loaded.table.source:
+            return find_media_settings(self.out.home, self.loaded.table.source)
+        return None
 
     @contextmanager
     def open_labelled(self, file: str) -> Iterator[str]:
@@ -115,9 +216,7 @@ class MediaModel:
 
     def _choose_text_column(self) -> str:
         """Return the column that --text names, or else this device's or the author's."""
-        own = None
-        if isinstance(self.loaded, StoredModel) and self.loaded.table.source:
-            own = find_media_settings(self.out.home, self.loaded.table.source)
+        own = self._find_own_settings()
         own_column = None if own is None else own.text_column
         return self.text_column or own_column or self.embedding.text_column or "text"
 

@@ -29,6 +29,7 @@ from ..vertical.options import reject_vertical_options, require_all_option, time
 from ..vertical.selection import find_vertical_task
 from .forecast_display import reject_forecast
 from .input_errors import explain_missing_inputs
+from .long_recordings import window_option
 
 if TYPE_CHECKING:
     from ...client.models import ExportedModel, StoredModel
@@ -79,6 +80,7 @@ model_file_option = click.option(
 @timezone_option
 @text_option
 @encoder_option
+@window_option
 def predict(
     file: str,
     more_files: tuple[str, ...],
@@ -94,6 +96,7 @@ def predict(
     probabilities: bool,
     text: str | None,
     encoder: str | None,
+    window_s: float | None,
 ) -> None:
     """Write the rows of FILE with an added `prediction` column. A transformer adds its output
     columns instead.
@@ -108,6 +111,8 @@ def predict(
     values. Both are reported.
 
     A model of pictures, sounds or text also takes files and folders, and writes one line per file.
+    Its last column, `unfamiliar`, is true for an input that resembles none of the classes. A
+    terminal shows "None of these" for it.
     """
     from ...client.models import StoredModel, load_model
     from ...client.training_rows import build_input_mapping, restore_input_header
@@ -121,6 +126,7 @@ def predict(
     if vertical is not None:
         reject_media_options("a vertical task", text, encoder)
         _reject_more_files(more_files)
+        _reject_window(window_s)
         predict_jointly(
             vertical, file, target, form, sheet, require_all, timezone, probabilities=probabilities
         )
@@ -151,11 +157,15 @@ def predict(
     media = _open_media_model(out, loaded, text, encoder, sheet)
     if media is None:
         _reject_more_files(more_files)
+    if media is None or media.embedding.medium != "sound":
+        _reject_window(window_s)
     with explain_missing_inputs(loaded, file):
         if media is not None:
             chosen_form = None if is_default else form
             files = [file, *more_files]
-            count = media.predict(files, target, chosen_form, with_probabilities=probabilities)
+            count = media.predict(
+                files, target, chosen_form, window_s, with_probabilities=probabilities
+            )
         elif file == "-" and target == "-":
             answer_standard_input(out, predict_source, sheet)
         else:
@@ -196,6 +206,11 @@ def _open_media_model(
     from .media_prediction import MediaModel
 
     return MediaModel(out, loaded, embedding, text, encoder, sheet)
+
+
+def _reject_window(window_s: float | None) -> None:
+    if window_s is not None:
+        raise click.UsageError("--window applies only to a model of sounds.")
 
 
 def _reject_more_files(files: tuple[str, ...]) -> None:
@@ -374,6 +389,7 @@ def _note_model(out: CommandOutput, loaded: StoredModel | ExportedModel) -> None
     """
     from ...client.models import StoredModel, fetch_task_status
     from ...client.task_lookup import describe_model_caveat
+    from ..tasks.status import describe_waiting_classes
 
     if isinstance(loaded, StoredModel) and (
         caveat := describe_model_caveat(loaded.saved, loaded.task_id, loaded.task)
@@ -384,6 +400,10 @@ def _note_model(out: CommandOutput, loaded: StoredModel | ExportedModel) -> None
     out.note(f"model: {loaded.about()}")
     if isinstance(loaded, StoredModel) and "variant" not in loaded.model.about:
         status = fetch_task_status(out.home, loaded)
+        if status and status.classes:
+            waiting, command = describe_waiting_classes(status, status.classes)
+            if command is not None:
+                out.note(f"{waiting}. Run: {command}")
         assessment = status and status.assessment
         if assessment:
             for advice in list_advice(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from typing import TYPE_CHECKING
 
@@ -9,7 +10,7 @@ from ...client.responses import unwrap_response
 from ...reports.metric_display import describe_serving, list_advice
 from ...terminal.output import CommandOutput
 from ...terminal.status_blocks import StatusBlock
-from ...text.formatting import format_bytes, format_count, format_score, plural
+from ...text.formatting import format_bytes, format_count, format_list, format_score, plural
 from ..models.daemon_forecast import has_answer
 from ..models.forecast_answer import MAX_STATUS_SERIES, format_answers, format_warnings
 from ..models.forecast_display import format_errors, offer_mixture
@@ -17,7 +18,13 @@ from .served_scores import describe_served_model, format_served_score, serves_sh
 
 if TYPE_CHECKING:
     from ...learning.forecasting.report import ForecastSummary
-    from ...web.responses.task_status import Evaluation, SourceSize, TaskStatus, UnreadRows
+    from ...web.responses.task_status import (
+        ClassCoverage,
+        Evaluation,
+        SourceSize,
+        TaskStatus,
+        UnreadRows,
+    )
     from ...web.routes.models import ModelReport
 
 
@@ -36,6 +43,16 @@ def build_task_block(
         score_details += offer_mixture(task.name, task.forecast)
     else:
         result, score_details = _describe_scores(task, served)
+    commands = [task.next]
+    if task.classes:
+        learned = task.classes.learned_from_others
+        if learned:
+            gain = f"knows {task.classes.known:,} classes, {len(learned):,} learned from others"
+            result = f"{out.strong(gain)}; {result}"
+            details.insert(0, f"learned from others: {format_list(learned)}")
+        waiting, command = describe_waiting_classes(task, task.classes)
+        details.append(waiting)
+        commands.append(command)
     if task.forecast_problem:
         details.append(f"{out.bad('warning')}: There is no forecast. {task.forecast_problem}")
     details += [*score_details, *_list_notices(out, task), _describe_rows(task)]
@@ -48,7 +65,22 @@ def build_task_block(
     if task.evaluation:
         details.append(f"all devices together: {format_evaluation(task, task.evaluation)}")
     details.append(_describe_traffic(task))
-    return StatusBlock("task", task.name, qualifier, task.state, result, details, [task.next])
+    return StatusBlock("task", task.name, qualifier, task.state, result, details, commands)
+
+
+def describe_waiting_classes(
+    task: TaskStatus, classes: ClassCoverage
+) -> tuple[str | None, str | None]:
+    """Return a line on the device's classes that the shared model lacks, and a command for it."""
+    if not classes.waiting:
+        return None, None
+    line = f"waiting for the next update of the shared model: {format_list(classes.waiting)}"
+    if not classes.can_personalize:
+        return line, None
+    if task.serving and task.serving.use != "shared":
+        return f"{line}; this device knows them already", None
+    command = shlex.join(["chinwag", "model", "use", task.name, "personalized"])
+    return f"{line}; the personalized model knows them already, and sends nothing", command
 
 
 def _describe_forecast(

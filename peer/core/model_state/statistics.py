@@ -17,6 +17,7 @@ so a sketch counts the devices too, and results take their `starter` from it.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from random import Random
 from typing import Any, ClassVar, Final, NamedTuple
@@ -30,8 +31,10 @@ from protocol.merge_rules import measure_relative_distance
 from protocol.tensors import Arrays
 
 from ...learning.stats.sufficient_statistics import estimate_peer_count, pooled_rows
-from ..persisted_records import HoldState, KeepResult, Saved, StoreValue
+from ...learning.unsent_statistics import Total, is_summed_classifier, label_counted, select_counted
+from ..persisted_records import HoldState, KeepResult, KeepShown, Saved, StoreValue
 from .base import ModelInUse, TaskContext
+from .counted_statistics import CountedStatistics
 from .device_sketch import DeviceSketch
 from .gossip_average import AveragedPart
 from .model_count import count_average, is_whole
@@ -94,6 +97,7 @@ class StatisticsPart(AveragedPart):
         self._seen: tuple[Arrays | None, KeepResult | None, bool, bool] | None = None
         """Inputs of the last `publish` call, cached to skip repeated work."""
         self._shared = self.result if self.is_shared else None
+        self.counted = CountedStatistics(context.task_id, context.task, context.states)
         self._interrupted_exchanges = 0
         """The exchanges in the consecutive earlier epochs that ended before they had converged."""
         self.withdrawals: dict[PeerId, int] = {}
@@ -135,7 +139,19 @@ class StatisticsPart(AveragedPart):
         return []
 
     def on_data_loaded(self, own: Arrays, rows: int, now: float) -> list[Any]:
-        return self.set_local_input(own, now)
+        counted = select_counted(label_counted(self._task, own))
+        records = self.counted.record(self._epoch, counted, self.result) if counted else []
+        return [*records, *self.set_local_input(own, now)]
+
+    def find_total(self) -> Total | None:
+        """Return the result of a summed classifier with this device's part of it, or None."""
+        if self.result is None or not is_summed_classifier(self._task):
+            return None
+        return self.counted.find_total(self.result, self._list_sessions())
+
+    def _list_sessions(self) -> Sequence[KeepShown]:
+        """Return the secure aggregation sessions that this device has entered."""
+        return ()
 
     def withdraw(self) -> None:
         """Stop contributing local statistics. Data that was already averaged remains until the
@@ -285,6 +301,7 @@ class StatisticsPart(AveragedPart):
         """Return the result for an average of the current epoch, with its number of devices."""
         arrays = dict(average)
         facts: dict[str, Any] = {"is_settled": is_settled, "exchanges": self.exchanges_in_epoch}
+        facts |= self.counted.describe_input(self.own)
         if self.exchanges_in_epoch == 0:
             facts["peers"] = estimate_peer_count(average) or 1.0
             return KeepResult(self._task_id, self.name, self._epoch, arrays, facts)
@@ -323,6 +340,7 @@ class StatisticsPart(AveragedPart):
 
     def erase(self) -> None:
         super().erase()
+        self.counted.clear()
         self._shared = None
 
     def on_fetched(

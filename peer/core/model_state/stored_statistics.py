@@ -125,6 +125,7 @@ class StoredStatistics(StatisticsPart):
             "exchanges": 0,
             "peers": float(len(shared)),
             "devices": devices,
+            **self.counted.describe_input(inputs.get(self._me)),
         }
         result = KeepResult(
             self._task_id, self.name, epoch, self._compute_mean(list(inputs.values())), facts

@@ -9,7 +9,7 @@ its own aggregate (`protocol/secagg/groups.py`), and the result combines them.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any, Final
 
@@ -33,7 +33,7 @@ from ...learning.stats.sufficient_statistics import MOMENTS, uses_moments
 from ..model_state.base import Snapshot, TaskContext
 from ..model_state.evaluation import EvaluationPart
 from ..model_state.statistics import StatisticsPart
-from ..persisted_records import HoldState, KeepResult
+from ..persisted_records import HoldState, KeepResult, KeepShown
 from .absence.attendance_record import AttendanceRecord
 from .absence.run_transcript import RunTranscript
 from .contribution_history import CONTRIBUTION_PART, ContributionHistory
@@ -135,6 +135,13 @@ class SecureStatistics(StatisticsPart):
             *self.contributions.record_contribution(cohort, basis),
             *self.set_waiver(at_once=False),
         )
+
+    def record_input(self, epoch: Epoch, own: Arrays) -> list[HoldState]:
+        """Remember the statistics that enter a sum, and return the records to persist first."""
+        return self.counted.record(epoch, own, self.result, self._list_sessions())
+
+    def _list_sessions(self) -> Sequence[KeepShown]:
+        return self.contributions.entries
 
     # Aggregation
 

@@ -28,6 +28,7 @@ from ...learning.secagg.carried_statistics import SNAPSHOT, TOTAL
 from ...learning.secagg.multi_step_algorithm import Step
 from ...learning.secagg.resumption import TOTALS
 from ...learning.secagg.training_plan import CarryPlan, TrainingPlan
+from ...learning.unsent_statistics import select_counted
 from ..events import Train, Trained
 from ..jobs import TrainSecurely
 from ..persisted_records import HoldState
@@ -327,15 +328,16 @@ class TaskRun:
         """
         if TOTALS in step.keep:
             self._part.transcript.restart(self.cohort, step.keep)
+        records = self._part.record_input(self.epoch, select_counted(step.keep))
         if SNAPSHOT not in step.keep:
-            return []
+            return records
         snapshots = [
             offer.attendance.find_snapshot(self._me)
             for offer in offers.values()
             if offer.attendance is not None
         ]
         listed = {snapshot.session for snapshot in snapshots if snapshot is not None}
-        return self._part.attendance.keep_snapshot(
+        return records + self._part.attendance.keep_snapshot(
             self._session[:16], self.epoch, step.keep[SNAPSHOT], listed
         )
 

@@ -21,6 +21,15 @@ class CoveredDevice(TypedDict):
     is_online: bool
 
 
+class ClassCoverage(TypedDict):
+    """The classes of a shared model, compared with those of this device's rows."""
+
+    known: int
+    learned_from_others: list[str]
+    waiting: list[str]
+    can_personalize: bool
+
+
 class CoverageFields(TypedDict):
     """The devices whose rows a model holds, and those whose rows it lacks."""
 
@@ -85,6 +94,7 @@ class TrainingFields(TypedDict):
     is_endless: bool
     epsilon: float | None
     devices: list[dict[str, Any]]
+    classes: ClassCoverage
     cluster: str | None
     stopped: str | None
     history: list[RoundFields]

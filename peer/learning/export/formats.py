@@ -36,9 +36,10 @@ from protocol.wire import WireError
 from ...text.install_advice import format_install_command
 from ..encoded_dataset import InputConventions
 from ..errors import DataError
-from ..fitted_models import Classifier, Model, form_of
+from ..fitted_models import REGIONS, Classifier, Model, form_of
 from ..personalized_models import restore_correction
 from ..stats.sufficient_statistics import Floats
+from ..unfamiliar_inputs import restore_regions
 from .category_values import Spellings
 from .onnx_tracer import SAMPLE_ROWS, OnnxGraph, gather_labels
 
@@ -201,6 +202,10 @@ def _build_model(card: Card, arrays: Mapping[str, Floats]) -> Model:
         "definitions",
     )
     about = {name: value for name, value in card.items() if name not in known}
+    about.pop(REGIONS, None)
+    regions = restore_regions(arrays, len(task.columns))
+    if regions is not None:
+        about[REGIONS] = regions
     rest = {f.name: arrays[f.name] for f in fields(form) if f.name not in ("task", "fill", "about")}
     if not all(np.isfinite(a).all() for a in (fill, *rest.values())):
         raise ValueError("not finite")
@@ -264,9 +269,10 @@ def _restore_tuple(value: Any) -> Any:
 
 
 def _arrays(model: Model) -> dict[str, Floats]:
-    return {
-        name: np.array(value, dtype=np.float64, order="C") for name, value in model.arrays().items()
-    }
+    arrays = model.arrays()
+    if model.regions is not None:
+        arrays = arrays | model.regions.arrays()
+    return {name: np.array(value, dtype=np.float64, order="C") for name, value in arrays.items()}
 
 
 def _write_safetensors(model: Model, card: Card) -> bytes:

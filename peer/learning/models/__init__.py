@@ -5,17 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import cache
 from importlib import import_module
-from typing import Final
+from typing import Any, Final
 
 from protocol import model_registry
 from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
-from ..fitted_models import Bayes, Classifier, Linear, Model, Regression, Transformer
+from ..fitted_models import REGIONS, Bayes, Classifier, Linear, Model, Regression, Transformer
 from ..learners.layers import Learner
 from ..model_plugins import find_plugin
 from ..stats.sufficient_statistics import estimate_peer_count, pooled_rows
+from ..unfamiliar_inputs import fit_regions
 from .base import Kind
 from .composite import CompositeKind
 
@@ -88,7 +89,13 @@ def fit(
     """
     if task.has_submodels:
         return get_composite(task).select(task, statistics, rows)
-    about = {"peers": estimate_peer_count(statistics), "rows": pooled_rows(statistics)}
+    about: dict[str, Any] = {
+        "peers": estimate_peer_count(statistics),
+        "rows": pooled_rows(statistics),
+    }
+    regions = fit_regions(task, statistics)
+    if regions is not None:
+        about[REGIONS] = regions
     return kind_of(task).fit(task, statistics, weights, about)
 
 

@@ -30,6 +30,7 @@ from ..encoded_dataset import Rows
 from ..local_statistics import StateRefused, compute_statistics, secagg_layout, validate
 from ..stats.standardization import convert_units, decode_column_sums, encode_column_sums
 from ..stats.sufficient_statistics import MOMENTS, Floats
+from ..unsent_statistics import label_counted
 from .multi_step_algorithm import Algorithm, Step, StepFailed
 from .total_checks import check_total
 from .training_plan import CarryPlan
@@ -87,12 +88,16 @@ def update_carried_total(
     local = compute_statistics(task, rows, {MOMENTS: scaling})
     values = np.concatenate([np.ravel(local[spec.name]) for spec in manifest.tensors])
     point = hash_arrays({MOMENTS: scaling})
+    counted = label_counted(task, local)
     if plan.is_from_zero and first_total[0] == plan.devices:
-        second_total = yield from _sum_single_words(values, total_weight, column_sums, point)
+        second_total = yield from _sum_single_words(
+            values, total_weight, column_sums, point, counted
+        )
     else:
         limbs = encode_limbs(values)
         snapshot = np.concatenate([column_sums, limbs])
-        second_total = yield Step(limbs + offset[first_size:], point, keep={SNAPSHOT: snapshot})
+        keep = {SNAPSHOT: snapshot, **counted}
+        second_total = yield Step(limbs + offset[first_size:], point, keep=keep)
 
     mean = decode_limbs(second_total) / plan.devices
     statistics: Arrays = {
@@ -117,10 +122,14 @@ def update_carried_total(
 
 
 def _sum_single_words(
-    values: Floats, total_weight: float, column_sums: FixedPointVector, point: bytes
+    values: Floats,
+    total_weight: float,
+    column_sums: FixedPointVector,
+    point: bytes,
+    counted: Arrays,
 ) -> Algorithm[FixedPointVector]:
     """Sum the statistics of a total from zero with one word per value, and return the total as
-    limbs.
+    limbs. The core retains the arrays `counted` with the snapshot.
     """
     n_bits = fractional_bits("statistics", 1, max(math.ceil(total_weight), 1))
     scaled = np.rint(values * 2.0**n_bits)
@@ -131,7 +140,7 @@ def _sum_single_words(
     # The snapshot holds the rounded values, because a later update must subtract exactly what this
     # sum has added.
     snapshot = np.concatenate([column_sums, convert_to_limbs(words, n_bits)])
-    total = yield Step(words, point, keep={SNAPSHOT: snapshot})
+    total = yield Step(words, point, keep={SNAPSHOT: snapshot, **counted})
     return convert_to_limbs(total, n_bits)
 
 

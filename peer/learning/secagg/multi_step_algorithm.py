@@ -61,7 +61,7 @@ class Step:
     rho
         The step's cost in zero-concentrated differential privacy, or None for an exact sum.
     keep
-        Integer arrays for the core to retain before it sends the vector. They stay on the device.
+        Arrays for the core to retain before it sends the vector. They stay on the device.
     is_replayable
         False for a sum that is no part of the algorithm, so that a resumed run does not replay its
         total.

@@ -28,6 +28,7 @@ from ..models.base import CohortInfo, TrainedParts
 from ..stats.pooled_moments import NothingLearned
 from ..stats.standardization import pool_column_moments
 from ..stats.sufficient_statistics import MOMENTS, Floats, uses_moments
+from ..unsent_statistics import label_counted
 from .carried_statistics import update_carried_total
 from .lbfgs import FederatedLBFGS, initial_iterate, prepare_objective
 from .leave_one_site_out import train_and_validate
@@ -155,9 +156,9 @@ class FixedPointSums:
         """
         manifest = secagg_layout(self.task, part)
         bits = masking.fractional_bits(part, 1, self.max_rows)
-        total = yield Step(
-            masking.quantize(manifest, local, bits), masking.hash_arrays(point), part
-        )
+        values = masking.quantize(manifest, local, bits)
+        keep = label_counted(self.task, local)
+        total = yield Step(values, masking.hash_arrays(point), part, keep=keep)
         return masking.dequantize_mean(manifest, total, bits, divisor)
 
     def average_statistics(self, local: Arrays, point: Arrays) -> Algorithm[dict[str, Floats]]:

@@ -163,6 +163,19 @@ class Coverage(ResponseModel, frozen=True):
     summary: str | None
 
 
+class ClassCoverage(ResponseModel, frozen=True):
+    """The number of classes that a shared classifier knows, compared with this device's rows.
+
+    This device has no row of the classes `learned_from_others`. The shared model has none yet of
+    those that are `waiting`, but if `can_personalize` is true, the personalized model knows them.
+    """
+
+    known: int
+    learned_from_others: list[str]
+    waiting: list[str]
+    can_personalize: bool
+
+
 class BlockedCause(ResponseModel, frozen=True):
     """The reason why a task's model cannot be updated, such as the risk of a differencing attack.
 
@@ -311,6 +324,7 @@ class TaskStatus(ResponseModel, frozen=True):
     custom: CustomProgress | UnsetType = UNSET
     is_peers_estimated: bool | UnsetType = UNSET
     is_rows_estimated: bool | UnsetType = UNSET
+    classes: ClassCoverage | UnsetType = UNSET
     cluster: str | UnsetType = UNSET
     forecast: ForecastSummary | UnsetType | None = UNSET
     submodels: Submodels | UnsetType | None = UNSET

@@ -68,13 +68,15 @@ class Answer(ResponseModel, frozen=True):
     """One model's prediction: a class with all class probabilities (`chances`), or a number.
 
     `margin` bounds the error on 80% of the local rows. `made` holds the output columns of a
-    transformer.
+    transformer. A classifier of pictures, sounds or text adds `unfamiliar`, which is true if the
+    input resembles none of its classes; `answer` is then only the most likely one.
     """
 
     answer: float | str | None
     chances: dict[str, Number] | None
     margin: Number
     made: dict[str, Number] | None
+    unfamiliar: bool | UnsetType = UNSET
 
 
 class TargetAnswers(ResponseModel, frozen=True):

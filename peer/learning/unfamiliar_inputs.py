@@ -1,0 +1,135 @@
+"""Detection of pictures, sounds and texts that belong to none of a classifier's classes.
+
+An input is unfamiliar if it lies too far from the mean of every class (the nearest non-outlier rule
+of Bendale and Boult 2015). The rule needs only the counts, sums and squares that the devices have
+already added, so nothing more is sent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from protocol.cards.tasks import Task
+from protocol.tensors import Arrays
+
+from .embeddings import Medium, find_embedding
+from .stats.sufficient_statistics import Floats, estimate_peer_count, units, unpack_triangle
+
+NONE_OF_THESE: Final = "None of these"
+
+ARRAY_NAMES: Final = ("familiar_centres", "familiar_squared_radii")
+"""The names of the regions' arrays in model files."""
+
+MARGIN: Final = 2 / 3
+"""The amount by which a squared distance may exceed that of a typical example. Its unit is the
+geometric mean of the variance within classes and the squared distance between them.
+
+It was chosen on the birds and the queries that benchmarks/MEDIA.md marks as development sets.
+"""
+
+MIN_SEPARATION: Final = 0.5
+"""The least squared distance between classes that the margin assumes, relative to the variance
+within them. Classes that overlap, such as ratings, would otherwise get no margin.
+"""
+
+BACKGROUND_WORDS: Final = ("empty", "background", "nothing", "none", "blank", "silence", "other")
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ClassRegions:
+    """One ball around the mean of each known class, with `centres` (K, d) and `squared_radii`
+    (K,).
+    """
+
+    centres: Floats
+    squared_radii: Floats
+
+    def find_unfamiliar(self, X: Floats) -> NDArray[np.bool_]:
+        """Return the mask (n,) of the vectors (n, d) that lie outside all regions."""
+        distances = _compute_squared_distances(X, self.centres)
+        return np.asarray((distances > self.squared_radii).all(axis=1))
+
+    def arrays(self) -> dict[str, Floats]:
+        return dict(zip(ARRAY_NAMES, (self.centres, self.squared_radii), strict=True))
+
+
+def restore_regions(arrays: Mapping[str, Floats], width: int) -> ClassRegions | None:
+    """Return the regions in a model file, if it has any. Raises KeyError or ValueError."""
+    if ARRAY_NAMES[0] not in arrays:
+        return None
+    centres, squared_radii = (np.asarray_chkfinite(arrays[name]) for name in ARRAY_NAMES)
+    if centres.shape != (*squared_radii.shape, width) or squared_radii.ndim != 1:
+        raise ValueError("the regions do not fit the model")
+    return ClassRegions(centres, squared_radii)
+
+
+def fit_regions(task: Task, statistics: Arrays) -> ClassRegions | None:
+    """Return the regions of a classifier of vectors.
+
+    Return None for a table, for statistics without exact sums per class, and while no class has two
+    distinct examples.
+    """
+    if task.model not in ("lda", "qda", "ridge-classifier", "gaussian-nb"):
+        return None
+    if task.epsilon is not None or find_embedding(task) is None:
+        return None
+    if any(column.is_gappy for column in task.columns):
+        return None
+    peers = estimate_peer_count(statistics) or 1.0
+    is_known = statistics["counts"] > 0.0
+    counts = statistics["counts"][is_known] * peers
+    means = statistics["sums"][is_known] * peers / counts[:, None]
+    middle, half = units(task, statistics)
+    scatter = _sum_squares(statistics) * peers - counts @ np.square(means)
+    degrees_of_freedom = counts.sum() - len(counts)
+    if degrees_of_freedom < 0.5:
+        return None
+    within = float(scatter @ np.square(half)) / degrees_of_freedom
+    if within <= 0.0:
+        return None
+
+    # The mean of few examples is itself uncertain, which adds to every distance from it.
+    uncertainties = within / np.maximum(counts, 1.0)
+    centres = middle + half * means
+    between = within
+    if len(centres) > 1:
+        distances = _compute_squared_distances(centres, centres)
+        n_pairs = len(centres) * (len(centres) - 1)
+        between = float(distances.sum() / n_pairs - 2.0 * uncertainties.mean())
+    margin = MARGIN * np.sqrt(within * max(between, MIN_SEPARATION * within))
+    return ClassRegions(centres, within + uncertainties + margin)
+
+
+def _sum_squares(statistics: Arrays) -> Floats:
+    """Return the sum of squares (d,) of each normalized column, over all classes."""
+    if "squares" in statistics:
+        return np.asarray(statistics["squares"].sum(axis=0))
+    products = np.atleast_2d(statistics["second"]).sum(axis=0)
+    return unpack_triangle(products).diagonal()
+
+
+def _compute_squared_distances(X: Floats, centres: Floats) -> Floats:
+    lengths = np.square(X).sum(axis=1, keepdims=True)
+    return np.asarray(lengths - 2.0 * X @ centres.T + np.square(centres).sum(axis=1))
+
+
+def describe_background_advice(medium: Medium, labels: Iterable[str]) -> str | None:
+    """Recommend a class for the empty scene, unless the labels seem to include one."""
+    if medium == "text":
+        return None
+    if any(word in label.casefold() for label in labels for word in BACKGROUND_WORDS):
+        return None
+    if medium == "sound":
+        return (
+            "Add a class 'background' on every device, with clips in which nothing happens. "
+            "Otherwise, such clips often get one of the other classes."
+        )
+    return (
+        "For a fixed camera, add a class 'empty' on every device, with frames that show nothing. "
+        "Otherwise, such frames often get one of the other classes."
+    )
