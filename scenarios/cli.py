@@ -109,6 +109,7 @@ def run(
     """
     _limit_blas_threads()
     from . import report, runner
+    from .baseline_cache import open_cache
     from .ineffective_settings import list_run_warnings, list_warnings
     from .progress import Progress
     from .scenario import expand_cells, load
@@ -125,9 +126,11 @@ def run(
     for warning in list_warnings(chosen):
         out.note(f"warning: {warning}")
     _announce_code(out, chosen)
+    _encode_media(out, chosen)
     places = runner.ExecutorOptions(jobs or os.cpu_count() or 1, cluster)
+    cost = runner.estimate_total_cost(chosen, planned)
     try:
-        with Progress(out, runner.estimate_total_cost(chosen, planned)) as progress:
+        with open_cache() as cache, Progress(out, cost, cache=cache) as progress:
             run_results = runner.run(
                 chosen,
                 folder,
@@ -136,7 +139,10 @@ def run(
                 places=places,
                 is_resumed=is_resumed,
                 watcher=progress,
+                cache=cache,
             )
+            if chosen.baselines is None:
+                progress.advise_on_baselines()
     except KeyboardInterrupt:
         out.note(
             f"completed cells were saved; to resume: {out.settings.extend_command(*([] if is_resumed else ['--resume']))}"
@@ -309,6 +315,22 @@ def _announce_code(out: CommandOutput, chosen: ScenarioFile) -> None:
         if path.resolve().is_relative_to(BUILTIN_DIRECTORY.resolve()):
             continue
         out.note(f"This scenario runs your code in {path}. No code travels between peers.")
+
+
+def _encode_media(out: CommandOutput, chosen: ScenarioFile) -> None:
+    """Encode a scenario's media, with the download prompt, progress and warnings of `task new`."""
+    from peer.cli.datasets.media import choose_encoder, update_table
+
+    from .media_sources import find_media, locate_encoder, prepare_feed
+    from .scenario import expand_cells
+
+    cells = {(cell.data.source, cell.data.encoder): cell for cell in expand_cells(chosen)}
+    for cell in cells.values():
+        for media in find_media(cell):
+            is_sure = out.settings.is_unattended or cell.data.encoder is not None
+            choose_encoder(out, locate_encoder(cell), media.medium, is_sure=is_sure)
+            feed, settings = prepare_feed(cell, media)
+            feed.save_state(update_table(out, feed, settings).state)
 
 
 def _print_comparison(

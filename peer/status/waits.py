@@ -24,6 +24,7 @@ class WaitCause(StrEnum):
     STORAGE = "storage"
     OWN_CORRECTION = "own-correction"
     NO_LINK = "no-link"
+    NO_FORWARDER = "no-forwarder"
     APPROVAL = "approval"
     CORRECTIONS = "corrections"
     DISAGREEMENT = "disagreement"
@@ -63,6 +64,11 @@ class WaitCause(StrEnum):
     FEW_ROWS = "few-rows"
     FEW_PEERS = "few-peers"
     FROZEN = "frozen"
+
+    # Rows that this device has deleted are still in the model.
+    REMOVAL = "removal"
+    ROLLING_LOG = "rolling-log"
+
     ALONE = "alone"
 
     # The task is running.
@@ -138,6 +144,7 @@ BLOCKED_CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.APPROVAL: "approval",
     WaitCause.CORRECTIONS: "own-approval",
     WaitCause.NO_LINK: "unreachable",
+    WaitCause.NO_FORWARDER: "unreachable",
     WaitCause.DISAGREEMENT: "unreachable",
     WaitCause.NO_ENTRY: "unreachable",
     WaitCause.FORMING: "unreachable",
@@ -191,6 +198,7 @@ class RemedyKind(StrEnum):
     CHECK_STATUS = "check-status"
     DIAGNOSE = "diagnose"
     FORWARD = "forward"
+    CONNECT = "connect"
     REPAIR = "repair"
     EXPORT = "export"
     ACCEPT_STUDY = "accept-study"

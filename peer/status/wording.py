@@ -48,6 +48,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
         "[; forwarding is turned off, or paused on a metered network, on {paused}]"
         "[; forwarding needs a newer Chinwag on {offline}]"
     ),
+    WaitCause.NO_FORWARDER: "this device can reach {devices} only through {others}, which {detail}",
     WaitCause.APPROVAL: (
         "comparing the next total with earlier ones could reveal data, so it needs approval on {devices}[, or {batch}]"
         "[; update Chinwag on {others}, where the request cannot appear until then]"
@@ -106,6 +107,14 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.FEW_ROWS: "{done} training rows here, but the task needs {total}: this device only predicts",
     WaitCause.FEW_PEERS: "{done} of {total} peers are here: this device contributes nothing until there are enough",
     WaitCause.FROZEN: "{done} of {total} peers are here: until there are more, the model stays as it is, including departed devices' data",
+    WaitCause.REMOVAL: (
+        "rows that were deleted or edited here are still in the model: fitting it afresh would lose the rows of "
+        "{devices} (away)[, so it waits for up to {remaining} more]; keep this device on"
+    ),
+    WaitCause.ROLLING_LOG: (
+        "rows that were deleted or edited here are still in the model: a log that drops its oldest rows has it fitted afresh "
+        "once a day[, next in {remaining}]"
+    ),
     WaitCause.ALONE: "no neighbour takes part yet",
     WaitCause.TRAINING: "training with {n_devices} devices: [round {done} of at most {total}][{unless_total}step {done}]",
     WaitCause.TRAINED_ONCE: "the private model was trained once, without this device: this device only uses it",
@@ -218,6 +227,9 @@ REMEDIES: Final[Mapping[RemedyKind, Instruction]] = {
     RemedyKind.DIAGNOSE: Instruction("chinwag doctor"),
     RemedyKind.FORWARD: Instruction(
         "set forward = true in config.toml and run chinwag reload, or leave the metered network"
+    ),
+    RemedyKind.CONNECT: Instruction(
+        "put the device on a network with another member, or connect both to a broker with chinwag relay"
     ),
     RemedyKind.EXPORT: Instruction("chinwag model export {reference} -o model.safetensors"),
     RemedyKind.ACCEPT_STUDY: Instruction(
