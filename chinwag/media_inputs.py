@@ -15,8 +15,11 @@ from peer.feeds.media_sources import find_media_settings, require_encoder
 from peer.learning.embeddings import NOUNS, VECTOR_UNITS, Embedding
 from peer.learning.errors import DataError
 from peer.learning.stats.sufficient_statistics import Floats
-from peer.media.examples import Content, expand_folders
+from peer.media.examples import Content, Skipped, expand_folders
+from peer.media.losses import describe_losses
 from peer.text.shell_quoting import append_next_step
+
+from .caller_warnings import warn_caller
 
 if TYPE_CHECKING:
     from peer.media.encoders import Encoder
@@ -64,12 +67,17 @@ class MediaInputs:
         except DataError as error:
             raise ValueError(append_next_step(error.sentence, error.next)) from None
         vectors = np.empty((len(contents), encoder.width))
+        losses = []
         for result in encoder.encode(contents):
+            content = contents[result.index]
+            name = str(content) if isinstance(content, Path) else f"example {result.index}"
             if result.vector is None:
-                content = contents[result.index]
-                name = content if isinstance(content, Path) else f"example {result.index}"
                 raise ValueError(f"{name} {result.problem}")
             vectors[result.index] = result.vector / VECTOR_UNITS
+            if result.problem:
+                losses.append(Skipped(name, result.problem))
+        for line in describe_losses(losses, self.embedding.medium):
+            warn_caller(line)
         return vectors
 
     def _list_contents(self, X: Any) -> list[Content] | None:

@@ -14,7 +14,8 @@ import msgspec
 
 from ..learning.embeddings import VECTOR_UNITS
 from ..local_api.api_client import ControlError, Exit
-from .encoder_requests import Answer, Encode, Request
+from .encoder_requests import Answer, Encode, Request, Update
+from .storage import Feed, FeedState, MediaSettings
 
 IDLE_S: Final = 60.0
 """Seconds without a request after which the process exits, and so frees its memory."""
@@ -63,6 +64,13 @@ class EncoderProcess:
         vector = (await self.ask(request)).vector
         names = request.embedding.name_columns(len(vector))
         return {name: units / VECTOR_UNITS for name, units in zip(names, vector, strict=True)}
+
+    async def update(self, feed: Feed, settings: MediaSettings) -> FeedState:
+        """Bring a feed's table up to date, and return its state. Raises ControlError."""
+        state = None
+        while state is None:
+            state = (await self.ask(Update(str(feed.folder), settings))).state
+        return state
 
     async def _exchange(self, request: Request) -> Answer:
         if self._process is None or self._process.returncode is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from ..drafting.network_view import Member
 from ..learning.embeddings import Embedding, Medium
 from .storage import FeedState, MediaSettings
 
@@ -38,7 +39,40 @@ class Render(msgspec.Struct, frozen=True, tag=True):
     path: bytes
 
 
-Request = Update | Encode | Identify | Render
+class Locate(msgspec.Struct, frozen=True, tag=True):
+    """Find the encoder of an `embedding` on this device, or else the default one for a new task
+    with these `members`.
+    """
+
+    medium: Medium
+    embedding: Embedding | None
+    members: list[Member]
+
+
+class Prepare(msgspec.Struct, frozen=True, tag=True):
+    """Work for a moment on the table of a new dataset, and register it once it is complete."""
+
+    settings: MediaSettings
+
+
+Request = Update | Encode | Identify | Render | Locate | Prepare
+
+
+class Located(msgspec.Struct, frozen=True):
+    """The folder of an encoder and its embedding, with a warning if older members limit that."""
+
+    folder: str
+    embedding: Embedding
+    warning: str | None = None
+
+
+class Prepared(msgspec.Struct, frozen=True):
+    """A registered table with vectors of `width` values, its rows per label, and notes."""
+
+    table: str
+    width: int
+    classes: dict[str, int]
+    notes: list[str]
 
 
 class FoundExample(msgspec.Struct, frozen=True):
@@ -51,7 +85,8 @@ class FoundExample(msgspec.Struct, frozen=True):
 class Answer(msgspec.Struct, frozen=True, omit_defaults=True):
     """The result of a request, or the `error` that it caused with the advice `next`.
 
-    `state` is None after an update that is not complete yet.
+    `state` is None after an update that is not complete yet, and so is `prepared`. `progress` then
+    counts the examples that this request has encoded, and those that were left before it.
     """
 
     error: str | None = None
@@ -60,3 +95,6 @@ class Answer(msgspec.Struct, frozen=True, omit_defaults=True):
     vector: list[int] = []
     examples: list[FoundExample | None] = []
     content: bytes = b""
+    located: Located | None = None
+    prepared: Prepared | None = None
+    progress: tuple[int, int] = (0, 0)

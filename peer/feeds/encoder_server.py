@@ -15,11 +15,32 @@ import msgspec
 
 from ..learning.embeddings import Embedding
 from ..learning.errors import DataError
-from ..media.encoder_files import require_media_extra
-from ..media.examples import Example
+from ..local_api.api_client import ControlError
+from ..media.encoder_files import DEFAULT_ENCODERS, find_cached, find_encoder, require_media_extra
+from ..media.examples import Example, describe_skipped
 from ..media.limits import UnreadableError
-from .encoder_requests import Answer, Encode, FoundExample, Identify, Render, Request, Update
-from .media_sources import find_media_settings, require_encoder
+from .encoder_requests import (
+    Answer,
+    Encode,
+    FoundExample,
+    Identify,
+    Locate,
+    Located,
+    Prepare,
+    Prepared,
+    Render,
+    Request,
+    Update,
+)
+from .media_datasets import EncodedDataset, choose_embedding, report_write_errors
+from .media_sources import (
+    attach_label_table,
+    choose_layout,
+    choose_media_feed,
+    find_media_settings,
+    list_encoder_folders,
+    require_encoder,
+)
 from .media_table import MediaTable, OutOfTimeError
 from .storage import Feed
 
@@ -28,6 +49,11 @@ if TYPE_CHECKING:
 
 UPDATE_SLICE_S: Final = 10.0
 """The time after which a long update pauses, so that a prediction on the page gets its turn."""
+
+PREPARE_SLICE_S: Final = 2.0
+"""The time after which the page learns how far a new dataset has got."""
+
+MAX_NAMED_SKIPPED: Final = 5
 
 
 class EncoderServer:
@@ -49,9 +75,13 @@ class EncoderServer:
                     return self._identify(request)
                 case Render():
                     return Answer(content=_render(request))
+                case Locate():
+                    return Answer(located=self._locate(request))
+                case Prepare():
+                    return self._prepare(request)
                 case _:
                     assert_never(request)
-        except DataError as error:
+        except (DataError, ControlError) as error:
             return Answer(error=error.sentence, next=error.next)
 
     def _update(self, request: Update) -> Answer:
@@ -63,6 +93,43 @@ class EncoderServer:
         except OutOfTimeError:
             return Answer()
         return Answer(state=update.state)
+
+    def _locate(self, request: Locate) -> Located | None:
+        require_media_extra()
+        embedding = request.embedding
+        if embedding is None:
+            name = DEFAULT_ENCODERS[request.medium]
+            folder = find_cached(name, request.medium)
+            if folder is None:
+                return None
+            choice = choose_embedding(folder, name, request.medium, None, request.members)
+            return Located(str(folder), choice.embedding, choice.warning)
+        folder = find_encoder(embedding, list_encoder_folders(self._home))
+        if folder is None and find_cached(embedding.encoder, embedding.medium) is None:
+            return None
+        # A copy that differs from the task's is refused, because a download would not replace it.
+        return Located(str(require_encoder(self._home, embedding, folder)), embedding)
+
+    def _prepare(self, request: Prepare) -> Answer:
+        settings = choose_layout(self._home, attach_label_table(request.settings))
+        feed = choose_media_feed(self._home, settings)
+        with report_write_errors(feed):
+            feed.create_folder()
+        progress = [(0, 0)]
+        try:
+            update = MediaTable(feed, settings).update(
+                lambda: self._load(settings.embedding),
+                lambda done, total: progress.append((done, total)),
+                time_limit_s=PREPARE_SLICE_S,
+            )
+        except OutOfTimeError:
+            return Answer(progress=progress[-1])
+        EncodedDataset(feed, settings, update).register(self._home)
+        width = self._load(settings.embedding).width
+        notes = describe_skipped(update.skipped, MAX_NAMED_SKIPPED)
+        if update.state.warning is not None:
+            notes.append(update.state.warning)
+        return Answer(prepared=Prepared(str(feed.table), width, dict(update.classes), notes))
 
     def _encode(self, request: Encode) -> Answer:
         content = Path(request.path) if request.text is None else request.text

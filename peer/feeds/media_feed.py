@@ -10,9 +10,9 @@ from typing import Final
 from ..learning.errors import DataError
 from ..local_api.api_client import ControlError
 from .encoder_process import get_encoder_process
-from .encoder_requests import Update
 from .media_sources import compute_stamp
 from .storage import Feed, MediaSettings
+from .taught_examples import TaughtExamples
 
 POLL_S: Final = 5.0
 
@@ -35,6 +35,12 @@ class MediaFeed:
         self.state = feed.load_state()
         self._feed = feed
         self._scan_s = 0.0
+        self._taught = TaughtExamples.of_feed(feed, settings)
+        self._seen_taught = ""
+        self._encoded_taught = ""
+        """The stamp of the taught examples in the table. It is not stored, so a daemon that was
+        stopped in the middle of teaching updates the table when it starts.
+        """
 
     async def run(self) -> None:
         attempted = None
@@ -43,7 +49,7 @@ class MediaFeed:
             try:
                 stamp = await self._scan()
                 if self.state.error is None:
-                    is_due = stamp != self.state.stamp
+                    is_due = stamp != self.state.stamp or self._seen_taught != self._encoded_taught
                 else:
                     is_due = stamp != attempted or time.monotonic() >= retry_at
                 if is_due:
@@ -61,6 +67,7 @@ class MediaFeed:
         def scan() -> str:
             started = time.thread_time()
             stamp = compute_stamp(self.settings)
+            self._seen_taught = self._taught.compute_stamp()
             self._scan_s = time.thread_time() - started
             return stamp
 
@@ -78,12 +85,10 @@ class MediaFeed:
 
     async def _update(self) -> None:
         process = get_encoder_process(self._feed.folder.parent.parent)
-        request = Update(str(self._feed.folder), self.settings)
-        state = None
-        while state is None:
-            state = (await process.ask(request)).state
-        self.state = state
-        self._feed.save_state(state)
+        taught = self._seen_taught
+        self.state = await process.update(self._feed, self.settings)
+        self._encoded_taught = taught
+        self._feed.save_state(self.state)
 
     def _record_failure(self, problem: str, advice: str | None) -> None:
         if problem == self.state.error:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import hashlib
 import re
 import shutil
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -21,8 +22,9 @@ from urllib.parse import unquote
 
 from ..home.atomic_files import make_private_folder, replace_file, sync_folder
 from ..learning.errors import DataError, describe_os_error
+from ..local_api.api_client import ControlError
 from ..media.examples import Example
-from .storage import Feed, MediaSettings
+from .storage import Feed, MediaSettings, list_feeds
 
 FOLDER: Final = "examples"
 
@@ -34,6 +36,12 @@ MAX_TOTAL_BYTES: Final = 4 * 2**30
 """The limits for all datasets together, so that a browser cannot fill a small device's disk."""
 
 KEY_DIGITS: Final = 24
+
+UPLOAD_ID: Final = "uploads-[0-9a-f]{8}"
+"""The pattern of the names of uploaded datasets."""
+
+ABANDONED_AFTER_S: Final = 86_400
+"""The age from which uploads that never became a dataset are deleted."""
 
 _ESCAPED: Final = re.compile(r'[\x00-\x1f\x7f<>:"/\\|?*%]|^[. ]|[. ]$')
 """The characters of a label that some file system forbids or drops in the name of a folder."""
@@ -61,6 +69,12 @@ class TaughtExamples:
         digest = hashlib.sha256(repr(identity).encode()).hexdigest()
         return cls(root / f"taught-{digest[:16]}")
 
+    @classmethod
+    def of_upload(cls, home: Path, upload: str) -> TaughtExamples:
+        """Return the examples of a dataset that has no other source."""
+        assert re.fullmatch(UPLOAD_ID, upload)
+        return cls(home.resolve() / FOLDER / upload, is_source=True)
+
     def list_examples(self) -> list[Example]:
         """Return the examples, ordered by their label."""
         paths = sorted(self.folder.glob("*/[0-9a-f]*"))
@@ -69,6 +83,13 @@ class TaughtExamples:
             Example(f"{label}/{path.name}", label, path)
             for label, path in zip(labels, paths, strict=True)
         ]
+
+    def compute_stamp(self) -> str:
+        """Return a text that changes with the examples. It is empty if there never were any."""
+        if not self.folder.exists():
+            return ""
+        names = [example.name for example in self.list_examples()]
+        return hashlib.sha256(repr(names).encode()).hexdigest()
 
     def holds(self, example: Example) -> bool:
         """Return True if an example of the dataset is one of these."""
@@ -130,6 +151,31 @@ class TaughtExamples:
             yield
         except OSError as error:
             raise DataError(f"The example cannot be stored: {describe_os_error(error)}.") from None
+
+
+def find_taught_examples(feed: Feed) -> TaughtExamples | None:
+    """Return the examples of a feed, or None if it is no media feed. Raises ControlError."""
+    settings = feed.load_settings()
+    return TaughtExamples.of_feed(feed, settings) if isinstance(settings, MediaSettings) else None
+
+
+def delete_with_feed(home: Path, removed: Feed) -> None:
+    """Delete the examples of a feed whose dataset was removed, unless another one reads them."""
+    with suppress(ControlError):
+        examples = find_taught_examples(removed)
+        others = [find_taught_examples(feed) for feed in list_feeds(home) if feed != removed]
+        if examples is not None and examples not in others:
+            examples.delete_all()
+
+
+def delete_abandoned_uploads(home: Path) -> None:
+    """Delete old uploads that never became a dataset."""
+    with suppress(ControlError, OSError):
+        used = {each.folder.name for each in map(find_taught_examples, list_feeds(home)) if each}
+        for folder in (home / FOLDER).glob("uploads-*"):
+            is_old = folder.stat().st_mtime < time.time() - ABANDONED_AFTER_S
+            if is_old and folder.name not in used:
+                TaughtExamples(folder).delete_all()
 
 
 def _remove_if_empty(folder: Path) -> None:

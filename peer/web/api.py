@@ -161,6 +161,8 @@ class Api:
             defer_module("models", self._daemon),
             defer_module("task_preview", self._daemon),
             defer_module("media", self._daemon),
+            defer_module("media_datasets", self._daemon),
+            defer_module("taught_examples", self._daemon),
             defer_module("studies", self._daemon, self.standing_acceptor),
             defer_module("vertical", self._daemon),
             LazyRoutes(static.routes),

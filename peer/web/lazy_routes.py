@@ -27,6 +27,7 @@ PATH_PREFIXES: Final = {
     "disclosure_approvals": ("/approvals", "/tasks/"),
     "forecasts": ("/forecast",),
     "media": ("/media/", "/predict/"),
+    "media_datasets": ("/media-datasets",),
     "models": ("/models", "/predict/"),
     "own_devices": ("/own-devices",),
     "predict": ("/predict/",),
@@ -38,6 +39,7 @@ PATH_PREFIXES: Final = {
     "studies": ("/studies",),
     "task_lifecycle": ("/tasks/",),
     "task_preview": ("/tasks/",),
+    "taught_examples": ("/media/",),
     "vertical": ("/vertical/",),
 }
 """The beginnings of the paths that each deferred module serves. No other request imports it."""

@@ -16,7 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ...client.models import ExportedModel, StoredModel
-from ...feeds.media_sources import find_media_settings
+from ...feeds.media_sources import attach_label_table, find_media_settings
 from ...feeds.storage import Feed, MediaSettings
 from ...learning.embeddings import NOUNS, VECTOR_UNITS, Embedding
 from ...learning.errors import DataError
@@ -32,6 +32,7 @@ from ...media.examples import (
     locate_column,
 )
 from ...media.limits import UnreadableError
+from ...media.losses import describe_losses
 from ...tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
 from ...tabular.io.table import read_table
 from ...terminal.output import CommandOutput
@@ -203,7 +204,7 @@ class MediaModel:
             )
             feed = Feed(Path(root) / "media-examples")
             feed.folder.mkdir()
-            update_table(self.out, feed, settings)
+            update_table(self.out, feed, attach_label_table(settings))
             yield str(feed.table)
 
     def _is_table(self, files: Sequence[str]) -> bool:
@@ -263,11 +264,16 @@ class MediaModel:
         encoder = load_with_spinner(self.out, self._obtain_encoder(), self.embedding)
         vectors = {}
         skipped = []
+        losses = []
         with show_progress(self.out, self.embedding.medium) as on_progress:
             for done, result in enumerate(encoder.encode(inputs.contents), start=1):
                 on_progress(done, len(inputs.contents))
                 if result.vector is None:
                     skipped.append(Skipped(inputs.names[result.index], result.problem))
-                else:
-                    vectors[result.index] = result.vector
+                    continue
+                vectors[result.index] = result.vector
+                if result.problem:
+                    losses.append(Skipped(inputs.names[result.index], result.problem))
+        for line in describe_losses(losses, self.embedding.medium):
+            self.out.note(line)
         return vectors, skipped

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import msgspec
 from starlette.requests import Request
 
+from ...feeds.storage import find_feed
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..routing import ApiRoute, json_route, read_json_body
@@ -106,9 +108,17 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         return await list_datasets(request)
 
     async def remove(request: Request) -> DatasetList:
-        """Remove an unused dataset, and delete its file if it is a stored upload."""
+        """Remove an unused dataset, and delete its file if it is a stored upload. The examples that
+        were taught in the page are deleted too.
+        """
         await daemon.datasets.synchronize()
+        source = daemon.datasets.require(request.path_params["id"]).source
+        feed = find_feed(daemon.home.path, source)
         await daemon.data_file.remove(request.path_params["id"])
+        if feed is not None and feed.kind == "media":
+            from ...feeds.taught_examples import delete_with_feed
+
+            await asyncio.to_thread(delete_with_feed, daemon.home.path, feed)
         return describe_datasets()
 
     binary = "application/octet-stream"

@@ -14,7 +14,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ...core.model_jobs import PredictRow
-from ...learning.embeddings import Embedding, parse_embedding
+from ...learning.embeddings import Embedding, Medium, parse_embedding
 from ...local_api.api_client import ControlError, Exit
 from ...worker.requests import ReviewModel
 from ..auth import RequestRefused
@@ -73,7 +73,7 @@ def routes(daemon: Daemon) -> list[Route]:
         from ...feeds.encoder_requests import Encode
 
         _, card = resolve_task(daemon, request)
-        embedding = _require_embedding(card)
+        embedding = require_embedding(card)
         async with receive_file(daemon, request) as path:
             name = request.query_params.get("name", "The example")
             values = await get_process().encode(Encode(embedding, name, path))
@@ -85,7 +85,7 @@ def routes(daemon: Daemon) -> list[Route]:
         from ...feeds.encoder_requests import Identify
 
         task, card = resolve_task(daemon, request)
-        embedding = _require_embedding(card)
+        embedding = require_embedding(card)
         _, reviewed = await run_model_job(daemon, request, ReviewModel())
         result = reviewed.review
         table = daemon.tables.resolve(task, card["name"])
@@ -116,16 +116,12 @@ def routes(daemon: Daemon) -> list[Route]:
 
     async def get_preview(request: Request) -> Response:
         """Return a JPEG thumbnail or a WAV excerpt of a listed mistake."""
-        from ...feeds.encoder_requests import Render
-
         _, card = resolve_task(daemon, request)
-        medium = _require_embedding(card).medium
+        medium = require_embedding(card).medium
         path = previews.get(card["id"], {}).get(request.path_params["key"])
         if path is None:
             raise RequestRefused(404, "There is no such example.", None, Exit.USAGE)
-        content = (await get_process().ask(Render(medium, path))).content
-        headers = {"Cache-Control": "no-store"}
-        return Response(content, media_type=PREVIEW_TYPES[medium], headers=headers)
+        return await render_preview(daemon, medium, path)
 
     return [
         json_route(
@@ -142,7 +138,20 @@ def routes(daemon: Daemon) -> list[Route]:
     ]
 
 
-def _require_embedding(card: Mapping[str, Any]) -> Embedding:
+async def render_preview(daemon: Daemon, medium: Medium, path: bytes) -> Response:
+    """Return a thumbnail of a picture, or an excerpt of a sound."""
+    from ...feeds.encoder_process import get_encoder_process
+    from ...feeds.encoder_requests import Render
+
+    if medium not in PREVIEW_TYPES:
+        raise RequestRefused(404, "A text has no preview.", None, Exit.USAGE)
+    answer = await get_encoder_process(daemon.home.path).ask(Render(medium, path))
+    headers = {"Cache-Control": "no-store"}
+    return Response(answer.content, media_type=PREVIEW_TYPES[medium], headers=headers)
+
+
+def require_embedding(card: Mapping[str, Any]) -> Embedding:
+    """Return the embedding of a task. Raises ControlError for an ordinary table."""
     embedding = parse_embedding([column["name"] for column in card["columns"]])
     if embedding is None:
         problem = f"{card['name']} does not learn from pictures, sounds or text."

@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Final, Literal
@@ -218,14 +218,17 @@ def routes(daemon: Daemon) -> list[Route]:
     ]
 
 
+def receive_file(daemon: Daemon, request: Request) -> AbstractAsyncContextManager[str]:
+    """Receive the file that the query parameter `name` describes, as `receive_named_file` does."""
+    return receive_named_file(daemon, request, parse_query(request, FileName).name)
+
+
 @asynccontextmanager
-async def receive_file(daemon: Daemon, request: Request) -> AsyncIterator[str]:
+async def receive_named_file(daemon: Daemon, request: Request, name: str) -> AsyncIterator[str]:
     """Store the request body in a private folder and yield its path. The whole folder is deleted
     afterwards.
     """
-    upload = await asyncio.to_thread(
-        PendingUpload, daemon.home.path, parse_query(request, FileName).name
-    )
+    upload = await asyncio.to_thread(PendingUpload, daemon.home.path, name)
     try:
         async for chunk in request.stream():
             await asyncio.to_thread(upload.write, chunk)

@@ -278,7 +278,7 @@ class LifecycleEndpoints:
         leaves this device.
         """
         params = await read_json_body(request, ProposalQuery)
-        task, summary = self._resolve_extensible(request)
+        task, summary = self.resolve_extensible(request)
         table = self._daemon.tables.resolve(task, summary["name"], params.source, params.map)
         if not table.source:
             raise ControlError(
@@ -295,13 +295,13 @@ class LifecycleEndpoints:
         extended task.
         """
         params = await read_json_body(request, Proposal)
-        task, _ = self._resolve_extensible(request)
+        task, _ = self.resolve_extensible(request)
         await send_notice(
             self._daemon, "propose", task, classes=params.classes, categories=params.categories
         )
         return TaskNamed(id=resolve_task(self._daemon, request)[0].hex())
 
-    def _resolve_extensible(self, request: Request) -> tuple[TaskId, Mapping[str, Any]]:
+    def resolve_extensible(self, request: Request) -> tuple[TaskId, Mapping[str, Any]]:
         """Return the id and summary of the task to which a request would add classes or categories.
 
         Raises ControlError if the task does not allow this or a member's software is too old to

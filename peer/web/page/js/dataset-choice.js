@@ -59,13 +59,13 @@ export function renderDefaultDatasetChoice() {
 }
 
 /** Render the choice among `datasets`, and an upload. `onChange` receives the chosen dataset. */
-export function renderDatasetChoice(id, current, onChange, datasets = state.datasets) {
+export function renderDatasetChoice(id, current, onChange, datasets = state.datasets, hasUpload = true) {
 	const options = datasets.map((dataset) => [dataset.id, dataset.name]);
 	const select = createSelect(`dataset-${id}`, options, current?.id, () => {
 		onChange(datasets.find((dataset) => dataset.id === select.value));
 		refresh();
 	});
-	const upload = renderUpload(`upload-${id}`, options.length ? "Use another file" : "Choose a file", onChange);
+	const upload = hasUpload && renderUpload(`upload-${id}`, options.length ? "Use another file" : "Choose a file", onChange);
 	return h("div", { class: "dataset-choice" }, options.length > 0 && renderField("Dataset", select), upload);
 }
 

@@ -1,103 +1,170 @@
-// Models of pictures, sounds and text: predictions for one example, this device's mistakes and the classes learned from others.
+// The Try it view for pictures, sounds and text: answers for the owner's examples, teaching, and the model's mistakes.
 
 import { buildUrl, get, post } from "./api.js";
+import { renderWaitingClasses } from "./class-coverage.js";
 import { renderSection } from "./controls.js";
 import { h, announce } from "./dom.js";
-import { renderDropZone } from "./drop-zone.js";
-import { formatAmount, formatTitle, pluralize } from "./format.js";
+import { renderModelDownload } from "./downloads.js";
+import { formatAmount, formatList, formatNumber, formatTitle, pluralize } from "./format.js";
+import { drawPreview, getMedium, NOUNS, renderFileChoice, renderStoredExample } from "./media-files.js";
+import { createTaughtList, renderTeaching } from "./media-teaching.js";
+import { patchChildren } from "./patch.js";
+import { findDatasetOf, getCard, refresh, state } from "./state.js";
 
-const NOUNS = { image: "picture", sound: "clip", text: "text" };
-const FILE_TYPES = { image: "image/*,.heic,.heif", sound: "audio/*" };
+const NONE_OF_THESE = "None of these";
 const MAX_CLASSES_SHOWN = 5;
-const PREVIEW_SIDE = 480; // Pixels, which is twice the displayed size.
+const MAX_FILES = 50; // Each is encoded again after teaching, which takes a second on a small device.
 const TYPING_PAUSE_MS = 400;
 
-const questions = new Map(); // The controls by task name, so that a model update does not discard the owner's example.
+const views = new Map(); // By task, so that a visit to another page does not discard the owner's examples.
 
-/** Return the medium of a task with these columns, or undefined for an ordinary table. See peer/learning/embeddings.py. */
-export const getMedium = (columns) => columns[0]?.name.match(/^(image|sound|text)(?: in .+)? by [\w./-]+ [0-9a-f]{16}$/)?.[1];
+/** Return the view of a task, and the function that updates it in place. */
+export function createMediaView(task) {
+	const { original_id: originalId } = getCard(task);
+	if (!views.has(originalId)) views.set(originalId, createView(task));
+	const view = views.get(originalId);
+	view.update();
+	return view;
+}
 
-/** Render the Try it view of a task. `schema` is the answer of GET /predict/{id}. */
-export function renderMediaView(schema, medium) {
-	const key = `${schema.name} ${schema.columns[0].name}`;
-	if (!questions.has(key)) questions.set(key, createQuestion(schema, medium));
-	const question = questions.get(key);
-	question.setTask(schema.id);
+function createView(firstTask) {
+	let task = firstTask;
+	let card = getCard(task);
+	let basis = null;
+	let use = task.serving?.use;
+	let hasTaught = false;
+	const medium = getMedium(card.columns);
+	const waiting = h("div", { class: "waiting" });
 	const review = h("div");
-	get(`/media/${schema.id}`)
-		.then((result) => review.append(...renderReview(schema, result).filter(Boolean)))
-		.catch((error) => review.append(h("p", { class: "trouble" }, error.message)));
-	return [question.element, review];
-}
-
-/** Create the input for one example, and the place for its prediction. A task's id changes when a device adds classes. */
-function createQuestion(schema, medium) {
-	const noun = NOUNS[medium];
-	const title = h("span", { class: "asked" }, schema.about || formatTitle(schema.name));
-	const answer = h("div", { class: "answer" });
-	const show = (heading, ...parts) => answer.replaceChildren(h("h1", {}, title, heading), ...parts.filter(Boolean));
-	const showPrompt = () => show(`Try a ${noun}.`);
-	let taskId;
-	let nRequests = 0;
-	const predict = async (content, name) => {
-		const request = ++nRequests;
-		if (!content.size) return showPrompt();
-		if (!answer.querySelector(".verdict")) show("One moment …", h("p", { class: "soft" }, "The first answer takes longer, because the encoder has to load."));
-		try {
-			const result = await post(`/predict/${taskId}/example?${new URLSearchParams({ name })}`, content);
-			if (request !== nRequests) return;
-			show(...renderPrediction(result));
-			announce(String(result.now.answer));
-		} catch (error) {
-			if (request === nRequests) show("No answer.", h("p", { class: "trouble", role: "alert" }, error.message));
-		}
+	const download = h("div");
+	const canTeach = () => card.classes.length > 0 && state.status.feeds?.some((feed) => feed.kind === "media" && feed.source === findDatasetOf(card.id)?.source);
+	const onChanged = async () => {
+		hasTaught = true;
+		await refresh();
+		await Promise.all([question.repeat(), taught.load()]);
 	};
-	showPrompt();
-	const note = `The ${noun} is not kept or shared.`;
-	const input = medium === "text" ? renderTextInput(note, predict) : renderFileInput(medium, note, predict);
-	return { element: h("div", { class: "ask-model" }, answer, input), setTask: (id) => (taskId = id) };
+	const question = createQuestion(() => card, medium, canTeach, onChanged, waiting);
+	const taught = createTaughtList(() => card, medium, onChanged);
+	if (canTeach()) taught.load().catch((error) => taught.element.replaceChildren(h("p", { class: "trouble" }, error.message)));
+
+	function update() {
+		// A task gets a new id whenever a device adds a class.
+		const isRevision = (each) => getCard(each)?.original_id === card.original_id;
+		task = state.status.tasks.find(isRevision) ?? task;
+		card = getCard(task) ?? card;
+		patchChildren(waiting, renderWaitingClasses(task, hasTaught));
+		if (use !== task.serving?.use) question.repeat();
+		use = task.serving?.use;
+		const current = JSON.stringify([task.id, task.serving, task.rows, task.test_rows, task.rows_total]);
+		if (current === basis || task.rows == null) return;
+		basis = current;
+		download.replaceChildren(renderModelDownload(task));
+		get(`/media/${task.id}`)
+			.then((result) => review.replaceChildren(...renderReview(task.id, result).filter(Boolean)))
+			.catch((error) => review.replaceChildren(h("p", { class: "trouble" }, error.message)));
+	}
+	return { element: h("div", {}, question.element, taught.element, review, download), update };
 }
 
-function renderTextInput(note, predict) {
+/** Create the input for examples, and the place for their answers. `repeat` asks the model again. */
+function createQuestion(getCard, medium, canTeach, onChanged, waiting) {
+	const noun = NOUNS[medium];
+	const title = h("span", { class: "asked" }, getCard().about || formatTitle(getCard().name));
+	const answer = h("div", { class: "answer" });
+	const previews = h("ul", { class: "mistakes image chosen" });
+	const teaching = h("div");
+	const saved = h("p", { role: "status" });
+	const show = (heading, ...parts) => answer.replaceChildren(h("h1", {}, title, heading), ...parts.filter(Boolean));
+	let items = [];
+	let nRequests = 0;
+	let lastLabel = null;
+	async function predict() {
+		const request = ++nRequests;
+		teaching.replaceChildren();
+		if (!items.length) return show(`Try a ${noun}.`);
+		show("One moment …");
+		for (const item of items) {
+			const query = new URLSearchParams({ name: item.file.name });
+			const result = await post(`/predict/${getCard().original_id}/example?${query}`, item.file).catch((error) => ({ error: error.message }));
+			if (request !== nRequests) return;
+			item.result = result;
+			item.caption.textContent = result.error ?? nameAnswer(result.now);
+		}
+		const answered = items.filter(({ result }) => !result.error);
+		if (!answered.length) return show("No answer.", h("p", { class: "trouble", role: "alert" }, items[0].result.error));
+		show(...(items.length > 1 ? renderSummary(answered) : renderPrediction(answered[0].result)));
+		announce(answer.querySelector("h1").lastChild.textContent);
+		if (canTeach()) teaching.replaceChildren(renderTeaching(getCard(), medium, answered, lastLabel, onTaught));
+	}
+	async function onTaught(labels) {
+		lastLabel = labels.at(-1);
+		saved.textContent = `Saved ${pluralize(labels.length, noun)} as ${formatList([...new Set(labels)])}. A new class needs about five examples.`;
+		await onChanged();
+		answer.scrollIntoView({ block: "nearest" });
+	}
+	function choose(files) {
+		saved.textContent = files.length > MAX_FILES ? `Only the first ${MAX_FILES} of ${formatNumber(files.length)} files are shown.` : "";
+		items = files.slice(0, MAX_FILES).map((file) => ({ file, isChosen: true, caption: h("span") }));
+		previews.replaceChildren(...(medium === "text" ? [] : items.map((item) => renderChosen(item, medium, items.length > 1))));
+		previews.hidden = !previews.hasChildNodes();
+		predict();
+	}
+	choose([]);
+	const note = `A ${noun} is kept only if you teach it, and is never shared.`;
+	const input = medium === "text" ? renderTextInput(note, choose) : renderFileChoice("file", medium, note, choose);
+	return { element: h("div", { class: "ask-model" }, answer, h("div", { class: "example-input stack" }, input, previews, saved, waiting, teaching)), repeat: predict };
+}
+
+function renderTextInput(note, choose) {
 	let timer;
+	const submit = () => choose(area.value.trim() ? [new File([area.value.trim()], "The text")] : []);
 	const oninput = () => {
 		clearTimeout(timer);
-		timer = setTimeout(() => predict(new Blob([area.value.trim()]), "The text"), TYPING_PAUSE_MS);
+		timer = setTimeout(submit, TYPING_PAUSE_MS);
 	};
 	const area = h("textarea", { id: "example-text", rows: 5, oninput });
-	return h("div", { class: "example-input" }, h("label", { for: "example-text" }, "Type or paste a text"), area, h("p", { class: "soft" }, note));
+	return h("div", {}, h("label", { for: "example-text" }, "Type or paste a text"), area, h("p", { class: "soft" }, note));
 }
 
-function renderFileInput(medium, note, predict) {
-	const preview = h("figure", { class: "example" });
-	const onFile = async (file) => {
-		preview.replaceChildren(h("figcaption", { class: "soft" }, file.name));
-		predict(file, file.name);
-		// The page's security policy forbids blob URLs, so the picture is drawn. Few browsers decode HEIC.
-		const bitmap = medium === "image" && (await createImageBitmap(file, { resizeWidth: PREVIEW_SIDE }).catch(() => null));
-		if (!bitmap) return;
-		const canvas = h("canvas", { width: bitmap.width, height: bitmap.height, role: "img", "aria-label": file.name });
-		canvas.getContext("2d").drawImage(bitmap, 0, 0);
-		preview.replaceChildren(canvas, preview.lastChild);
-	};
-	return h("div", { class: "example-input" }, renderDropZone(`Drop a ${NOUNS[medium]} here, or`, note, onFile, true, FILE_TYPES[medium]), preview);
+/** Render a chosen file. One of several also has its answer, and a box that includes it in teaching. */
+function renderChosen(item, medium, isOneOfSeveral) {
+	const box = h("input", { type: "checkbox", checked: true, onchange: () => (item.isChosen = box.checked) });
+	const element = h("li", {}, isOneOfSeveral && h("label", { class: "option" }, box, item.caption), h("p", { class: "soft" }, item.file.name));
+	if (medium === "image") drawPreview(item.file).then((canvas) => canvas && element.prepend(canvas));
+	return element;
+}
+
+function nameAnswer({ answer, chances, unfamiliar }) {
+	if (unfamiliar) return NONE_OF_THESE;
+	return chances ? formatTitle(answer) : formatAmount(answer);
+}
+
+/** Return the heading and the details for several answers. */
+function renderSummary(items) {
+	const counts = new Map();
+	for (const name of items.map(({ result }) => nameAnswer(result.now))) counts.set(name, (counts.get(name) ?? 0) + 1);
+	const ranked = [...counts].sort((a, b) => b[1] - a[1]);
+	if (ranked.length === 1) return [`${ranked[0][0]}.`];
+	return [`${formatNumber(items.length)} answers.`, h("ul", { class: "learned-classes" }, ranked.map(([name, count]) => h("li", {}, `${name}: ${count}`)))];
 }
 
 /** Return the heading and the details of a prediction. */
 function renderPrediction({ now, alone }) {
-	if (!now.chances) return [`${formatAmount(now.answer)}.`];
+	const heading = `${nameAnswer(now)}.`;
+	if (!now.chances) return [heading];
+	if (now.unfamiliar) return [heading, h("p", {}, `It resembles no class that this device knows. The closest is “${now.answer}”.`)];
 	const likely = Object.entries(now.chances)
 		.sort((a, b) => b[1] - a[1])
-		.slice(0, MAX_CLASSES_SHOWN);
+		.filter(([, chance], rank) => rank < MAX_CLASSES_SHOWN && chance > 0);
 	const bars = likely.map(([label, chance]) => {
 		const percent = chance < 0.01 ? "< 1" : Math.min(Math.round(100 * chance), 99);
 		return h("div", { class: "probability" }, `${label}: `, h("b", {}, `${percent} %`), h("i", { style: { "--share": chance } }));
 	});
-	const comparison = alone && `Alone, this device would say ${alone.answer === now.answer ? "the same" : `“${alone.answer}”`}.`;
-	return [`${formatTitle(now.answer)}.`, h("div", { class: "verdict" }, bars), comparison && h("p", {}, comparison)];
+	const comparison = alone && `Alone, this device would say ${nameAnswer(alone) === nameAnswer(now) ? "the same" : `“${nameAnswer(alone)}”`}.`;
+	return [heading, h("div", { class: "verdict" }, bars), comparison && h("p", {}, comparison)];
 }
 
-function renderReview(schema, { medium, learned_from_others: learned, test_rows: nTested, wrong: nWrong, mistakes }) {
+function renderReview(taskId, { medium, learned_from_others: learned, test_rows: nTested, wrong: nWrong, mistakes }) {
 	const noun = NOUNS[medium];
 	const shown = mistakes.length && mistakes.length < nWrong ? ` These are the ${mistakes.length} that it was most sure of.` : "";
 	return [
@@ -111,7 +178,7 @@ function renderReview(schema, { medium, learned_from_others: learned, test_rows:
 			renderSection(
 				"Mistakes on this device",
 				h("p", {}, `The model gets ${nWrong || "none"} of ${pluralize(nTested, `held-out ${noun}`)} wrong.${shown}`),
-				mistakes.length > 0 && h("ul", { class: `mistakes ${medium}` }, mistakes.map((mistake) => renderMistake(schema.id, medium, mistake))),
+				mistakes.length > 0 && h("ul", { class: `mistakes ${medium}` }, mistakes.map((mistake) => renderMistake(taskId, medium, mistake))),
 			),
 	];
 }
@@ -121,8 +188,7 @@ function renderMistake(taskId, medium, { name, label, predicted, preview }) {
 	return h(
 		"li",
 		{},
-		medium === "image" && h("img", { src, alt: `A picture labelled ${label}`, loading: "lazy" }),
-		medium === "sound" && h("audio", { src, controls: true, preload: "none", "aria-label": name }),
+		renderStoredExample(medium, src, `${name}, labelled ${label}`),
 		h("p", {}, h("b", {}, label), `, taken for ${predicted}`),
 		h("p", { class: "soft" }, name),
 	);

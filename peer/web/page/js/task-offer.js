@@ -2,15 +2,16 @@
 
 import { actionButton } from "./action-button.js";
 import { renderCustomOffer } from "./custom-models.js";
-import { accept, decline, post, preview } from "./api.js";
+import { accept, decline, get, post, preview } from "./api.js";
 import { ABSENT, needsMapping, renderMapping } from "./column-mapping.js";
 import { renderForecast } from "./budgets.js";
 import { renderFold, renderParagraphs } from "./controls.js";
 import { findBestDataset, renderDatasetChoice } from "./dataset-choice.js";
 import { checkCluster, RARE_COLUMNS_RISK, renderClusterChoice } from "./submodels.js";
 import { renderWeightChoice, takesWeights } from "./boosted-trees.js";
-import { h, renderCommand } from "./dom.js";
-import { getMedium } from "./media.js";
+import { h } from "./dom.js";
+import { createExampleChoice } from "./media-dataset.js";
+import { getMedium } from "./media-files.js";
 import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { offerStandingConsent, renderStandingExcess } from "./standing-consent.js";
 import { refresh, state } from "./state.js";
@@ -21,6 +22,7 @@ const previewCache = new Map();
 const acceptanceFields = new Map(); // The owner's choices by task, preserved across renders.
 const chosenDatasets = new Map(); // The id of the dataset that the owner chose, by task.
 const pendingLookups = new Set(); // The tasks whose earlier dataset has been requested.
+const exampleChoices = new Map(); // The forms for pictures, sounds and text by task, which hold files and progress.
 
 const getDataset = (card) =>
 	state.datasets.find(({ id }) => id === chosenDatasets.get(card.original_id)) ?? findBestDataset([...card.form.targets, ...card.form.columns]);
@@ -68,14 +70,22 @@ export function renderOffer(card) {
 	return box;
 }
 
-/** Render a request for which this device has no vectors yet. Only the command can download an encoder and encode a folder. */
+function renderExampleChoice(card) {
+	const onReady = async ({ source }) => {
+		chosenDatasets.set(card.original_id, (await get("/datasets")).datasets.find((dataset) => dataset.source === source)?.id);
+		await refresh();
+	};
+	if (!exampleChoices.has(card.original_id)) exampleChoices.set(card.original_id, createExampleChoice(onReady, card));
+	return exampleChoices.get(card.original_id);
+}
+
+/** Render a request for which this device has no vectors yet. */
 function renderMediaOffer(card) {
-	const command = `chinwag task accept ${card.id.slice(0, 8)} --data ${getMedium(card.columns) === "text" ? "FILE" : "FOLDER"}`;
 	return renderRequestCard(
 		renderRequestTitle(card.form, card.author_name),
 		renderShortForm(card.form),
-		h("p", {}, "To take part, run this command with your own examples. It asks before it downloads the encoder."),
-		renderCommand(command),
+		h("p", {}, "To take part, first choose your own examples. Nothing is sent before you accept."),
+		renderExampleChoice(card).element,
 		renderAnswerButtons(null, () => decline(card.id, false)),
 	);
 }
@@ -88,8 +98,9 @@ async function loadPreview(card, choices) {
 	// A failed comparison is ignored, because the preview reports the error.
 	const compare = (is_forced) => post(`/tasks/${card.id}/compare`, { ...params, is_forced, with_preview: true }).catch(() => null);
 	const cautious = await compare(false),
-		isWanted = !cautious?.doubtful.length,
-		found = isWanted ? cautious : await compare(true);
+		isClear = !cautious?.doubtful.length,
+		found = isClear ? cautious : await compare(true),
+		isWanted = isClear || Boolean(getMedium(card.columns)); // Devices join such a task for each other's classes.
 	if (!found?.preview) return current;
 	const { classes, categories } = found;
 	const { unmatched, refusal } = current; // The owner may map these values instead of adding them.
@@ -151,7 +162,7 @@ function renderOfferBody(card, result) {
 	const rows = h(
 		"div",
 		{},
-		renderDatasetChoice(card.id, dataset, ({ id }) => chosenDatasets.set(card.original_id, id)),
+		renderOfferDatasets(card, dataset),
 		result.isReading ? h("p", {}, "Looking at your rows …") : renderRows(card, result, map),
 		result.forecast && renderForecast(result.forecast),
 	);
@@ -164,6 +175,15 @@ function renderOfferBody(card, result) {
 		result.refusal && h("p", { class: "trouble" }, `${result.refusal} Ask ${author} for coarser trees, or change your limits below.`),
 		buttons,
 	];
+}
+
+function renderOfferDatasets(card, dataset) {
+	const choose = ({ id }) => chosenDatasets.set(card.original_id, id);
+	if (!getMedium(card.columns)) return renderDatasetChoice(card.id, dataset, choose);
+	const fitting = state.datasets.filter(({ columns }) => columns.includes(card.columns[0].name));
+	const { element, getNotes } = renderExampleChoice(card);
+	const choice = renderDatasetChoice(card.id, dataset, choose, fitting, false);
+	return h("div", { class: "stack" }, choice, renderParagraphs(getNotes(), "soft"), renderFold("Use other examples", element));
 }
 
 /** Preview the rows, or explain why they do not fit and offer a fix. Mapping choices are written to `map`. */

@@ -5,6 +5,7 @@ import { createSelect, renderField } from "../controls.js";
 import { renderDefaultDatasetChoice } from "../dataset-choice.js";
 import { h } from "../dom.js";
 import { isLog, renderForecastForm } from "../forecast-form.js";
+import { renderMediaTaskForm } from "../media-task-form.js";
 import { refresh, state } from "../state.js";
 import { createDefinitions, describeDefinitions } from "../task-definitions.js";
 import { renderTaskForm } from "../task-form.js";
@@ -20,16 +21,17 @@ function getDefinitions({ source, target, columns, said }) {
 
 export default function newTaskView(kind) {
 	const title = h("h1", {}, "New task");
+	if (kind === "media") return { page: h("div", { class: "new-task" }, renderKinds(kind), title, renderMediaTaskForm()) };
 	if (!state.data) {
 		const link = h("a", { class: "button", href: "#/data" }, "Choose a file");
-		return { page: h("div", { class: "narrow" }, title, h("p", {}, "This device has no table yet. My data also gives the commands for pictures, sounds and text."), link) };
+		return { page: h("div", { class: "narrow" }, renderKinds(kind), title, h("p", {}, "This device has no table yet."), link) };
 	}
 	const definitions = getDefinitions(state.data);
 	const derived = definitions.getProfile();
 	const profile = derived ?? state.data;
 	const chooseTarget = derived ? definitions.chooseTarget : setTarget;
-	const tabs = isLog(profile) && renderKinds(kind);
-	if (tabs && kind === "forecast") return { page: h("div", { class: "new-task" }, tabs, title, renderForecastForm(profile, renderDefaultDatasetChoice())) };
+	const tabs = renderKinds(kind, profile);
+	if (isLog(profile) && kind === "forecast") return { page: h("div", { class: "new-task" }, tabs, title, renderForecastForm(profile, renderDefaultDatasetChoice())) };
 	const errorBox = h("p", { class: "trouble", role: "alert" });
 	const apply = (request) => request.then(refresh, (error) => (errorBox.textContent = error.message));
 	const targets = profile.columns.filter((column) => canBeTarget(column) || column.name === profile.target).map(({ name }) => [name, name]);
@@ -41,10 +43,11 @@ export default function newTaskView(kind) {
 	return { page: h("div", { class: "new-task" }, tabs, title, body) };
 }
 
-const renderKinds = (kind) =>
+const renderKinds = (kind, profile = state.data) =>
 	h(
 		"nav",
 		{ class: "tabs", "aria-label": "Kind of task" },
-		h("a", { href: "#/new", "aria-current": kind !== "forecast" && "page" }, "Predict a column"),
-		h("a", { href: "#/new/forecast", "aria-current": kind === "forecast" && "page" }, "Forecast readings"),
+		h("a", { href: "#/new", "aria-current": !["forecast", "media"].includes(kind) && "page" }, "Predict a column"),
+		profile && isLog(profile) ? h("a", { href: "#/new/forecast", "aria-current": kind === "forecast" && "page" }, "Forecast readings") : null,
+		h("a", { href: "#/new/media", "aria-current": kind === "media" && "page" }, "Pictures, sounds or text"),
 	);

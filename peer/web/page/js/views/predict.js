@@ -6,18 +6,22 @@ import { h, announce } from "../dom.js";
 import { renderAction } from "../waits.js";
 import { renderDisc } from "../disc.js";
 import { renderForecastLinks } from "../forecast-view.js";
-import { renderDownloads, renderJointPrediction, renderModelDownload } from "../downloads.js";
-import { getMedium, renderMediaView } from "../media.js";
-import { getActiveTasks, getVerticalTasks } from "../state.js";
+import { renderDownloads, renderJointPrediction } from "../downloads.js";
+import { createMediaView } from "../media.js";
+import { getMedium } from "../media-files.js";
+import { getActiveTasks, getCard, getVerticalTasks } from "../state.js";
 import { formatAmount, formatList, formatTitle } from "../format.js";
 
 const MAX_VISIBLE_FIELDS = 12; // Further fields are collapsed.
 const OTHER_CATEGORY = "something else"; // A value outside the task's categories.
 const savedValues = new Map(); // Form values by task id, preserved when a model update re-renders the page.
 
+/** Return true if a task has a model here. One of pictures, sounds or text answers from the device's first examples on. */
+const canBeAsked = (task) => !task.custom && !("forecast" in task) && (task.peers != null || Boolean(getMedium(getCard(task).columns)));
+
 export default function predictView(taskName) {
 	const vertical = getVerticalTasks().filter((task) => task.is_lead && task.report.batches),
-		learned = [...getActiveTasks().filter((task) => task.peers != null && !task.custom && !("forecast" in task)), ...vertical],
+		learned = [...getActiveTasks().filter(canBeAsked), ...vertical],
 		task = learned.find((t) => t.name === taskName || t.id === taskName) ?? learned[0],
 		container = h("div");
 	const forecasts = getActiveTasks().filter((each) => "forecast" in each);
@@ -34,18 +38,16 @@ export default function predictView(taskName) {
 		{ class: "tabs", "aria-label": "What to ask" },
 		learned.map((t) => h("a", { href: `#/try/${encodeURIComponent(t.name)}`, "aria-current": t === task && "page" }, formatTitle(t.name))),
 	);
+	if (!vertical.includes(task) && getMedium(getCard(task).columns)) {
+		const { element, update } = createMediaView(task);
+		return { page: h("div", {}, learned.length > 1 && tabs, element), update };
+	}
 	if (vertical.includes(task)) container.append(renderVerticalTask(task));
 	else
 		getForm(task.id)
-			.then((schema) => container.append(...renderModel(task, schema)))
+			.then((schema) => container.append(renderForm(schema), ...renderDownloads(task)))
 			.catch((error) => container.append(h("h1", {}, error.message), error.action ? renderAction(error.action) : ""));
 	return { page: h("div", {}, learned.length > 1 && tabs, container) };
-}
-
-function renderModel(task, schema) {
-	const medium = getMedium(schema.columns);
-	if (medium) return [...renderMediaView(schema, medium), renderModelDownload(task)];
-	return [renderForm(schema), ...renderDownloads(task)];
 }
 
 function renderVerticalTask(task) {

@@ -1,0 +1,49 @@
+// The classes that a device has learned from others, and those of its own that the shared model lacks.
+
+import { actionButton } from "./action-button.js";
+import { h } from "./dom.js";
+import { formatList, formatNumber, pluralize } from "./format.js";
+import { setServing } from "./model-api.js";
+
+const MAX_NAMED_CLASSES = 12;
+
+const servesShared = (task) => (task.serving?.use ?? "shared") === "shared";
+
+function nameClasses(labels) {
+	const others = labels.length - MAX_NAMED_CLASSES;
+	return formatList(others > 1 ? [...labels.slice(0, MAX_NAMED_CLASSES), `${formatNumber(others)} more`] : labels);
+}
+
+/** Return the numbers of classes that the device knows alone and now, or null if it has learned none from others. */
+export function countGain(task) {
+	const { classes } = task;
+	if (!classes?.learned_from_others.length || task.serving?.use === "local") return null;
+	const nWaiting = classes.can_personalize && !servesShared(task) ? classes.waiting.length : 0;
+	return { alone: classes.known + classes.waiting.length - classes.learned_from_others.length, now: classes.known + nWaiting };
+}
+
+export function renderClassGain(task) {
+	const gain = countGain(task);
+	if (!gain) return null;
+	const now = h("b", { class: "now" }, pluralize(gain.now, "class", "classes"));
+	return [
+		h("p", { class: "big" }, "Knows ", now, ". Alone, this device knows ", h("b", { class: "alone" }, formatNumber(gain.alone)), "."),
+		h("p", {}, `Learned from the others: ${nameClasses(task.classes.learned_from_others)}.`),
+	];
+}
+
+/** Say which classes wait for an update, and offer the personalized model. `hasTaught` is true if the owner has just taught examples. */
+export function renderWaitingClasses(task, hasTaught = false) {
+	const { waiting = [], can_personalize: canPersonalize } = task.classes ?? {};
+	const canSwitch = canPersonalize && servesShared(task);
+	if (!waiting.length && !(hasTaught && canSwitch)) return null;
+	const subject = waiting.length ? nameClasses(waiting) : "your new examples";
+	if (!canSwitch) return h("p", {}, `${canPersonalize ? "This device already knows" : "The model does not know"} ${subject}. The others learn it with a later update.`);
+	const personalize = () => setServing(task.id, { use: "personalized" });
+	return h(
+		"div",
+		{},
+		h("p", {}, `The shared model learns ${subject} only with a later update. The personalized model does so at once, and sends nothing.`),
+		h("div", { class: "acts" }, actionButton("Use the personalized model", "This device now answers with the personalized model.", personalize)),
+	);
+}

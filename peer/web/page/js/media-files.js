@@ -1,0 +1,62 @@
+// The choice and the preview of pictures, clips and text files.
+
+import { h } from "./dom.js";
+import { renderDropTarget, renderFileButton } from "./drop-zone.js";
+
+export const NOUNS = { image: "picture", sound: "clip", text: "text" };
+
+// The limits of peer/feeds/taught_examples.py, checked before sending.
+const MAX_EXAMPLE_BYTES = 32 * 2 ** 20;
+export const MAX_EXAMPLES = 5000;
+export const UPLOAD_LIMITS = "A file may have 32 MiB, and a device keeps up to 5,000 uploads or 4 GiB.";
+
+const FILE_TYPES = { image: "image/*,.heic,.heif", sound: "audio/*", text: ".txt,.md" };
+const SUFFIXES = { image: /\.(jpe?g|jfif|png|webp|hei[cf]|avif|bmp|gif|tiff?)$/i, sound: /\.(wav|flac|og[ga]|opus|mp3|aiff?|caf)$/i, text: /\.(txt|md)$/i };
+const PREVIEW_SIDE = 480; // Pixels, which is twice the displayed size.
+
+/** Return the medium of a task with these columns, or undefined for an ordinary table. See peer/learning/embeddings.py. */
+export const getMedium = (columns) => columns?.[0]?.name.match(/^(image|sound|text)(?: in .+)? by [\w./-]+ [0-9a-f]{16}$/)?.[1];
+
+export const hasMedium = (file, medium) => SUFFIXES[medium].test(file.name);
+
+export function checkSizes(files) {
+	const large = files.find((file) => file.size > MAX_EXAMPLE_BYTES);
+	if (large) throw new Error(`${large.name} is too large. ${UPLOAD_LIMITS}`);
+}
+
+/** Render a target for several files. The style sheet shows the camera's button only on a touch screen. */
+export function renderFileChoice(id, medium, note, onFiles) {
+	const accept = FILE_TYPES[medium];
+	const camera = medium === "image" && renderFileButton("Take a photo", { id: `${id}-camera`, accept: "image/*", capture: "environment" }, onFiles, true);
+	const chooser = renderFileButton(`Choose ${NOUNS[medium]}s`, { id, accept, multiple: true }, onFiles);
+	return renderDropTarget(onFiles, camera && h("span", { class: "upload camera" }, camera), h("span", { class: "upload" }, chooser), h("p", { class: "soft" }, note));
+}
+
+/** Return a picture of a file, or null. The page's security policy forbids blob URLs, so it is drawn. Few browsers decode HEIC. */
+export async function drawPreview(file) {
+	const bitmap = await createImageBitmap(file, { resizeWidth: PREVIEW_SIDE }).catch(() => null);
+	if (!bitmap) return null;
+	const canvas = h("canvas", { width: bitmap.width, height: bitmap.height, role: "img", "aria-label": file.name });
+	canvas.getContext("2d").drawImage(bitmap, 0, 0);
+	return canvas;
+}
+
+/** Render the daemon's thumbnail or excerpt of a stored example. */
+export function renderStoredExample(medium, src, description) {
+	if (medium === "image") return h("img", { src, alt: description, loading: "lazy" });
+	return medium === "sound" && h("audio", { src, controls: true, preload: "none", "aria-label": description });
+}
+
+/** Ask a question in `box`, and resolve to true if the owner agrees. */
+export function ask(box, question, agreement) {
+	return new Promise((resolve) => {
+		const answer = (isAgreed) => {
+			box.replaceChildren();
+			resolve(isAgreed);
+		};
+		const yes = h("button", { type: "button", class: "button", onclick: () => answer(true) }, agreement);
+		const no = h("button", { type: "button", class: "button plain", onclick: () => answer(false) }, "Cancel");
+		box.replaceChildren(h("div", { class: "letter", role: "group", "aria-label": question }, h("p", {}, question), h("div", { class: "acts" }, yes, no)));
+		no.focus();
+	});
+}
