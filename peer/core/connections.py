@@ -115,8 +115,7 @@ class ConnectionManager:
         )
         if (refusal := self._find_refusal(certificate, event, now)) is not None:
             if event.dialled is not None:
-                reason = "its membership has ended" if refusal == CloseCode.NOT_MEMBER else None
-                self._view.dial_failed(event.dialled, now, reason)
+                self._view.dial_failed(event.dialled, now)
                 return [Disconnect(event.link)]
             self._reputation.count_rejection(refusal)
             return [Send(event.link, connection.close(refusal)), Disconnect(event.link)]

@@ -86,9 +86,10 @@ def _create_member_context(side: int, identity: Identity) -> ssl.SSLContext:
     context = _create_base_context(side)
     context.verify_mode = ssl.CERT_REQUIRED
     context.verify_flags |= ssl.VERIFY_X509_STRICT
-    # A member whose certificate expired while it was offline must be able to reach an inviter,
-    # directly or through this device. The core checks the dates, and allows it only to renew.
-    context.verify_flags |= NO_CHECK_TIME
+    if identity.may_invite or side == ssl.PROTOCOL_TLS_SERVER:
+        # A member whose certificate expired while it was offline must be able to reach an inviter,
+        # directly or through this device. The core checks the dates, and allows it only to renew.
+        context.verify_flags |= NO_CHECK_TIME
     context.load_verify_locations(cadata=identity.root)
     _load_identity(context, identity)
     return context

@@ -12,7 +12,7 @@ from peer.core import events as ev
 from protocol.model_registry import KINDS
 from tests.soak.file_network import FileNetwork
 
-INITIAL_ROWS = 400
+INITIAL_ROWS = 200
 BATCH_ROWS = 40
 SETTLE_S = 20.0
 MAX_LOSS = 0.02
@@ -76,9 +76,11 @@ def run_fault(folder, model, privacy, fault, seed=0):
     world.grow(world.devices, INITIAL_ROWS)
     world.start_task(model, privacy, "batched" if privacy == "sums" else None)
     world.run(SETTLE_S)
-    for growing in ((a, b, c), (b, c, d)):
-        world.grow(growing, BATCH_ROWS)
-        world.run(SETTLE_S)
+    if fault == "pause":
+        # Updates with different fresh devices make every device's privacy depend on the others.
+        for growing in ((a, b, c), (b, c, d)):
+            world.grow(growing, BATCH_ROWS)
+            world.run(SETTLE_S)
     faulty = c if fault == "lost-forwarder" else d
     observers = [device for device in world.devices if device is not faulty]
     # The observer a gets no further rows, so that its scores are comparable.

@@ -414,15 +414,17 @@ def test_dialer_rejects_foreign_and_expired_certificates() -> None:
     run(work)
 
 
-def test_expired_member_can_reach_only_inviters() -> None:
+def test_certificate_reaches_the_core_only_while_it_can_be_renewed() -> None:
     async def work() -> None:
         late = member(b"e", now=NOW - 100 * 86_400)
-        async with open_transports(FOUNDER, late) as (listener, dialler):
-            dialler.transport.dial((HOST, listener.port), None)
-            shown = (await listener.until(Connected)).certificate
-            assert shown is not None
-            assert shown.der == late.leaf
-        async with open_transports(MEMBER, late) as (listener, dialler):
+        for identity in (FOUNDER, MEMBER):
+            async with open_transports(identity, late) as (listener, dialler):
+                dialler.transport.dial((HOST, listener.port), None)
+                shown = (await listener.until(Connected)).certificate
+                assert shown is not None
+                assert shown.der == late.leaf
+        lapsed = member(b"e", now=NOW - 500 * 86_400)
+        async with open_transports(MEMBER, lapsed) as (listener, dialler):
             dialler.transport.dial((HOST, listener.port), None)
             await dialler.until(Disconnected)
             assert listener.events == []

@@ -5,6 +5,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 
+from peer.core import events as ev
 from peer.core.forwarding.missing_links import LinkDiagnosis
 from peer.doctor.members import MemberTable, check_members
 from peer.web.connection_reports import ConnectionReporter
@@ -109,3 +110,44 @@ def test_link_to_a_device_outside_the_task_explains_nothing():
     task = world.create_task(world.devices[:2])
     world.run(20)
     assert world.devices[1].get_status(task)["wait"]["cause"] == "quorum"
+
+
+def list_lost(device):
+    reports = ConnectionReporter(device.node.forwarding).list_missing_links()
+    return [(bytes.fromhex(link.forwarder), bytes.fromhex(link.devices[1])) for link in reports]
+
+
+def test_sleeping_forwarder_is_named_even_after_a_restart():
+    world = start_star(forwards=True)
+    hub, near, far = world.devices
+    task = world.create_task(world.devices)
+    world.run(10)
+    hub.power_off(is_silent=False)
+    restart(world, near)
+    world.edit(near, add=10)
+    world.run(30)
+    assert list_lost(near) == [(hub.peer, far.peer)]
+    wait = near.get_status(task)["wait"]
+    assert (wait["cause"], wait["action"]["devices"]) == ("no-forwarder", ["a"])
+    assert all(check.is_ok for check in run_doctor(near))
+
+    world.network.blocked_dials.clear()
+    world.run(70)
+    far.power_off(is_silent=False)
+    world.run(5)
+    assert list_lost(near) == []
+
+
+@pytest.mark.parametrize("size", [3, 4])
+def test_revocation_cuts_off_only_members_without_another_route(size):
+    world = Consortium(size)
+    founder, far, *hubs = world.devices
+    world.network.blocked_dials |= {(0, 1), (1, 0)}
+    restart(world, far)
+    world.run(15)
+    [hub] = founder.node.forwarding.reachability.routes[far.peer]
+    cut_off = [far.peer] if len(hubs) == 1 else []
+    assert founder.node.forwarding.list_cut_off({hub}) == cut_off
+    founder.feed(ev.RevokePeer(hub))
+    world.run(15)
+    assert list_lost(founder) == [(hub, peer) for peer in cut_off]

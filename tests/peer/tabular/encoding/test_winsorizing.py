@@ -1,5 +1,7 @@
 """Tests for winsorizing the values that are far larger than the rest of their column."""
 
+import shlex
+
 import numpy as np
 import pytest
 
@@ -27,13 +29,17 @@ def make_task(column=None, model="linear-sgd"):
 
 
 @pytest.mark.parametrize("value", [612.0, -1e6, 9.9e37])
-@pytest.mark.parametrize("cell", ["width", "price"])
-def test_gross_value_does_not_ruin_the_rows_of_gossip_training(make_file, cell, value):
-    rows = read_rows(make_task(), make_file(make_table(**{cell: value})), {})
+@pytest.mark.parametrize(("cell", "line"), [("width", 9), ("price", 11)])
+@pytest.mark.parametrize("model", ["ridge", "linear-sgd"])
+def test_gross_value_is_clipped_and_named(make_file, model, cell, line, value):
+    rows = read_rows(make_task(model=model), make_file(make_table(**{cell: value})), {})
     task = make_task(model="ridge")
     model = fit(task, converge_locally(task, rows))
     assert model.score(read_rows(task, make_file(make_table()), {})) > 0.99
-    assert any(note.startswith(f"{cell}: training clips 1 value") for note in rows.notes)
+    [suspect] = rows.suspect_cells
+    assert (suspect.column, suspect.value, suspect.is_clipped) == (cell, value, True)
+    assert suspect.location.startswith(f"line {line} of ")
+    assert suspect.describe("draft") in rows.notes
 
 
 @pytest.mark.parametrize("value", ["inf", "1e308"])
@@ -51,9 +57,28 @@ def test_confirmed_declared_and_scored_values_are_kept(make_file):
     assert read_rows(make_task(), source, {}, allow_missing=True).X[7, 0] == 612.0
 
 
-def test_exact_model_gets_the_rows_as_they_are(make_file):
-    source = make_file(make_table(width=612.0))
-    assert read_rows(make_task(model="ridge"), source, {}).X[7, 0] == 612.0
+def test_location_counts_skipped_lines_and_rows_without_a_target(make_file):
+    table = make_table() + "6.0,\n\n# restart\n6.1,18.3\n612,18.4\n"
+    [suspect] = read_rows(make_task(), make_file(table), {}).suspect_cells
+    assert suspect.location.startswith("line 206 of ")
+
+
+def test_value_is_named_and_confirmed_in_the_unit_of_its_file(make_file):
+    source = make_file(make_table(width=612.3).replace("width", "width [in]"))
+    task = make_task(Column("width", True, "cm"))
+    mapping = {"width": "width [in]", "width: unit": "in"}
+    [suspect] = read_rows(task, source, mapping).suspect_cells
+    key, _, meaning = shlex.split(suspect.describe("draft").partition("right: ")[2])[-1].partition(
+        "="
+    )
+    assert meaning == "612.3"
+    assert read_rows(task, source, mapping | {key: meaning}).X[7, 0] == pytest.approx(612.3 * 2.54)
+
+
+def test_value_below_the_strict_rule_is_kept_but_recorded(make_file):
+    rows = read_rows(make_task(), make_file(make_table() + "61.2,18.4\n"), {})
+    [suspect] = rows.suspect_cells
+    assert (suspect.value, suspect.n_gross, rows.X[-1, 0]) == (61.2, 0, 61.2)
 
 
 def test_long_tails_and_sparse_columns_have_no_gross_values():

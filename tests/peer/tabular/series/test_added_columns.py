@@ -68,11 +68,46 @@ def test_log_with_unquoted_thousands_is_refused(tmp_path):
         read_readings(TASK, str(path), {})
 
 
-def test_first_longer_line_is_read_at_the_end_of_a_log(tmp_path):
+@pytest.mark.parametrize(("n_longer", "n_read"), [(1, 0), (2, 0), (3, 3)])
+def test_longer_lines_at_the_end_are_read_once_there_are_several(tmp_path, n_longer, n_read):
     path = tmp_path / "log.csv"
-    lines = format_lines(range(600), "iso") + format_lines([600], "iso", ",231.2")
-    path.write_text("time,power\n" + lines)
-    assert len(read_readings(TASK, str(path), {}).series) == 601
+    longer = format_lines(range(600, 600 + n_longer), "iso", ",231.2")
+    path.write_text("time,power\n" + format_lines(range(600), "iso") + longer)
+    assert len(read_readings(TASK, str(path), {}).series) == 600 + n_read
+
+
+@pytest.mark.parametrize("cells", ["55,403", "402,403", "1,060", "4,032", "403.5,402,ok"])
+@pytest.mark.parametrize("n_before", [30, 600, 30_000])
+def test_lines_whose_cells_may_have_moved_are_never_read(tmp_path, cells, n_before):
+    path = tmp_path / "log.csv"
+    before = "time,power\n" + format_lines(range(n_before), "iso")
+    longer = [f"{START + timedelta(hours=n_before + k)},{cells}\n" for k in range(400)]
+    path.write_text(before + "".join(longer[:3]))
+    readings = read_readings(TASK, str(path), {})
+    assert len(readings.series) == n_before
+    assert f"line {n_before + 2} of log.csv" in " ".join(readings.notes)
+    path.write_text(before + "".join(longer))
+    with pytest.raises(DataError, match=f"line {n_before + 2} of log.csv"):
+        read_readings(TASK, str(path), {})
+
+
+def test_second_insertion_is_not_read_after_an_added_cell(tmp_path):
+    path = tmp_path / "log.csv"
+    lines = format_lines(range(300), "iso") + format_lines(range(300, 600), "iso", ",231.2")
+    path.write_text(f"time,power\n{lines}{START + timedelta(hours=600)},1,060,231.2\n")
+    assert len(read_readings(TASK, str(path), {}).series) == 600
+
+
+@pytest.mark.parametrize("n_before", [40, 600])
+def test_shorter_lines_are_padded_only_if_their_last_cell_is_absent(tmp_path, n_before):
+    path = tmp_path / "log.csv"
+    before = "time,power,volts\n" + format_lines(range(n_before), "iso", ",231.2")
+    later = range(n_before, n_before + 30)
+    path.write_text(before + format_lines(later, "iso"))
+    assert read_readings(TASK, str(path), {}).series.values[-1] >= 400
+    path.write_text(before + "".join(f"{START + timedelta(hours=k)},231.2\n" for k in later))
+    with pytest.raises(DataError, match=f"line {n_before + 2} of log.csv"):
+        read_readings(TASK, str(path), {})
 
 
 def test_running_forecast_follows_the_longer_lines(tmp_path, monkeypatch):
