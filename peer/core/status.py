@@ -25,7 +25,7 @@ from .scale_notices import describe_scales
 from .secagg.sessions import supports_secagg
 from .tasks.cell_warnings import describe_suspect_cells
 from .tasks.participation import Participation
-from .tasks.participation_status import describe_status, find_state
+from .tasks.participation_status import describe_status, find_removal_wait, find_state
 from .tasks.status_fields import TaskStatus
 from .tasks.stored_coverage import describe_stored_coverage
 from .tasks.table import TaskTable
@@ -122,6 +122,7 @@ class StatusReporter:
         )
         if task.has_private_sums and state == "listening" and participation.has_rows:
             waits.append(find_legacy_shortage(secagg.ledger.context, participation))
+        waits.append(find_removal_wait(participation, self._view, now))
         partners = self._view.partners(participation.task_id, with_lost=True)
         wait = choose_wait([own_wait, *waits])
         wait = diagnosis.explain(wait, {partner.peer for partner in partners})
