@@ -31,6 +31,7 @@ from protocol.messages import (
     CloseCode,
     Hello,
     Renew,
+    Renewed,
     Witness,
 )
 from protocol.record_offers import RECORD_OFFERS
@@ -308,6 +309,18 @@ class ConnectionManager:
         assert link.peer is not None
         self._membership.note_renewal_request(link.peer, now)
         return [self._links.send_message(link, Renew())]
+
+    def on_renewed(self, message: Renewed, now: Seconds) -> list[Action]:
+        """Install a renewed certificate. If the old one had expired, connect again at once, because
+        the neighbours ignore the connections that presented it.
+        """
+        had_expired = self._membership.has_expired(now)
+        actions = self._membership.accept_renewal(message, now)
+        if had_expired and not self._membership.has_expired(now):
+            for link in self._links:
+                actions += self.close(link, CloseCode.NORMAL, now)
+            self._view.reset_backoffs(now)
+        return actions
 
     def send_checkpoint(self, link: Link, now: Seconds) -> list[Action]:
         """Send the neighbour a checkpoint of the audit log if one is due."""

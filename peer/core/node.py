@@ -577,7 +577,7 @@ class Node:
                         return [*answer, *self._connections.close(link, CloseCode.NORMAL, now)]
                     return answer
                 case Renewed():
-                    return self._membership.accept_renewal(message, now)
+                    return self._connections.on_renewed(message, now)
                 case Witness(card):
                     record = self._witnesses.receive_checkpoint(
                         card, peer, self._view.name(peer), now
