@@ -106,6 +106,8 @@ def _describe_paused_task(control: Control, card: Task, status: TaskStatus | Non
         reason = (
             "Too few devices remain for an update, so the model stays as it is until you resume."
         )
+    elif card.updates == "batched" and card.epsilon is None:
+        reason = "They leave with the next update, which needs new rows on the other devices."
     return Removal([STILL_INCLUDED, reason], False, reason)
 
 

@@ -18,7 +18,7 @@ from protocol.cards.tasks import MAX_CLASSES
 
 from ...learning.encoded_dataset import MAX_VALUE
 from ...learning.errors import DataError
-from ...text.cell_text import MISSING, unwrap_cell
+from ...text.cell_text import MISSING, parse_float, unwrap_cell
 from ...text.user_messages import UserMessage
 from ..dates.date_coverage import Placeholders
 from ..dates.date_formats import TIME_NAME, DateFormat, DateFormatDetector
@@ -177,6 +177,8 @@ class ColumnProfiler:
     """True if another column contains dates with a time of day."""
     stated_unit: str = ""
     """The unit of measurement in the file's units row."""
+    has_folder_names: bool = False
+    """True if the cells name folders of examples, so that 1.1 and 1.10 are different labels."""
 
     def __post_init__(self) -> None:
         self._has_time_name = TIME_NAME.search(self.name) is not None and not self.is_target
@@ -215,13 +217,17 @@ class ColumnProfiler:
                 if cell in self.form.missing_words:
                     self.missing_words[cell] += count
                     continue
-                key = (
-                    unwrap_cell(cell) if self.is_code else class_key(cell, table.has_decimal_comma)
-                )
+                if self.is_code or self._is_numbered_folder(cell):
+                    key = unwrap_cell(cell)
+                else:
+                    key = class_key(cell, table.has_decimal_comma)
                 if key in self.distinct or len(self.distinct) <= MAX_CLASSES:
                     self.distinct[key] = self.distinct.get(key, 0) + count
                 elif self.form.is_number and not self.form.is_code:
                     break  # The counts of so many numbers are never used.
+
+    def _is_numbered_folder(self, cell: str) -> bool:
+        return self.has_folder_names and parse_float(cell) is not None
 
     def _update_moments(self, values: NDArray[np.float64]) -> None:
         """Update the column's running range, histogram, mean and variance with a batch of values
@@ -252,7 +258,13 @@ class ColumnProfiler:
         """The row counts of each category's spelling variants, as {most frequent spelling:
         {spelling: rows}}.
         """
-        return group_spellings(self.distinct)
+        counts = dict(self.distinct)
+        numbered = {
+            text: {text: counts.pop(text)}
+            for text in self.distinct
+            if self._is_numbered_folder(text)
+        }
+        return group_spellings(counts) | numbered
 
     @property
     def category_counts(self) -> dict[str, int]:

@@ -20,6 +20,7 @@ from protocol.model_registry import KINDS
 from protocol.wire import WireError
 
 from ...expressions.definition_text import format_derived_columns
+from ...learning.embeddings import parse_embedding
 from ...learning.errors import DataError
 from ...learning.measurement_units import canonicalize_unit, split_unit_suffix
 from ...text.cell_text import find_similar_name, remove_controls
@@ -237,11 +238,19 @@ def _scan_columns(
     """
     profilers: list[ColumnProfiler] = []
     first_blocks: list[Block] = []
+    embedding = parse_embedding(table.names[:-1])
+    is_from_folders = embedding is not None and embedding.text_column is None
 
     def make_profiler(k: int, form: ColumnFormat) -> ColumnProfiler:
         name, unit = table.names[k], canonicalize_unit(table.units[k]) if table.units else ""
         return ColumnProfiler(
-            name, form, kinds.get(name), name == target, is_first=k == 0, stated_unit=unit
+            name,
+            form,
+            kinds.get(name),
+            name == target,
+            is_first=k == 0,
+            stated_unit=unit,
+            has_folder_names=is_from_folders and name == target,
         )
 
     def add_block(block: Block, forms: Sequence[ColumnFormat]) -> None:
