@@ -24,7 +24,7 @@ from protocol.cards.task_revisions import (
 from protocol.cards.tasks import Column, Task
 from protocol.wire import WireError
 
-from ...learning.embeddings import find_embedding
+from ...learning.embeddings import find_embedding, parse_embedding
 from ...learning.errors import DataError
 from ...text.cell_text import MISSING, parse_float
 from ..io.label_text import find_spelling
@@ -73,8 +73,13 @@ def find_proposal(
     for name, classes in targets.items():
         labels = _count_labels(task, source, mapping, name, classes)
         added[name] = _list_unknown(labels, classes, min_rows=1)
-        if find_embedding(task) is not None:
+        if (embedding := find_embedding(task)) is not None:
             added[name] = [label for label in added[name] if not find_spelling(label, classes)]
+        if embedding is not None and embedding.text_column is None:
+            known_or_added = {*classes, *added[name]}
+            added[name] += [
+                label for label in labels if _is_number(label) and label not in known_or_added
+            ]
         if added[name] and not is_forced and _are_doubtful(added[name], labels, classes):
             return Proposal(doubtful=added[name])
         rare += [label for label in added[name] if labels[label] < MIN_CATEGORY_ROWS]
@@ -137,12 +142,23 @@ def _count_cells(
     for block in mapped.table.blocks():
         for name, counter in cells.items():
             counter.update(mapped.get_cells(block, name))
-    return {
-        name: _group_cells(
-            name, cells[name], known[name], mapped.mapping, mapped.table.has_decimal_comma
+    embedding = parse_embedding(mapped.table.names[:-1])
+    counts = {}
+    for name, counter in cells.items():
+        numbered = {}
+        if embedding is not None and embedding.text_column is None:
+            # The folders 1.1 and 1.10 are different classes, unless the owner has mapped them.
+            names = [cell for cell in counter if f"{name}:{cell}" not in mapped.mapping]
+            numbered = {cell: counter.pop(cell) for cell in names if _is_number(cell)}
+        has_comma = mapped.table.has_decimal_comma
+        counts[name] = (
+            _group_cells(name, counter, known[name], mapped.mapping, has_comma) | numbered
         )
-        for name in known
-    }
+    return counts
+
+
+def _is_number(label: str) -> bool:
+    return label.lower() not in MISSING and parse_float(label) is not None
 
 
 def _group_cells(

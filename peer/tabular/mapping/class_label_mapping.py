@@ -60,7 +60,9 @@ class LabelMapper:
         self._task = task
         self._table = table
         self._is_noisy = is_noisy
-        self._is_media = find_embedding(task) is not None
+        embedding = find_embedding(task)
+        self._is_media = embedding is not None
+        self._has_folder_names = embedding is not None and embedding.text_column is None
         self._exact = {c: i for i, c in enumerate(task.target.classes)}
         self._classes = {class_key(c): i for i, c in reversed(list(enumerate(task.target.classes)))}
         counts = Counter(map(fold_label, task.target.classes))
@@ -100,6 +102,9 @@ class LabelMapper:
         index = self._find_class(cell, key)
         if index is None and self._is_media:
             index = self._exact.get(find_spelling(key, self._exact) or "")
+        if index is not None and self._is_renumbered_folder(cell):
+            self._renumbered.setdefault(cell, (index, self._table.describe_line(line)))
+            return index
         if index is not None:
             self._seen_classes.add(index)
             return index
@@ -177,6 +182,10 @@ class LabelMapper:
         else:
             nor = ""
         raise DataError(f"{message} ({format_list(classes)}){suggestion}{nor}", self._suggest_fix())
+
+    def _is_renumbered_folder(self, cell: str) -> bool:
+        """Return True for a folder such as 1.10 that equals a class only as a number."""
+        return self._has_folder_names and cell not in self._exact and parse_float(cell) is not None
 
     def _find_class(self, text: str, key: str) -> int | None:
         """Return the index of the task's class that matches a label exactly or, if unambiguous,
