@@ -62,7 +62,7 @@ EVERYDAY_OPTIONS: Final = {
         "--topic",
         "--every",
     ),
-    "data map": ("--unit", "--data", "--yes"),
+    "data map": ("--unit", "--readings", "--data", "--yes"),
     "data offer": ("--join-on", "--to", "--bucket", "--drop"),
     "predict": ("--out", "--task", "--probabilities", "--sheet", "--model"),
     "rehearse": (
@@ -88,7 +88,7 @@ EVERYDAY_OPTIONS: Final = {
         "--min-devices",
         "--about",
     ),
-    "setup": ("--data", "--name", "--updates", "--allow", "--service", "--devices", "--yes"),
+    "setup": ("--data", "--name", "--updates", "--mine", "--allow", "--service", "--devices", "--yes"),
     "study new": (
         "--plan",
         "--data",
