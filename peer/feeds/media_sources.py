@@ -68,9 +68,10 @@ def attach_label_table(settings: MediaSettings) -> MediaSettings:
 def choose_layout(home: Path, settings: MediaSettings) -> MediaSettings:
     """Return the settings with the current layout, unless a stored feed has the same examples."""
     first = msgspec.structs.replace(settings, layout=1)
-    if choose_media_feed(home, first).is_active:
+    current = msgspec.structs.replace(settings, layout=CURRENT_LAYOUT)
+    if choose_media_feed(home, first).is_active and not choose_media_feed(home, current).is_active:
         return first
-    return msgspec.structs.replace(settings, layout=CURRENT_LAYOUT)
+    return current
 
 
 def choose_media_feed(home: Path, settings: MediaSettings) -> Feed:

@@ -22,6 +22,9 @@ MAX_GAP_S: Final = 60.0
 MAX_BURST_S: Final = 600.0
 """The longest burst, so that a camera that never pauses still yields test examples."""
 
+MAX_FRAMES_PER_S: Final = 10
+"""A time that more examples share comes from an export or a stopped clock, and is ignored."""
+
 MAX_RELATIVE_DISTANCE: Final = 0.15
 """Two vectors are related if their squared distance is below this share of the median within
 classes. A fixed limit would merge all frames of a camera that sees little variety.
@@ -34,7 +37,7 @@ MAX_CANDIDATES: Final = 30
 """The number of nearest vectors among which a picture's original is looked for."""
 
 _TIMESTAMP: Final = re.compile(
-    r"(?<!\d)((?:19|20)\d\d)[-_:.]?(\d\d)[-_:.]?(\d\d)(?:\D{0,4})(\d\d)[-_:.]?(\d\d)[-_:.]?(\d\d)"
+    r"(?<!\d)((?:19|20)\d\d)[-_:.]?(\d\d)[-_:.]?(\d\d)\D{0,2}(\d\d)[-_:.]?(\d\d)[-_:.]?(\d\d)"
 )
 
 
@@ -107,6 +110,8 @@ def _assign_class(members: Sequence[Member], max_distance: float) -> None:
     X = _stack_vectors(members)
     prints = [member.fingerprint for member in members]
     times = np.array([each.taken_at for each in prints], float)
+    values, counts = np.unique(times, return_counts=True)
+    times[np.isin(times, values[counts > MAX_FRAMES_PER_S])] = np.nan
     cameras = np.unique([each.camera for each in prints], return_inverse=True)[1]
     started_at: dict[bytes, float] = {}
     starts = np.empty(len(members))

@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -20,7 +21,16 @@ from ..learning.errors import DataError
 from ..tabular.io.file_listing import select_table_names
 from ..tabular.io.source_spec import Source
 from ..text.formatting import format_list
-from .examples import Example, Listing, Skipped, format_path, get_medium, locate_column, walk_files
+from .examples import (
+    MEDIUM_OF_SUFFIX,
+    Example,
+    Listing,
+    Skipped,
+    format_path,
+    get_medium,
+    locate_column,
+    walk_files,
+)
 
 if TYPE_CHECKING:
     from ..tabular.io.table import Table
@@ -31,6 +41,9 @@ LIKELY_NAME: Final = re.compile(r"meta|train|label|annotation", re.IGNORECASE)
 LABEL_COLUMNS: Final = ("label", "labels", "class", "category", "target")
 
 N_SAMPLED_ROWS: Final = 200
+
+MAX_TABLES: Final = 4
+"""The number of a folder's tables that are tried. It may hold one for each day of a log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +141,7 @@ def find_label_table(source: str) -> LabelTable | None:
         names = [name for name in names if get_medium(Path(name)) is None]
         names.sort(key=lambda name: ("train" not in name.lower(), not LIKELY_NAME.search(name)))
         candidates = [os.path.join(source, name) for name in names if "submission" not in name]
-    for candidate in candidates:
+    for candidate in candidates[:MAX_TABLES]:
         try:
             found = process_table(candidate, lambda table: _inspect(table, is_folder=is_folder))
         except DataError:
@@ -144,27 +157,40 @@ def _inspect(table: Table, *, is_folder: bool) -> LabelTable | None:
         return None
     source = str(table.source)
     index = _FileIndex(source)
+    samples = {
+        name: [cell for cell in column[:: len(column) // N_SAMPLED_ROWS + 1] if cell]
+        for name, column in zip(table.names, block.columns, strict=True)
+    }
+    named = [name for name, cells in samples.items() if _have_suffixes(cells)]
     # Any column could hold names without a suffix, so an ordinary table must not start a search.
-    is_likely = len(table.names) <= 3 and LIKELY_NAME.search(Source.parse(source).path.name)
-    found = []
-    for name, column in zip(table.names, block.columns, strict=True):
-        cells = [cell for cell in column[:: len(column) // N_SAMPLED_ROWS + 1] if cell]
-        has_suffixes = 2 * sum(get_medium(Path(cell)) is not None for cell in cells) > len(cells)
-        is_key = len(set(cells)) == len(cells) > 1
-        if not has_suffixes and not (is_key and (is_folder or is_likely)):
+    is_likely = len(table.names) <= 3 and LIKELY_NAME.search(table.source.path.name)
+    keys = []
+    if is_folder or (is_likely and _has_media_nearby(index.root)):
+        keys = [name for name, cells in samples.items() if len(set(cells)) == len(cells) > 1]
+    for name in named or keys:
+        paths = [fits[0] for fits in map(index.find, samples[name]) if fits]
+        if not named and 2 * len(paths) <= len(samples[name]):
             continue
-        paths = [fits[0] for fits in map(index.find, cells) if fits]
-        if not paths or (not has_suffixes and 2 * len(paths) <= len(cells)):
+        if is_folder and not paths:
             continue
-        [(medium, _)] = Counter(map(get_medium, paths)).most_common(1)
-        assert medium is not None
+        # The names of missing files must not be learned from either.
+        media = Counter(filter(None, map(get_medium, paths or map(Path, samples[name]))))
         folders = {index.name(path).split("/")[0] for path in paths if path.parent != index.root}
         others = tuple(other for other in table.names if other != name)
-        labelled = LabelTable(source, medium, name, others, len(folders))
-        if has_suffixes:
-            return labelled
-        found.append(labelled)
-    return next(iter(found), None)
+        if paths or "text" not in media:
+            return LabelTable(source, media.most_common(1)[0][0], name, others, len(folders))
+    return None
+
+
+def _have_suffixes(cells: Sequence[str]) -> bool:
+    names = [cell for cell in cells if "://" not in cell]
+    count = sum(os.path.splitext(name)[1].lower() in MEDIUM_OF_SUFFIX for name in names)
+    return 2 * count > len(cells)
+
+
+def _has_media_nearby(folder: Path) -> bool:
+    paths = chain(folder.glob("*"), folder.glob("*/*"))
+    return any(get_medium(path) in ("image", "sound") for path in paths)
 
 
 def list_labelled_files(source: str, file_column: str, target: str, medium: Medium) -> Listing:
@@ -186,6 +212,11 @@ def list_labelled_files(source: str, file_column: str, target: str, medium: Medi
                 else:
                     reason = _explain_row(cell, fits, target, medium)
                     listing.skipped.append(Skipped(table.describe_line(line), reason))
+        if listing.skipped and not listing.examples:
+            raise DataError(
+                f"{source} names no usable {NOUNS[medium]}: {listing.skipped[0]}.",
+                "put the table into the folder that holds the files or their subfolders",
+            )
         return listing
 
     return process_table(source, read)

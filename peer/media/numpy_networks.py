@@ -182,6 +182,8 @@ class Dinov2(Transformer):
             **dict.fromkeys(("do_resize", "do_center_crop", "do_rescale", "do_normalize"), True),
         }
         preprocessor = _read_settings(folder / "preprocessor_config.json", required)
+        if "size" not in preprocessor:  # This one has another default.
+            raise UnsupportedModelError("size")
         self._mean = np.array(preprocessor["image_mean"], np.float32)
         self._deviation = np.array(preprocessor["image_std"], np.float32)
         self._n_patches = self.size[0] // self._config["patch_size"]

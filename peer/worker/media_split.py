@@ -14,6 +14,7 @@ from numpy.typing import NDArray
 from protocol.cards.tasks import Task
 
 from ..learning.embeddings import find_embedding
+from ..learning.holdout import Hashes
 
 Labels = NDArray[Any] | None
 Mask = NDArray[np.bool_]

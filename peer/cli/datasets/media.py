@@ -181,6 +181,8 @@ def update_table(
     if update.n_groups < update.state.rows:
         groups = plural(update.n_groups, "group")
         out.print_info(f"Bursts and near copies are held out together, which makes {groups}.")
+        if update.n_groups <= len(update.classes) and settings.training_feed is None:
+            out.note("Each class is one burst. For a score, add files from another time.")
     for line in describe_skipped(update.skipped, max_named):
         out.note(line)
     if update.state.warning is not None:

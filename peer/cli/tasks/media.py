@@ -26,6 +26,7 @@ from ...feeds.storage import MediaSettings
 from ...home.config import Home, load_config
 from ...learning.embeddings import NOUNS, Embedding, Medium, parse_embedding
 from ...learning.errors import DataError
+from ...learning.unfamiliar_inputs import describe_background_advice
 from ...local_api.api_client import Control, ControlError, Exit
 from ...media.encoder_files import DEFAULT_ENCODERS
 from ...media.examples import Example, detect_medium, find_subfolder, list_folder, list_texts
@@ -141,6 +142,8 @@ def prepare_new_task(
     _check_names(embedding)
     choice = _encode(out, examples, embedding, folder, chosen)
     training = choice.datasets[0]
+    if advice := describe_background_advice(medium, training.update.classes):
+        out.print_info(advice)
     names = read_table(training.feed.table).names
     n_features = names.index(target)
     kinds = dict.fromkeys(names[:n_features], "number")

@@ -57,6 +57,13 @@ def test_missing_ambiguous_and_unlabelled_files_are_named(tmp_path):
     assert len(listing.skipped) == 3
 
 
+def test_names_of_absent_pictures_are_refused_instead_of_learned(tmp_path):
+    write_files(tmp_path, {"birds.csv": "file,label\n0007.jpg,owl\n0008.jpg,wren\n"})
+    examples, _ = find_examples(tmp_path / "birds.csv")
+    with pytest.raises(DataError, match="0007"):
+        examples.list_examples()
+
+
 def test_subfolders_are_the_classes_unless_the_table_has_the_target(tmp_path):
     rows = "file,site\nowl/a.jpg,north\nwren/b.jpg,south\n"
     write_files(tmp_path, {"owl/a.jpg": "1", "wren/b.jpg": "2", "metadata.csv": rows})

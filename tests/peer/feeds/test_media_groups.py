@@ -39,6 +39,10 @@ def test_camera_that_never_pauses_makes_several_bursts():
     assert count_groups([Fingerprint(30.0 * index) for index in range(60)]) == 3
 
 
+def test_time_of_an_export_makes_no_burst():
+    assert count_groups([Fingerprint(0.0)] * 12) == 12
+
+
 def test_copy_is_recognized_by_its_sketch_unless_the_picture_is_plain():
     gradient = np.arange(50, 194, dtype=np.uint8)
     sketches = [gradient, gradient + 3, gradient[::-1]]
