@@ -10,8 +10,9 @@ import re
 import unicodedata
 from collections import Counter, defaultdict
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -130,7 +131,7 @@ def _fold_name(name: str) -> str:
 
 def find_label_table(source: str) -> LabelTable | None:
     """Return the table that names existing files, if `source` is one or is a folder with one."""
-    from ..tabular.io.table import process_table
+    from ..tabular.io.table import MissingHeader, process_table
 
     candidates = [source]
     is_folder = os.path.isdir(source)
@@ -141,13 +142,15 @@ def find_label_table(source: str) -> LabelTable | None:
         names = [name for name in names if get_medium(Path(name)) is None]
         names.sort(key=lambda name: ("train" not in name.lower(), not LIKELY_NAME.search(name)))
         candidates = [os.path.join(source, name) for name in names if "submission" not in name]
+    inspect = partial(_inspect, is_folder=is_folder)
     for candidate in candidates[:MAX_TABLES]:
-        try:
-            found = process_table(candidate, lambda table: _inspect(table, is_folder=is_folder))
-        except DataError:
-            continue
-        if found is not None:
-            return found
+        with suppress(DataError):
+            try:
+                found = process_table(candidate, inspect)
+            except MissingHeader:
+                found = process_table(f"{candidate}#header=none", inspect) if is_folder else None
+            if found is not None:
+                return found
     return None
 
 

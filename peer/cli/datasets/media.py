@@ -180,7 +180,7 @@ def update_table(
         out.print_info(f"Copies count once, which leaves out {update.n_copies:,}.")
     if update.n_groups < update.state.rows:
         groups = plural(update.n_groups, "group")
-        out.print_info(f"Bursts and near copies are held out together, which makes {groups}.")
+        out.print_info(f"Counting a burst or near copies as one, they form {groups}.")
         if update.n_groups <= len(update.classes) and settings.training_feed is None:
             out.note("Each class is one burst. For a score, add files from another time.")
     for line in describe_skipped(update.skipped, max_named):

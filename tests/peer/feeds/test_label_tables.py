@@ -64,6 +64,14 @@ def test_names_of_absent_pictures_are_refused_instead_of_learned(tmp_path):
         examples.list_examples()
 
 
+def test_table_in_a_folder_needs_no_header(tmp_path):
+    names = [f"CA_{number:04}.jpg" for number in range(6)]
+    rows = "".join(f"{name},{11 + index % 2}\n" for index, name in enumerate(names))
+    write_files(tmp_path, {f"images/{name}": "1" for name in names} | {"labels.csv": rows})
+    examples, _ = find_examples(tmp_path)
+    assert [example.label for example in examples.list_examples()] == ["11", "12"] * 3
+
+
 def test_subfolders_are_the_classes_unless_the_table_has_the_target(tmp_path):
     rows = "file,site\nowl/a.jpg,north\nwren/b.jpg,south\n"
     write_files(tmp_path, {"owl/a.jpg": "1", "wren/b.jpg": "2", "metadata.csv": rows})
