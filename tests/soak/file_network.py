@@ -83,7 +83,7 @@ class FileNetwork(Consortium):
         """Return the cells of a device's next lines."""
         lines = []
         for number in range(device.trainer.n_lines, device.trainer.n_lines + count):
-            flow = self._generator.uniform(30, 70)
+            flow = 50 + 12 * np.sin(2 * np.pi * number / 24) + self._generator.uniform(-8, 8)
             outside = self._generator.uniform(5, 15)
             power = 10 * flow - 5 * outside + self._generator.normal(0, 5)
             state = "high" if power > 450 else "low"
@@ -111,7 +111,9 @@ class FileNetwork(Consortium):
         view = NetworkView(author.peer.hex(), author.config.name, tuple(members))
         options = TaskOptions(privacy=privacy, updates=updates)
         if KINDS[model].is_boosted:
-            options = replace(options, settings={"trees": 8, "depth": 3, "learning_rate": 0.5})
+            options = replace(options, settings={"size": 8, "depth": 3, "learning_rate": 0.5})
+        elif model.startswith("mlp-"):
+            options = replace(options, settings={"hidden": (8,)})
         now = int(author.now())
         request = build_task(_make_schema(model), options, view, now).request
         task = request.build_card(author.identity.network, author.peer, now)
@@ -125,7 +127,7 @@ class FileNetwork(Consortium):
     def _make_device(self, number, rows):
         name = "abcd"[number]
         trainer = FileTrainer(self._folder / name)
-        return Device(number, make_member_identity(number), NodeConfig(name), trainer)
+        return Device(number, make_member_identity(number), NodeConfig(name, period_s=1.0), trainer)
 
     def _check_transaction(self, number, records):
         """Skip the checks of the base class, which need the rows in memory."""

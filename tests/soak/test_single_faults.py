@@ -9,6 +9,12 @@ from random import Random
 import pytest
 
 from peer.core import events as ev
+from peer.learning.models import fit
+from peer.tabular import loader
+from peer.tabular.encoding.winsorizing import Winsorizer
+from peer.worker.dataset_snapshots import get_store
+from peer.worker.jobs import JobRunner
+from peer.worker.last_reads import get_last_reads
 from protocol.model_registry import KINDS
 from tests.soak.file_network import FileNetwork
 
@@ -17,17 +23,15 @@ BATCH_ROWS = 40
 SETTLE_S = 20.0
 MAX_LOSS = 0.02
 
-FAULTS = (
-    "large-cell",
-    "inserted-cell",
-    "inserted-column",
-    "dropped-cell",
-    "dropped-column",
-    "pause",
-    "lost-forwarder",
-)
+LINE_FAULTS = ("inserted-cell", "inserted-column", "dropped-cell", "dropped-column")
 TASKS = [(model, "open") for model in KINDS if not KINDS[model].is_boosted]
 TASKS += [(model, "sums") for model in KINDS if KINDS[model].is_summed]
+# The reader of lines is the same for all models, so each task gets one of its faults in turn.
+CASES = [
+    (model, privacy, fault)
+    for index, (model, privacy) in enumerate(TASKS)
+    for fault in ("large-cell", LINE_FAULTS[index % len(LINE_FAULTS)], "pause", "lost-forwarder")
+]
 
 
 def spoil(lines, fault, random):
@@ -54,6 +58,15 @@ def get_text(status):
     return " ".join(filter(None, texts))
 
 
+def get_score(world, device):
+    """Return the shared model's score on a device, or None if its family has no score."""
+    participation = device.node._tasks[world.task]
+    if participation.task.forecast is None:
+        return device.get_status(world.task)["now"]
+    model = fit(participation.task, participation.statistics.result.arrays)
+    return model.score(device.trainer.runner._datasets[world.task].train)
+
+
 def check_values(world, device):
     """Check that a device trains only on values that its columns can really have."""
     dataset = device.trainer.runner._datasets[world.task]
@@ -62,7 +75,7 @@ def check_values(world, device):
     if KINDS[dataset.task.model].does == "estimates":
         columns["power"] = dataset.train.y
     if dataset.task.forecast is not None:
-        # Forecasts have their own treatment of single glitches, and hold out their latest rows.
+        # The latest periods are held out.
         columns = {"power": dataset.test.X[:, 1]}
     for name in ranges.keys() & columns.keys():
         low, high = ranges[name]
@@ -84,8 +97,8 @@ def run_fault(folder, model, privacy, fault, seed=0):
     faulty = c if fault == "lost-forwarder" else d
     observers = [device for device in world.devices if device is not faulty]
     # The observer a gets no further rows, so that its scores are comparable.
-    before = a.get_status(world.task)
-    assert before["peers"] == 4
+    before = get_score(world, a)
+    assert a.get_status(world.task)["peers"] == 4
     started_at = world.queue.now
 
     line = None
@@ -108,13 +121,14 @@ def run_fault(folder, model, privacy, fault, seed=0):
         if at >= started_at and kind == "approval.requested" and number != faulty.number
     ]
     assert not requests
-    if line is not None:
+    # A forecast keeps a glitch among its readings, and sets it aside while it learns.
+    if line is not None and (model, fault) != ("forecast", "large-cell"):
         check_values(world, d)
     is_named = (
         line is not None and f"line {line} of log.csv" in get_text(d.get_status(world.task)).lower()
     )
-    if before["now"] is not None and not is_named:
-        assert a.get_status(world.task)["now"] >= before["now"] - MAX_LOSS
+    if before is not None and not is_named:
+        assert get_score(world, a) >= before - MAX_LOSS
     for device in observers:
         status = device.get_status(world.task)
         assert status["approval"] is None
@@ -142,7 +156,69 @@ def test_sample_of_faults_harms_no_other_device(tmp_path, model, privacy, fault)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", FAULTS)
-@pytest.mark.parametrize(("model", "privacy"), TASKS)
+@pytest.mark.parametrize(("model", "privacy", "fault"), CASES)
 def test_fault_in_any_model_harms_no_other_device(tmp_path, model, privacy, fault):
     run_fault(tmp_path, model, privacy, fault)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("privacy", ["open", "sums"])
+def test_cell_below_the_strict_rule_is_named_only_by_its_device(tmp_path, privacy):
+    world = FileNetwork(tmp_path, 0)
+    *healthy, faulty = world.devices
+    world.grow(world.devices, INITIAL_ROWS)
+    world.start_task("ridge", privacy)
+    world.run(SETTLE_S)
+    lines = world.draw_lines(faulty, BATCH_ROWS)
+    for cells, value in zip(lines[3:6], ("1200", "1210", "1220"), strict=True):
+        cells[2] = value
+    world.append(faulty, lines)
+    world.grow(healthy, BATCH_ROWS)
+    world.run(SETTLE_S)
+    assert get_score(world, healthy[0]) < 0.5
+    warning = faulty.get_status(world.task)["warning"]
+    assert f"line {INITIAL_ROWS + 5} of log.csv, flow is 1200" in warning
+    assert not any(get_text(device.get_status(world.task)) for device in healthy)
+
+
+def upgrade(world, device):
+    """Restart a device with its views as release 0.7.0 has stored them."""
+    device.power_off(is_silent=False)
+    store = get_store(str(device.trainer.home / "snapshots"))
+    for view in list(store.views.values()):
+        del view.settings["keep_outliers"]
+        store.save(view)
+    get_store.cache_clear()
+    get_last_reads.cache_clear()
+    for each in world.devices:
+        each.trainer.runner = JobRunner(str(each.trainer.home))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("updates", ["batched", "per-site", "immediate"])
+def test_upgrade_clips_released_outliers_without_any_approval(tmp_path, monkeypatch, updates):
+    world = FileNetwork(tmp_path, 0)
+    a, b, _, d = world.devices
+    for device in world.devices:
+        lines = world.draw_lines(device, INITIAL_ROWS)
+        if device is not a:
+            for cells in lines[50:53]:
+                cells[2] = "50000"
+        world.append(device, lines)
+    with monkeypatch.context() as patch:
+        patch.setattr(loader, "Winsorizer", lambda *args, **_: Winsorizer(*args, is_clipping=False))
+        world.start_task("ridge", "sums", updates)
+        world.run(SETTLE_S)
+    assert get_score(world, a) < 0.5
+    for device in world.devices:
+        upgrade(world, device)
+    for device in world.devices:
+        world.wake(device)
+    world.run(SETTLE_S)
+    assert "line 52 of log.csv" in d.get_status(world.task)["warning"]
+    for growing, count in (([d], 4), ([b, d], BATCH_ROWS), (world.devices, BATCH_ROWS)):
+        world.grow(growing, count)
+        world.run(SETTLE_S)
+        assert {device.get_status(world.task)["state"] for device in world.devices} == {"running"}
+    assert not [event for event in world.events if event[2] == "approval.requested"]
+    assert get_score(world, a) > 0.95
