@@ -12,7 +12,7 @@ import click
 from ..client import routes
 from ..client.responses import unwrap_response
 from ..terminal.output import CommandOutput, format_time, get_output, truncate_text
-from ..terminal.status_blocks import format_block
+from ..terminal.status_blocks import format_block, format_commands
 from ..terminal.vertical_tasks import build_offer_blocks
 from ..text.formatting import format_duration, plural
 from .activity_handlers import create_handler
@@ -166,6 +166,10 @@ def _format_status(out: CommandOutput, response: Status, now: float) -> list[str
             f"  {out.bad('sharing is paused')} since {format_time(since, now)}: nothing derived from this device's rows leaves it"
         )
     lines += [f"  broker {format_relay(out, relay)}" for relay in response.relays or []]
+    explained = {task.why for task in response.tasks}
+    for lost in response.lost_forwarders or []:
+        if lost.why not in explained:
+            lines += [f"  {lost.why}", *format_commands(out, [lost.next])]
     if response.forwarding:
         lines += format_forwarding(response.forwarding)
     for feed in response.feeds or []:

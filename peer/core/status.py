@@ -8,6 +8,7 @@ from typing import Any
 from protocol.membership.identity import PeerId, format_short_id
 
 from ..consent.short_forms import describe_participants
+from ..status.status_fields import WaitExplanation
 from ..status.waits import BLOCKED_CAUSES, ROUTINE_CAUSES, choose_wait
 from ..status.wording import Subject, describe_task_wait, describe_wait
 from .connections import ConnectionManager
@@ -75,7 +76,6 @@ class StatusReporter:
             task_status |= describe_stored_coverage(p, self._me, self._view, now)
             task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
             task_status |= describe_suspect_cells(p, task_status)
-            task_status |= self._explain_coverage(task_status, diagnosis)
             tasks.append(task_status)
         empty_fields: TaskStatus = {**NO_LEDGER_STATUS, "unreadable": []}
         tasks += [
@@ -91,6 +91,7 @@ class StatusReporter:
             "network": self._membership.identity.network.hex(),
             "alone_since": self._connections.alone_since,
             "why_alone": self._connections.last_error if is_alone else None,
+            "lost_forwarders": self._describe_lost_forwarders(diagnosis),
             "live_peers": len({k.peer for k in self._links.get_established()}),
             "summing_peers": len(
                 {k.peer for k in self._links.get_established() if supports_secagg(k)}
@@ -143,19 +144,10 @@ class StatusReporter:
             "blocked": explanation["blocked"],
         }
 
-    def _explain_coverage(self, status: TaskStatus, diagnosis: LinkDiagnosis) -> TaskStatus:
-        """Return the status field `coverage` with the lost forwarders of its devices, or {}."""
-        coverage = status["coverage"]
-        if coverage is None or coverage["summary"] is None:
-            return {}
-        names = {*coverage["missing"], *(device["name"] for device in coverage["devices"])}
-        clauses = [coverage["summary"]]
-        for lost in diagnosis.list_lost_forwarders():
-            wait = diagnosis.make_forwarder_wait(lost)
-            why = describe_wait(wait, Subject("", b""))["why"]
-            if why is not None and why != status["why"] and names.intersection(wait.devices):
-                clauses.append(why)
-        return {"coverage": {**coverage, "summary": "; ".join(clauses)}}
+    def _describe_lost_forwarders(self, diagnosis: LinkDiagnosis) -> list[WaitExplanation]:
+        subject = Subject("", b"", self._name)
+        waits = map(diagnosis.make_forwarder_wait, diagnosis.list_lost_forwarders())
+        return [describe_wait(wait, subject) for wait in waits]
 
     def describe_peers(self) -> list[NeighbourFields]:
         """Return the neighbour list shown by `chinwag peers`, as JSON values."""

@@ -31,18 +31,23 @@ class SuspectCell(Struct, frozen=True):
     n_gross: int = 0
     is_clipped: bool = False
 
+    @property
+    def confirmation(self) -> tuple[str, str]:
+        """The key and the value of the mapping entry that keeps the number as it is."""
+        number = f"{self.value:.13g}"
+        return f"{self.column}:{number}", number
+
     def describe(self, task_name: str) -> UserMessage:
         """Return the note for the owner, with the command that confirms the value."""
-        number = f"{self.value:.13g}"
-        statement = f"In {self.location}, {self.column} is {number}, far from its other values."
+        key, number = self.confirmation
+        statement = f"In {self.location}, {self.column} is {number}, far from its usual values."
         if self.n_gross > 1:
-            statement += f" The same applies to {self.n_gross - 1:,} more."
+            statement += f" The column has {self.n_gross:,} such values."
         if self.is_clipped:
             statement += " Training clips such values to the ordinary range."
         elif self.n_gross:
             statement += " Training clips such values from the next update with new rows."
-        entry = f"{self.column}:{number}={number}"
-        command = shlex.join(["chinwag", "data", "map", task_name, entry])
+        command = shlex.join(["chinwag", "data", "map", task_name, f"{key}={number}"])
         return add_hint(
             f"{statement} Correct the file if it is wrong.", f"If it is right: {command}"
         )

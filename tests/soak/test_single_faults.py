@@ -136,8 +136,9 @@ def run_fault(folder, model, privacy, fault, seed=0):
         wait = status["wait"] or {}
         blamed = set((wait.get("action") or {}).get("devices", ()))
         assert blamed <= {faulty.config.name}, status["why"]
-        if fault == "lost-forwarder" and (wait.get("devices") or status["coverage"]):
-            assert "only through c" in get_text(status)
+        if fault == "lost-forwarder":
+            [lost] = device.node.status(device.now())["lost_forwarders"]
+            assert lost["wait"]["action"]["devices"] == ["c"]
 
 
 @pytest.mark.slow

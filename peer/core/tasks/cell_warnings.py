@@ -19,7 +19,7 @@ MAX_NAMED_CELLS: Final = 3
 
 
 def describe_suspect_cells(participation: Participation, status: TaskStatus) -> TaskStatus:
-    """Return the status field `warning` with the suspect cells added, or {} if there are none."""
+    """Return the status fields that name the suspect cells, or {} if there are none."""
     opened = participation.opened
     if opened is None or participation.decision != "accepted":
         return {}
@@ -28,12 +28,13 @@ def describe_suspect_cells(participation: Participation, status: TaskStatus) -> 
         participation, participation.scoring.history.alone
     )
     cells = [cell for cell in opened.suspect_cells if cell.n_gross or is_cause]
+    del cells[MAX_NAMED_CELLS:]
     if not cells:
         return {}
     sentences = [status["warning"]]
     if is_cause:
         sentences.append("The model has become much worse, and so has this device's own.")
-    sentences += [cell.describe(participation.task.name) for cell in cells[:MAX_NAMED_CELLS]]
+    sentences += [cell.describe(participation.task.name) for cell in cells]
     return {"warning": join_messages(*filter(None, sentences))}
 
 

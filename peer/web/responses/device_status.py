@@ -9,6 +9,7 @@ from msgspec import UNSET, UnsetType
 from .base import ResponseModel, WaitAction
 from .task_status import TaskStatus
 from .vertical import VerticalStatus
+from .waits import WaitStatus
 
 
 class Exchange(ResponseModel, frozen=True):
@@ -205,6 +206,16 @@ class ForwardingStatus(ResponseModel, frozen=True):
     forwarded_bytes: int
 
 
+class LostForwarder(ResponseModel, frozen=True):
+    """Members that this device cannot reach, because their only forwarder is off, revoked or too
+    old. `wait.devices` names them.
+    """
+
+    wait: WaitStatus
+    why: str
+    next: str
+
+
 class Status(ResponseModel, frozen=True, kw_only=True):
     """The status of this device. Times are Unix timestamps in seconds.
 
@@ -237,6 +248,7 @@ class Status(ResponseModel, frozen=True, kw_only=True):
     refused: dict[str, int]
     relays: list[Relay]
     forwarding: ForwardingStatus | UnsetType = UNSET
+    lost_forwarders: list[LostForwarder] | UnsetType = UNSET
     vertical: VerticalStatus | UnsetType = UNSET
     updates: UpdateStatus | UnsetType = UNSET
     feeds: list[FeedStatus] | UnsetType = UNSET

@@ -21,7 +21,7 @@ const LINE_LABELS = { direct: "connected", broker: "through a broker", missing: 
 const getName = (id) => (id === state.status.peer ? state.status.name : (state.peers.find((peer) => peer.id === id)?.name ?? "another device"));
 const isMissing = (first, second) => state.missingLinks.some(({ devices }) => devices.includes(first) && devices.includes(second));
 
-/** Return true if a device runs, but has no connection to this one. */
+/** Return true if a device may be running, but has no connection to this one. */
 export const isCutOff = (peer) => isMissing(state.status.peer, peer.id);
 
 /** Say through what an online device is reached, or return "" if it is connected directly. */

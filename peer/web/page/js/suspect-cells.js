@@ -1,0 +1,17 @@
+// The controls with which an owner confirms the suspect cells that a task's warning names.
+
+import { actionButton } from "./action-button.js";
+import { accept } from "./api.js";
+import { h } from "./dom.js";
+import { findMappingOf } from "./state.js";
+
+export function renderSuspectCells(task) {
+	const renderButton = ({ column, key, value }) =>
+		actionButton(
+			`${value} is right for ${column}`,
+			"The value is used as it is.",
+			() => accept(task.id, { map: { ...findMappingOf(task.id), [key]: value } }),
+			{ class: "button plain" },
+		);
+	return h("div", { class: "acts" }, task.suspect_cells.map(renderButton));
+}
