@@ -10,7 +10,7 @@ from ...text.user_messages import join_messages
 from .participation import Participation
 from .score_history import Points
 from .score_tracker import ALARM_STANDARD_ERRORS, compute_noise_margin
-from .status_fields import TaskStatus
+from .status_fields import SuspectCellFields, TaskStatus
 
 MIN_SCORE_DROP: Final = 0.02
 """The smallest loss of accuracy or R² that counts as much worse."""
@@ -35,7 +35,13 @@ def describe_suspect_cells(participation: Participation, status: TaskStatus) -> 
     if is_cause:
         sentences.append("The model has become much worse, and so has this device's own.")
     sentences += [cell.describe(participation.task.name) for cell in cells]
-    return {"warning": join_messages(*filter(None, sentences))}
+    fields: list[SuspectCellFields] = []
+    for cell in cells:
+        key, value = cell.confirmation
+        fields.append(
+            {"location": cell.location, "column": cell.column, "key": key, "value": value}
+        )
+    return {"warning": join_messages(*filter(None, sentences)), "suspect_cells": fields}
 
 
 def has_worsened(participation: Participation) -> bool:

@@ -100,6 +100,15 @@ class TrainingFields(TypedDict):
     history: list[RoundFields]
 
 
+class SuspectCellFields(TypedDict):
+    """A cell that the warning names, with the mapping entry that confirms it."""
+
+    location: str
+    column: str
+    key: str
+    value: str
+
+
 class TaskStatus(TypedDict, total=False):
     """The status of a task, or the fields that one component contributes to it."""
 
@@ -114,6 +123,7 @@ class TaskStatus(TypedDict, total=False):
     notice: str | None
     warning: str | None
     unreadable: list[str]
+    suspect_cells: list[SuspectCellFields]
     is_forgotten: bool | None
 
     rows: int | None

@@ -264,6 +264,17 @@ class SourceSize(ResponseModel, frozen=True):
     limit_bytes: int
 
 
+class SuspectCell(ResponseModel, frozen=True):
+    """A cell of this device that is probably an error. To confirm it, accept the task with `key`
+    mapped to `value`.
+    """
+
+    location: str
+    column: str
+    key: str
+    value: str
+
+
 class TaskStatus(ResponseModel, frozen=True):
     """The progress of one task on this device.
 
@@ -326,6 +337,7 @@ class TaskStatus(ResponseModel, frozen=True):
     is_rows_estimated: bool | UnsetType = UNSET
     classes: ClassCoverage | UnsetType = UNSET
     cluster: str | UnsetType = UNSET
+    suspect_cells: list[SuspectCell] | UnsetType = UNSET
     forecast: ForecastSummary | UnsetType | None = UNSET
     submodels: Submodels | UnsetType | None = UNSET
     unread: UnreadRows | UnsetType = UNSET
