@@ -58,6 +58,7 @@ FLAGGED_CAPABILITIES: Final[tuple[str, ...]] = (
     "device-counts",
     "record-offers",
     "paced-gossip",
+    "media-2",
 )
 """The later capabilities. The position of each is its bit, so new ones are appended and none is
 removed.

@@ -225,6 +225,7 @@ class Node:
         self.forwarding.is_enabled = config.forwards
         self.forwarding.searches_routes = config.searches_routes
         self._status.is_forwarding = lambda: self.forwarding.state == "on"
+        self._connections.forwards_renewals = self.forwarding.forwards_renewals
         self.forwarding.get_wanted = lambda: self._wanted
         self.extensions.get(RecordOffers).attach(self._dissemination)
         self.pacer = UpdatePacer(self._tasks, self.ledger)
@@ -576,7 +577,7 @@ class Node:
                         return [*answer, *self._connections.close(link, CloseCode.NORMAL, now)]
                     return answer
                 case Renewed():
-                    return self._membership.accept_renewal(message, now)
+                    return self._connections.on_renewed(message, now)
                 case Witness(card):
                     record = self._witnesses.receive_checkpoint(
                         card, peer, self._view.name(peer), now
