@@ -69,3 +69,15 @@ def test_ten_thousand_tensors_are_trained_and_exported(peers, tmp_path):
     assert [tensors[str(k)][0].item() for k in range(10_000)] == pytest.approx(
         list(range(1, 10_001)), abs=1e-3
     )
+
+
+def test_buffers_of_a_module_are_compared_except_for_the_batch_counter():
+    model = nn.Sequential(nn.Linear(2, 2), nn.BatchNorm1d(2))
+    model.register_buffer("mask", torch.tensor([True, False]))
+    model.register_buffer("edges", torch.eye(2, dtype=torch.int32).to_sparse())
+    model.register_buffer("steps", torch.tensor(0))
+    adapter = ModelAdapter(model)
+    assert list(adapter.buffer_checksums) == ["edges", "mask", "steps"]
+    model.steps += 1
+    model.mask[1] = True
+    assert adapter.list_changed_buffers() == ["mask"]

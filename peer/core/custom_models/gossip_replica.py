@@ -65,7 +65,7 @@ falls so that the partner loses no more progress than at this lag.
 RELAY_AGE: Final = 32
 """The age of its update from which a device only passes the model on between its neighbours."""
 
-MAX_CORRECTION: Final = 2.0
+MAX_CORRECTION: Final = 1.3
 """The largest multiple of an update's norm that the control variate adds to it.
 
 At rest the two norms are equal. When a schedule lowers the learning rate, the control variate still

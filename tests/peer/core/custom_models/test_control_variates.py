@@ -31,10 +31,12 @@ def list_devices(run, host=0):
     return run.get_protocol(run.hosts[host]).run.status()["custom"]["devices"]
 
 
+@pytest.mark.slow
 def test_slow_device_counts_by_its_examples():
+    """The share also covers the first rounds, in which the fast devices advance without it."""
     scripts = make_scripts([0, 0]) + make_scripts([10], seconds=0.5, examples=200)
-    run = simulate(scripts, protocol="gossip", rounds=80, seconds=11)
-    assert get_weight(run) == pytest.approx(5, abs=0.5)
+    run = simulate(scripts, protocol="gossip", rounds=240, seconds=33)
+    assert get_weight(run) == pytest.approx(5, abs=0.05)
     fast, _, slow = list_devices(run)
     assert slow["share"] == pytest.approx(0.5, abs=0.05)
     assert slow["seconds_per_round"] == pytest.approx(0.5, abs=0.01)

@@ -37,3 +37,21 @@ def test_payload_of_diverged_weights_can_be_decoded(bits):
     payload = codec.encode(np.full(LAYOUT.size, -1e21, np.float32), seed=1)
     assert len(payload) == codec.size
     assert (codec.decode(payload) <= -0.99e15).all()
+
+
+def test_rounding_errors_of_similar_weights_cancel_with_the_same_seed():
+    codec = WeightCodec(LAYOUT, 8, PRETRAINED)
+    random = np.random.default_rng(1)
+    weights = PRETRAINED + random.standard_normal(LAYOUT.size, np.float32)
+    similar = weights + 1e-4 * random.standard_normal(LAYOUT.size, np.float32)
+    own = codec.decode(codec.encode(weights, seed=2))
+    errors = [codec.decode(codec.encode(similar, seed)) - own for seed in (2, 3)]
+    assert errors[0].std() < errors[1].std() / 4
+
+
+def test_small_tensor_is_exact():
+    layout = Layout([SharedTensor("bias", "F32", (4,)), SharedTensor("w", "F32", (8,))])
+    weights = np.tile(np.float32([1013, 2.5, -1.2, 0.4]), 3)
+    codec = WeightCodec(layout, 8, np.zeros_like(weights), exact_size=4)
+    assert codec.size == 4 * 4 + 4 + 8
+    assert np.array_equal(codec.decode(codec.encode(weights, seed=1))[:4], weights[:4])

@@ -1,0 +1,96 @@
+"""The refusals and warnings that keep a script from a wrong model."""
+
+import time
+
+import numpy as np
+import pytest
+from sklearn.cluster import MiniBatchKMeans
+
+import chinwag
+from chinwag.custom_models.local_test_network import start_local_peers
+from chinwag.custom_models.training_loop import NOT_FINITE_ADVICE, SKIPPED_ROUNDS_WARNING
+from peer.client.frozen_checksums import encode_buffer_checksums
+from peer.client.model_adapters import ModelAdapter, ModelError
+from protocol.custom_models.task_builder import draft_custom_task
+from tests.chinwag.custom_models.harness import train_together
+
+
+@pytest.fixture(scope="module")
+def peers():
+    with start_local_peers(3) as running:
+        yield running
+
+
+def make_model(mask=(True, False), steps=0):
+    return {
+        "w": np.zeros(2),
+        "mask": np.array(mask),
+        "order": np.arange(2),
+        "steps": np.array(steps),
+    }
+
+
+def draft(adapter, checksums):
+    fields = {"frozen": adapter.hash_frozen(), "frozen_checksums": tuple(checksums)}
+    return draft_custom_task("t", adapter.shared, {}, **fields)
+
+
+def test_only_a_differing_buffer_is_refused():
+    author = ModelAdapter(make_model())
+    task = draft(author, encode_buffer_checksums(author.buffer_checksums))
+    ModelAdapter(make_model(steps=7)).check_against(task)
+    with pytest.raises(ModelError, match=r": mask\."):
+        ModelAdapter(make_model((False, True))).check_against(task)
+
+
+def test_card_of_an_earlier_release_accepts_any_buffer():
+    task = draft(ModelAdapter({"w": np.zeros(2)}), ())
+    ModelAdapter(make_model()).check_against(task)
+
+
+def test_local_buffers_and_the_results_of_an_estimator_are_not_compared():
+    assert list(ModelAdapter(make_model(), ["mask"]).buffer_checksums) == ["order"]
+    estimator = MiniBatchKMeans(2, n_init=1).partial_fit(np.eye(3))
+    assert ModelAdapter(estimator).buffer_checksums == {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("protocol", ["gossip", "synchronous"])
+def test_script_is_told_about_buffers_and_its_optimizer(peers, capsys, protocol):
+    errors = []
+
+    def train(index, model, current):
+        model["w"] += 1
+        if index == 1:
+            model["mask"][:] = False
+        if index == 2 and not errors:
+            model["w"] += np.nan
+            with pytest.raises(ModelError) as error:
+                current.submit(examples=5)
+            errors.append(str(error.value))
+        else:
+            current.submit(examples=5)
+
+    train_together(peers, protocol, [make_model() for _ in peers], train, protocol=protocol)
+    said = capsys.readouterr().err
+    assert said.count("'mask'") == 1
+    assert SKIPPED_ROUNDS_WARNING not in said
+    assert NOT_FINITE_ADVICE in errors[0]
+    with pytest.raises(ModelError, match=r": mask\."):
+        chinwag.participate(protocol, make_model((False, True)), home=peers[1].home)
+
+
+@pytest.mark.slow
+def test_script_that_skips_rounds_is_warned_once(peers, capsys):
+    numbers = []
+
+    def train(index, model, current):
+        model["w"] += 1
+        if index == 2:
+            numbers.append(current.number)
+            time.sleep(0.6)
+        current.submit(examples=5)
+
+    train_together(peers, "skips", [make_model() for _ in peers], train, 25, protocol="gossip")
+    assert len(numbers) < 20
+    assert capsys.readouterr().err.count(SKIPPED_ROUNDS_WARNING) == 1

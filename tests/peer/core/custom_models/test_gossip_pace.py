@@ -1,0 +1,225 @@
+"""Gossip between unequal devices, in pairs, with rounding, and with peers of release 0.7."""
+
+import math
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from peer.core import events as ev
+from peer.core.custom_models.gossip_replica import GossipRecord, Replica
+from peer.core.custom_models.task_forms import is_unpaced_pair
+from peer.core.extension_registry import ExtensionRouter
+from protocol.custom_models.messages import CUSTOM, PACED_GOSSIP
+from protocol.custom_models.task_builder import draft_custom_task
+from protocol.custom_models.task_definition import SharedTensor
+from protocol.wire import decode
+from scenarios.sim.custom_models import CustomSimulation, Script
+from scenarios.sim.inputs_and_results import Fault, NetworkConditions
+
+from .test_control_variates import get_weight, make_scripts
+from .test_rounds import build, finish, get_checkpoint, list_times, make_training_script, simulate
+
+
+def make_counter(seconds, **fields):
+    """Return a script whose weights count the epochs that they contain."""
+    return Script(lambda w: (w + 1, {}), seconds=seconds, **fields)
+
+
+def count_turns(run, host):
+    return len(list_times(run, host, "round.started"))
+
+
+def record_exchanges(monkeypatch):
+    """Return a list that receives the two headers of every exchange that a device applies."""
+    headers = []
+    apply_exchange = Replica.apply_exchange
+
+    def record(self, own, other, *arguments):
+        headers.append((own, other))
+        apply_exchange(self, own, other, *arguments)
+
+    monkeypatch.setattr(Replica, "apply_exchange", record)
+    return headers
+
+
+def test_slow_and_large_device_does_not_hold_the_model_back():
+    scripts = [make_counter(0.1), make_counter(0.1), make_counter(1.0, examples=300)]
+    run = simulate(scripts, protocol="gossip", rounds=40, seconds=7)
+    assert get_weight(run) > 20
+
+
+def test_decaying_rate_does_not_give_the_model_to_the_slow_device():
+    def make_script(goal, seconds):
+        rates = (0.1 * (1 + math.cos(math.pi * turn / 40)) for turn in range(41))
+        return Script(lambda w: (w + next(rates) * (goal - w), {}), seconds=seconds)
+
+    scripts = [make_script(0, 0.1), make_script(0, 0.1), make_script(12, 0.4)]
+    run = simulate(scripts, protocol="gossip", rounds=40, seconds=7)
+    assert get_weight(run) == pytest.approx(4, abs=1.5)
+
+
+@pytest.mark.parametrize("deadline", [0.2, 5])
+def test_pair_computes_federated_averaging_whatever_its_speeds(deadline):
+    scripts = make_scripts([0]) + make_scripts([8], seconds=1.0, examples=300)
+    run = simulate(scripts, protocol="gossip", rounds=8, deadline=deadline, seconds=10)
+    assert [count_turns(run, host) for host in range(2)] == [8, 8]
+    assert get_weight(run) == pytest.approx(6 * (1 - 0.8**8), abs=1e-3)
+
+
+def test_pair_waits_only_while_no_third_device_trains():
+    scripts = [make_counter(0.1), make_counter(1.0), make_counter(0.1, joins_at=3.5)]
+    run = simulate(scripts, protocol="gossip", rounds=1000, seconds=6)
+    turns = list_times(run, 0, "round.started")
+    assert len([at for at in turns if at < 3.5]) == 4
+    assert len([at for at in turns if at > 4.0]) > 12
+
+
+@pytest.mark.slow
+def test_pair_stands_in_for_a_sleeper():
+    faults = [Fault(3.5, "stop", (2,))]
+    run = simulate(make_scripts([0, 0, 9]), protocol="gossip", rounds=55, faults=faults, seconds=8)
+    assert get_weight(run) == pytest.approx(3, abs=0.5)
+
+
+@pytest.mark.parametrize("monitor", [None, "loss"])
+def test_script_trains_from_the_model_of_its_device(monitor):
+    seen = []
+
+    def make_script(host, goal):
+        def train(weights):
+            assert np.array_equal(
+                weights, run.get_protocol(run.hosts[host]).run.checkpoint.state[0]
+            )
+            seen.append(weights[0])
+            return make_training_script(goal).train(weights)
+
+        return Script(train, seconds=0.1)
+
+    scripts = [make_script(host, goal) for host, goal in enumerate([0, 0, 9])]
+    run = build(scripts, protocol="gossip", rounds=30, monitor=monitor, seconds=5)
+    finish(run)
+    assert seen[-6:] == pytest.approx([get_weight(run)] * 6, abs=0.05)
+
+
+class TwoTensors(CustomSimulation):
+    """A model whose first four values are a tensor of their own."""
+
+    def _draft_task(self, tensors, settings, fields):
+        shapes = {"bias": (4,), "weight": (tensors[0].size - 4,)}
+        tensors = [SharedTensor(name, "F32", shape) for name, shape in shapes.items()]
+        return super()._draft_task(tensors, settings, fields)
+
+
+GOAL = np.tile(np.float32([1013, 2.5, -1.2, 0.4]), 1100)
+
+
+def train_in_8_bits(n_devices, **settings):
+    """Return the final checkpoint of a model whose values differ by orders of magnitude."""
+
+    def train(weights):
+        return (weights + GOAL) / 2, {"loss": np.abs(weights - GOAL)[:4].max()}
+
+    scripts = [Script(train, seconds=0.1)] * n_devices
+    settings = {"protocol": "gossip", "bits": 8, "rounds": 60, **settings}
+    return get_checkpoint(finish(TwoTensors(scripts, np.zeros_like(GOAL), settings, seconds=9)), 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stopping", [{}, {"monitor": "loss", "target": 0.05}])
+def test_small_tensor_of_a_rounded_model_is_precise(stopping):
+    final = train_in_8_bits(3, **stopping)
+    assert final.progress.stopped == ("target" if stopping else "rounds")
+    assert final.state[0, :4] == pytest.approx(GOAL[:4], abs=0.05)
+
+
+def test_final_model_is_not_rounded():
+    assert train_in_8_bits(2, rounds=25).state[0] == pytest.approx(GOAL, abs=0.01)
+
+
+@pytest.mark.parametrize(
+    ("size", "allows_exact_parts", "bits", "exact_parts"),
+    [(99_999, True, 32, None), (100_000, True, 8, True), (100_000, False, 16, None)],
+)
+def test_default_words_of_gossip(size, allows_exact_parts, bits, exact_parts):
+    tensors = [SharedTensor("w", "F32", (size,))]
+    settings = {"protocol": "gossip"}
+    task = draft_custom_task("t", tensors, settings, allows_exact_parts=allows_exact_parts)
+    assert (task.training.bits, task.training.exact_parts) == (bits, exact_parts)
+
+
+@pytest.mark.parametrize(
+    ("settings", "has_unpaced_member", "n_members", "expected"),
+    [
+        ({}, True, 2, True),
+        ({}, False, 2, False),
+        ({}, True, 3, False),
+        ({"bits": 8}, True, 2, False),
+    ],
+)
+def test_pair_with_a_released_peer_gets_the_form_that_waits(
+    settings, has_unpaced_member, n_members, expected
+):
+    settings = {"protocol": "gossip", **settings}
+    assert is_unpaced_pair(settings, has_unpaced_member, n_members) is expected
+
+
+def test_peer_without_the_capability_is_neither_sent_an_age_nor_waited_for(monkeypatch):
+    capabilities = ExtensionRouter.capabilities.fget
+    released = property(lambda self: tuple(c for c in capabilities(self) if c != PACED_GOSSIP))
+    monkeypatch.setattr(ExtensionRouter, "capabilities", released)
+    headers = record_exchanges(monkeypatch)
+    scripts = make_scripts([0]) + make_scripts([8], seconds=0.3)
+    run = simulate(scripts, protocol="gossip", rounds=60, seconds=9)
+    assert {header.age for pair in headers for header in pair} == {None}
+    assert count_turns(run, 1) < 30
+    assert get_weight(run) == pytest.approx(4, abs=0.3)
+
+
+def test_record_without_an_age_resumes():
+    def remove_age():
+        values = run.hosts[0].disk.values[CUSTOM]
+        key = f"gossip/{run.task_id.hex()}"
+        record = decode(GossipRecord, values[key])
+        values[key] = replace(record, header=replace(record.header, age=None)).encode()
+
+    faults = [Fault(1.0, "stop", (0,), 1.5)]
+    run = build(make_scripts([0, 8]), protocol="gossip", rounds=30, faults=faults, seconds=6)
+    run.queue.at(0.99, run.hosts[0].feed, (ev.ExtensionCommand(CUSTOM, "stop", {}),))
+    run.queue.at(1.2, remove_age)
+    finish(run)
+    assert count_turns(run, 0) <= 31
+    assert get_weight(run) == pytest.approx(4, abs=0.1)
+
+
+def test_update_from_before_a_late_start_is_not_added_to_the_current_model():
+    seen = []
+
+    def train(weights):
+        seen.append(weights[0])
+        return weights + 0.5 * (1 - weights), {}
+
+    scripts = [Script(train, seconds=0.1)] * 2 + [Script(train, seconds=0.5, joins_at=1.5)]
+    run = simulate(scripts, protocol="gossip", rounds=1000, seconds=3)
+    assert count_turns(run, 2) > 1
+    assert max(seen) < 1.05
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("control_variates", [True, False])
+def test_halves_mix_through_a_forwarder_whose_script_has_stopped(control_variates):
+    blocked = tuple(pair for a in (0, 1) for b in (3, 4) for pair in ((a, b), (b, a)))
+    run = build(
+        make_scripts([0, 0, 99, 8, 8], seconds=0.3),
+        protocol="gossip",
+        control_variates=control_variates,
+        rounds=1000,
+        deadline=1,
+        weather=NetworkConditions(blocked_dials=blocked),
+        seconds=12,
+    )
+    run.queue.at(0.0001, run.command, (run.hosts[2], "attach", False))
+    finish(run)
+    channel = run.get_protocol(run.hosts[0]).channel
+    assert channel.is_gossip_neighbour(run.hosts[4].peer)
+    assert run.get_protocol(run.hosts[0]).run.checkpoint.state[0, 0] == pytest.approx(4, abs=2)
