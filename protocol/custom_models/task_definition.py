@@ -82,7 +82,7 @@ class RoundSettings(Structure):
     optimizer and early stopping.
 
     `docs/reference/custom-models.md` explains each field but `exact_parts`, with which gossip sends
-    small tensors and the averages of all devices without rounding.
+    small tensors without rounding, and the averages of all devices in words of twice the size.
     """
 
     rounds: int = wire(UInt(1, MAX_ROUNDS))

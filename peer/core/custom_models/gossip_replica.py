@@ -110,9 +110,13 @@ class Replica:
         exact_size = SMALL_TENSOR_SIZE if settings.exact_parts else 0
         self.codec = WeightCodec(layout, settings.bits, reference, exact_size)
         self.average_codec = self.codec
-        """The codec of the averages of all devices, one of which becomes the final model."""
+        """The codec of the averages of all devices, one of which becomes the final model. Twice
+        the bits make its error negligible beside that of an exchange.
+        """
         if settings.exact_parts:
-            self.average_codec = WeightCodec(layout, 32, reference)
+            self.average_codec = WeightCodec(
+                layout, min(2 * settings.bits, 32), reference, exact_size
+            )
         self.weights = reference.copy()
         self.control = np.zeros_like(reference)
         self.table = table

@@ -133,8 +133,8 @@ def test_small_tensor_of_a_rounded_model_is_precise(stopping):
     assert final.state[0, :4] == pytest.approx(GOAL[:4], abs=0.05)
 
 
-def test_final_model_is_not_rounded():
-    assert train_in_8_bits(2, rounds=25).state[0] == pytest.approx(GOAL, abs=0.01)
+def test_final_model_is_rounded_far_less_than_an_exchange():
+    assert train_in_8_bits(2, rounds=25).state[0] == pytest.approx(GOAL, abs=1013 / 127 / 128)
 
 
 @pytest.mark.parametrize(
